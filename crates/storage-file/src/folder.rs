@@ -1,6 +1,6 @@
 //! A real directory as a [`Disk`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
@@ -29,7 +29,7 @@ const ZEROS_PER_SYNC: u64 = 4 << 20;
 const OPEN_FILES: usize = 64;
 /// Pause before the next attempt to open a file when no descriptor was available.
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(50);
-/// Interval between two checks that the directory is still at its path. Each check costs as much as a few writes.
+/// Interval between two checks that the directory is at its path and has its files. Each check costs as much as a few writes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Most buffers of one system call (`IOV_MAX`).
 const PARTS: usize = 1024;
@@ -58,6 +58,8 @@ struct Folder {
     read_only: bool,
     /// Open files. All forks share them, so that no fork continues to read a file that another fork has replaced.
     open: Mutex<BTreeMap<String, Arc<File>>>,
+    /// Files that must exist, unless another process has removed them. A name leaves this set before its file goes.
+    expected: Mutex<BTreeSet<String>>,
 }
 
 #[derive(Debug)]
@@ -102,9 +104,12 @@ impl FolderDisk {
         restrict_to_owner(path, &handle)
             .map_err(|error| unusable("can't keep others out of the data directory", error))?;
         let may_be_a_copy = atomix_storage::may_be_a_copy(&lock);
-        let (lock, open) = (Some(lock), Mutex::default());
-        let folder = Folder { path: path.to_owned(), handle, _lock: lock, read_only: false, open };
-        Ok(FolderDisk::new(Arc::new(folder), may_be_a_copy))
+        let (lock, open, expected) = (Some(lock), Mutex::default(), Mutex::default());
+        let folder = Folder { path: path.to_owned(), handle, _lock: lock, read_only: false, open, expected };
+        let mut disk = FolderDisk::new(Arc::new(folder), may_be_a_copy);
+        let files = disk.list().map_err(|error| unusable("can't read the data directory", error))?;
+        disk.folder.expected.lock().extend(files.into_iter().map(|(name, _)| name));
+        Ok(disk)
     }
 
     /// Opens a directory only for reading. It changes nothing, and needs no permission to write.
@@ -128,7 +133,7 @@ impl FolderDisk {
         };
         locked(path, lock.as_ref().map_or(Ok(()), File::try_lock_shared))?;
         let (path, open) = (path.to_owned(), Mutex::default());
-        let folder = Folder { path, handle, _lock: lock, read_only: true, open };
+        let folder = Folder { path, handle, _lock: lock, read_only: true, open, expected: Mutex::default() };
         Ok(FolderDisk::new(Arc::new(folder), false))
     }
 
@@ -136,16 +141,21 @@ impl FolderDisk {
         FolderDisk { folder, prepared: None, failed: None, may_be_a_copy, last_check: None }
     }
 
-    /// Returns whether a file is still in the directory. If the directory was moved, this is detected within
-    /// [`CHECK_INTERVAL`].
-    fn still_has(&mut self, file: &File, name: &str) -> io::Result<bool> {
-        let own = inode(Ok(file))?;
-        if own.2 == 0 || self.last_check.is_some_and(|last_check| last_check.elapsed() < CHECK_INTERVAL) {
-            return Ok(own.2 > 0);
+    /// Returns the name of a file that the directory has lost. Detects the removal of `file` at once. Detects a moved
+    /// directory, and the removal of other files with data, within [`CHECK_INTERVAL`].
+    fn lost_file(&mut self, file: &File, name: &str) -> Option<String> {
+        let Ok(own @ (_, _, 1..)) = inode(Ok(file)) else { return Some(name.into()) };
+        if self.last_check.is_some_and(|last_check| last_check.elapsed() < CHECK_INTERVAL) {
+            return None;
         }
-        let is_there = inode(Err(&self.folder.path.join(name)))? == own;
-        self.last_check = is_there.then(Instant::now);
-        Ok(is_there)
+        let found = |name: &str| inode(Err(&self.folder.path.join(name))).ok();
+        if found(name) != Some(own) {
+            return Some(name.into());
+        }
+        let expected = self.folder.expected.lock();
+        let lost = expected.iter().find(|name| names::has_data(name) && found(name).is_none());
+        self.last_check = lost.is_none().then(Instant::now);
+        lost.cloned()
     }
 
     /// Waits for the file of this name if it is being created in the background. Returns whether it is complete and
@@ -313,6 +323,7 @@ impl Folder {
     fn create(&self, name: &str, fill: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
         self.writable()?;
         self.open.lock().remove(name);
+        self.expected.lock().remove(name);
         let path = self.path.join(name);
         // Remove the old file instead of truncating it, because a fork may still read it.
         match std::fs::remove_file(&path) {
@@ -320,7 +331,9 @@ impl Folder {
             _ => {}
         }
         let file = open_when_possible(OpenOptions::new().write(true).create_new(true).mode(0o600), &path)?;
-        fill(&file).inspect_err(|_| drop(std::fs::remove_file(&path)))
+        fill(&file).inspect_err(|_| drop(std::fs::remove_file(&path)))?;
+        self.expected.lock().insert(name.to_owned());
+        Ok(())
     }
 }
 
@@ -425,10 +438,8 @@ impl Disk for FolderDisk {
         let file = self.folder.file(name)?;
         file.sync_data()?;
         // The sync succeeded, but a file that is no longer in the directory will be missing at the next start.
-        if self.still_has(&file, name).unwrap_or(false) {
-            return Ok(());
-        }
-        Err(io::Error::other("it is no longer in the data directory, which was moved or removed"))
+        let Some(lost) = self.lost_file(&file, name) else { return Ok(()) };
+        Err(io::Error::other(format!("{lost} is no longer in the data directory: it was moved or removed")))
     }
 
     fn sync_dir(&mut self) -> io::Result<()> {
@@ -437,8 +448,10 @@ impl Disk for FolderDisk {
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         self.folder.writable()?;
-        let mut open = self.folder.open.lock();
+        let (mut open, mut expected) = (self.folder.open.lock(), self.folder.expected.lock());
         std::fs::rename(self.folder.path.join(from), self.folder.path.join(to))?;
+        expected.remove(from);
+        expected.insert(to.to_owned());
         open.remove(to);
         if let Some(file) = open.remove(from) {
             open.insert(to.to_owned(), file);
@@ -449,6 +462,7 @@ impl Disk for FolderDisk {
     fn remove(&mut self, name: &str) -> io::Result<()> {
         self.folder.writable()?;
         self.folder.open.lock().remove(name);
+        self.folder.expected.lock().remove(name);
         std::fs::remove_file(self.folder.path.join(name))
     }
 
@@ -502,6 +516,24 @@ mod tests {
             });
             let error = refused.unwrap().to_string();
             assert!(error.contains("no longer in the data directory"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_sync_fails_after_another_file_with_data_was_removed() {
+        let (segment, snapshot) = (names::segment(1), names::snapshot(atomix_protocol::EntryId::ZERO));
+        for removed in [names::MANIFESTS[0], &segment, &snapshot, names::RESERVE] {
+            let place = tempfile::tempdir().unwrap();
+            std::fs::write(place.path().join(names::MANIFESTS[0]), "of an earlier start").unwrap();
+            let mut disk = FolderDisk::open(place.path()).unwrap();
+            for name in ["file", &segment, &names::segment(2), names::UNPUBLISHED, names::RESERVE] {
+                disk.allocate(name, 100).unwrap();
+            }
+            disk.rename(names::UNPUBLISHED, &snapshot).unwrap();
+            disk.remove(&names::segment(2)).unwrap();
+            std::fs::remove_file(place.path().join(removed)).unwrap();
+            let named = disk.sync("file").map_err(|error| error.to_string().contains(removed));
+            assert_eq!(named, if removed == names::RESERVE { Ok(()) } else { Err(true) }, "{removed}");
         }
     }
 

@@ -79,11 +79,12 @@ impl Listing {
 
 /// Whether a file with this name belongs to a server.
 pub(crate) fn is_ours(name: &str) -> bool {
-    let fixed = [MARK, SPARE, RESERVE, UNPUBLISHED];
-    fixed.contains(&name)
-        || MANIFESTS.contains(&name)
-        || parse_segment(name).is_some()
-        || parse_snapshot(name).is_some()
+    [MARK, SPARE, RESERVE, UNPUBLISHED].contains(&name) || has_data(name)
+}
+
+/// Whether a file with this name holds votes, entries or state.
+pub(crate) fn has_data(name: &str) -> bool {
+    MANIFESTS.contains(&name) || parse_segment(name).is_some() || parse_snapshot(name).is_some()
 }
 
 fn parse_segment(name: &str) -> Option<u64> {
