@@ -5,6 +5,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use atomix_client::{Backup, ClientError};
@@ -29,7 +30,7 @@ const WAITING: usize = 4;
 impl Atomix {
     /// Writes the cluster's state to a file while the cluster works. The file contains every write that was
     /// acknowledged before the call. It replaces an existing file when the backup is complete. Returns the
-    /// index of the last log entry in it. [`restore`] makes a new cluster from the file.
+    /// index of the last log entry in it. [`restore`] makes a new cluster from the file. Only its owner can read it.
     ///
     /// # Errors
     /// If no server sends its state, or the file can't be written.
@@ -71,11 +72,18 @@ async fn keep(mut backup: Backup, file: &Path) -> Result<Index, Error> {
 
 /// Writes to a temporary file, which replaces `path` at the end.
 fn write_file(path: &Path, meta: &SnapshotMeta, mut parts: mpsc::Receiver<Bytes>) -> io::Result<()> {
+    if path.exists() && !path.is_file() {
+        return Err(io::Error::other("it is not a regular file; name a file, and copy that afterwards"));
+    }
+    // The rename must replace the target of a symbolic link, not the link.
+    let path = &fs::canonicalize(path).unwrap_or_else(|_| path.into());
     let mut beside = path.as_os_str().to_owned();
     beside.push(".partial");
     let beside = PathBuf::from(beside);
     let mut write = || {
-        let mut out = BufWriter::new(File::create(&beside)?);
+        // An interrupted backup may have left this file.
+        let _ = fs::remove_file(&beside);
+        let mut out = BufWriter::new(File::options().write(true).create_new(true).mode(0o600).open(&beside)?);
         let description = codec::to_bytes(meta);
         out.write_all(FORMAT)?;
         out.write_all(&(description.len() as u32).to_le_bytes())?;
@@ -90,13 +98,9 @@ fn write_file(path: &Path, meta: &SnapshotMeta, mut parts: mpsc::Receiver<Bytes>
             return Err(io::Error::other("the state did not arrive whole"));
         }
         out.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()?;
-        fs::rename(&beside, path)
+        rename_durably(&beside, path)
     };
-    let written = write();
-    if written.is_err() {
-        let _ = fs::remove_file(&beside);
-    }
-    written
+    write().inspect_err(|_| drop(fs::remove_file(&beside)))
 }
 
 /// Makes a new cluster of one server from a backup, or from the data directory of a stopped server. Writes
@@ -120,7 +124,10 @@ pub fn restore(
     name.push(".partial");
     let beside = data_dir.with_file_name(name);
     if let Some(there) = [data_dir, &beside].into_iter().find(|path| path.exists()) {
-        let reason = format!("{} is there already: remove it, or name another directory", there.display());
+        let reason = format!(
+            "{} is there already: remove it, or name a new directory inside or beside it",
+            there.display()
+        );
         return Err(Error::Settings(reason));
     }
     let remains = if source.is_dir() { Remains::of(&mut open(source)?) } else { read_file(source) };
@@ -128,7 +135,7 @@ pub fn restore(
     let mut machine = register(families());
     let restored = atomix_server::restore(remains, &mut open(&beside)?, &mut machine);
     let moved = restored.map_err(|error| Error::stopped(Some(&beside), error)).and_then(|last| {
-        let moved = fs::rename(&beside, data_dir);
+        let moved = rename_durably(&beside, data_dir);
         moved.map_err(|error| Error::Settings(format!("cannot create {}: {error}", data_dir.display())))?;
         Ok(last)
     });
@@ -136,6 +143,11 @@ pub fn restore(
         let _ = fs::remove_dir_all(&beside);
     }
     moved
+}
+
+fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    File::open(to.with_file_name("."))?.sync_all()
 }
 
 fn open(path: &Path) -> Result<FileStorage, Error> {

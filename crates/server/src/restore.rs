@@ -1,6 +1,7 @@
 //! Forms a new cluster from the state of an old one.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{
@@ -15,8 +16,11 @@ use bytes::Bytes;
 use crate::ServerError;
 use crate::server::random_u128;
 
-/// Number of indexes that the new log skips after the last known entry. Fencing tokens are log indexes, and the old
-/// cluster may have issued later ones. At 100,000 entries a second, writing this many entries takes 127 days.
+/// The start of 2020, in microseconds of Unix time. Counted from here, indexes stay small enough for ids until 2160.
+const EPOCH: u64 = 1_577_836_800_000_000;
+/// Microseconds from [`EPOCH`] to June 2024. A clock that shows less was never set.
+const EARLIEST: u64 = 1 << 47;
+/// Indexes that the new log skips if the clock is wrong. At 100,000 entries a second, they last for 127 days.
 const SKIPPED: u64 = 1 << 40;
 
 /// The state of an old cluster.
@@ -32,11 +36,11 @@ impl Remains {
     /// Reads everything that a server has written. This may include entries that were never committed.
     ///
     /// # Errors
-    /// If the storage is in use, damaged, or contains no state.
+    /// If the storage is in use, contains no state, or has lost entries through damage.
     pub fn of(storage: &mut dyn Storage) -> Result<Self, StorageError> {
         let mut entries = Vec::new();
         let recovered = storage.recover(&mut |entry| entries.push(entry))?;
-        if !recovered.damage.is_empty() {
+        if recovered.abstention.is_some() && !recovered.damage.is_empty() {
             return Err(StorageError::Corrupt(recovered.damage.join("; ")));
         }
         let mut reader = storage.reader()?;
@@ -67,7 +71,7 @@ pub fn restore(
             return Err(ServerError::Restore(reason.into()));
         }
     };
-    let begin = EntryId::new(Term(last.term.0 + 1), Index(last.index.0 + SKIPPED));
+    let begin = EntryId::new(Term(last.term.0 + 1), first_index(last.index, SystemTime::now()));
     table.skip_to(begin.index);
     let mut data = Vec::new();
     let written = table.snapshot(machine).write_to(&mut data);
@@ -87,6 +91,17 @@ pub fn restore(
     };
     write(storage, &meta, &data, incarnation).map_err(ServerError::Storage)?;
     Ok(last)
+}
+
+/// Returns the index at which the new log begins: the time in microseconds.
+///
+/// Fencing tokens and ids come from log indexes. The old cluster may have issued later ones than `last`, and so may a
+/// cluster that was restored from the same state before. No log grows by an entry each microsecond, so the clock is
+/// ahead of both.
+fn first_index(last: Index, now: SystemTime) -> Index {
+    let unix = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
+    let time = unix.saturating_sub(EPOCH);
+    Index(if time > last.0.max(EARLIEST) { time } else { last.0 + SKIPPED })
 }
 
 /// Returns the state, its last entry, and the id that the next new server would have received.
@@ -149,4 +164,24 @@ fn write(
         hard_state: Some(HardState { term: meta.last.term, voted_for: None }),
         ..WriteBatch::default()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_new_log_begins_after_all_earlier_ones() {
+        let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
+        let first = first_index(Index(7), at(1_800_000_000));
+        assert!(first.0 > 7 + SKIPPED);
+        for last in [Index(7), first.plus(7)] {
+            assert_eq!(first_index(last, at(1_800_000_060)), first.plus(60_000_000));
+        }
+        for (last, wrong) in [(Index(7), 0), (Index(7), 1_577_836_801), (first, 1_799_999_000)] {
+            assert_eq!(first_index(last, at(wrong)), last.plus(SKIPPED));
+        }
+    }
 }
