@@ -72,8 +72,8 @@ pub struct ViewChange<K, V> {
 /// A local copy of what a resource holds. Events update it while they arrive, so slow tasks of the program do not delay it.
 ///
 /// If the client was too slow, or has recovered, the copy is read again, and streams get the differences.
-/// This happens while the program waits for [`ViewChanges::next`] or [`View::refresh`], and in a client that
-/// recovers also without that. Until then the copy is old, and [`View::is_confirmed`] returns false.
+/// That happens while the program waits for [`ViewChanges::next`] or [`View::refresh`], and at the start of each
+/// later session. Until then the copy is old, and [`View::is_confirmed`] returns false.
 pub struct View<R: Content>(Arc<Shared<R>>);
 
 struct Shared<R: Content> {

@@ -37,7 +37,10 @@ where
     /// that each writer holds as a reader.
     /// 3. Call [`Copying::finish`]. From then on, write here.
     ///
-    /// If the program dies meanwhile, `old` is unchanged, and another program can begin again. Keys that only this map has stay.
+    /// Keys that only this map has stay. Entries get the time to live of this handle, not the one that they had.
+    ///
+    /// If the program dies meanwhile, `old` is unchanged. To begin again, first [`clear`](DistributedMap::clear) this map: it can have
+    /// keys that clients have since removed from `old`.
     ///
     #[doc = example!(r#"
 # let old: DistributedMap<String, u64> = DistributedMap::open(&session, "/old").await?;
@@ -59,7 +62,7 @@ assert_eq!(map.entries().await?, [("b".to_owned(), 2)]);
     ) -> impl Future<Output = Result<Copying<K, V>, MapError>> + Send + use<K, V> {
         let (view, old, new) = (old.view(), old.opened.clone(), self.clone());
         async move {
-            let mut copying = Copying { old, view: view.await?, new, copied: OrdMap::new() };
+            let mut copying = Copying { old, view: view.await?, new, copied: vec![OrdMap::new()] };
             copying.catch_up().await?;
             Ok(copying)
         }
@@ -72,8 +75,8 @@ pub struct Copying<K, V> {
     old: Opened,
     view: MapView<K, V>,
     new: DistributedMap<K, V>,
-    /// What the old map held when it was last copied.
-    copied: OrdMap<Bytes, Entry>,
+    /// What the old map held at the last complete copy, and at each incomplete one since. A key of the new map can be as in any of them.
+    copied: Vec<OrdMap<Bytes, Entry>>,
 }
 
 impl<K, V> Copying<K, V>
@@ -90,7 +93,8 @@ where
         let held = self.view.held();
         let mut writes: VecDeque<Writes<V>> = VecDeque::new();
         let mut number = 0;
-        for change in self.copied.diff(&held) {
+        self.copied.push(held.clone());
+        for change in self.copied.iter().flat_map(|copied| copied.diff(&held)).collect::<Vec<_>>() {
             writes.push_back(match change {
                 DiffItem::Add(key, entry) | DiffItem::Update { new: (key, entry), .. } => {
                     self.put(key, entry)?
@@ -110,14 +114,14 @@ where
         for write in writes {
             write.await?;
         }
-        self.copied = held;
+        self.copied = vec![held];
         Ok(number)
     }
 
     /// Copies the last changes. All writes to the old map must have ended before. The old map stays as it is, until the program deletes it.
     ///
     /// # Errors
-    /// As [`DistributedMap::copy_from`]. Then the program begins again.
+    /// As [`DistributedMap::copy_from`]. Then the program clears the new map, and begins again.
     pub async fn finish(mut self) -> Result<(), MapError> {
         self.catch_up().await.map(drop)
     }

@@ -3,6 +3,7 @@
 use std::borrow::Borrow;
 use std::future::Future;
 
+use atomix_resource::Consistency;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -136,8 +137,9 @@ assert!(map.remove_value("a", &1).await?);
         Q: Serialize + ?Sized,
     {
         let key = self.opened.encoding().new_key::<K, Q>(key)?;
-        let mut held = self.opened.get(key.clone(), self.consistency).await?.1;
         loop {
+            // If nothing is written, this read alone decides the result. So it must not be stale.
+            let held = self.opened.get(key.clone(), Consistency::Linearizable).await?.1;
             let (value, result) = match decide(&key, held.as_ref())? {
                 Next::Write(value, result) => (value, result),
                 Next::Keep(result) => return Ok(result),
@@ -148,7 +150,6 @@ assert!(map.remove_value("a", &1).await?);
             if self.opened.write(self.fence, write).await?.1.done {
                 return Ok(result);
             }
-            held = self.opened.get(key.clone(), self.consistency).await?.1;
         }
     }
 }

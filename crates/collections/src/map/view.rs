@@ -52,8 +52,9 @@ assert_eq!(view.get("a")?, Some(1)); // this client's own writes are there when 
 /// Events update it while they arrive, so slow tasks of the program do not delay it. A program that needs each change uses
 /// [`DistributedMap::watch`].
 ///
-/// If the client was too slow, or has recovered, the copy is old until it is read again. [`MapView::refresh`]
-/// does that, and a client that recovers does it by itself. [`MapView::is_confirmed`] is false until then.
+/// If the whole client was too slow and has missed events, the copy is old, and [`MapView::is_confirmed`] returns false.
+/// [`MapView::refresh`] and [`MapView::changed`] then read it again. So a program that only reads the copy keeps one task
+/// that awaits `changed` in a loop. A client that recovers also reads the copy again in each new session.
 pub struct MapView<K, V> {
     copy: Copy,
     encoding: Encoding,

@@ -8,9 +8,11 @@
 //!
 //! **[`DistributedTaskQueue`]** runs the program's code for each task. Each task is done at least once. It is
 //! handed out again if its worker has failed, has lost its session, or was too slow ([`Returned`]). After a
-//! configured number of attempts it is put aside as dead. No task is lost.
+//! configured number of attempts it is put aside as dead. No task is lost. A task returns to its old place: without
+//! [`QueueSettings::attempts`], a task that always fails occupies one worker for ever.
 //!
-//! **When a session ends**, the items that it has added stay. When a queue is empty and no client has it open, nothing is left of it.
+//! **When a session ends**, the items that it has added stay. When a queue is empty and no client has it open, nothing is left of it,
+//! not even its settings. So all clients open it with the same settings.
 //!
 //! **Limits.** An item must fit into a command of [`COMMAND_BYTES`](atomix_resource::limits::COMMAND_BYTES).
 //! [`DistributedQueue::remove`] and [`DistributedQueue::contains`] compare all items, so their cost grows

@@ -26,7 +26,7 @@ operations! {
         6: Leave(request: Sequence, because: Returned) -> bool,
         /// Removes the first item with this value, unless it is handed out. Replies whether there was one.
         7: Remove(value: Bytes) -> bool,
-        /// Removes all items that are not handed out.
+        /// Removes all items that are neither handed out nor dead.
         8: Clear() -> (),
         /// Returns a dead item to its place. Replies whether there was one.
         9: Revive(item: Index) -> bool,
@@ -86,6 +86,8 @@ pub enum Returned {
     SessionEnded,
     /// The patience of the queue was over.
     TooSlow,
+    /// The program stopped waiting before it saw the item. That does not count as an attempt.
+    Cancelled,
 }
 
 /// What a request gets.

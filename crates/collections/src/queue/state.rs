@@ -90,7 +90,10 @@ impl Resource for Queue {
         self.serve(cx);
     }
 
-    fn deletion_asked(&mut self, cx: &mut Context<'_>, _force: bool) -> Deletion {
+    fn deletion_asked(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion {
+        if !force && !self.in_hand.is_empty() {
+            return Deletion::InUse;
+        }
         let waiting: Vec<Caller> = self.takers.commands().chain(self.submitted.keys().copied()).collect();
         for request in waiting {
             decide(cx, request, Verdict::Refused(Refusal::Deleted));
@@ -166,6 +169,7 @@ impl Queue {
     fn take_back(&mut self, cx: &mut Context<'_>, taker: Caller, because: Returned) -> bool {
         let Some((place, mut item)) = self.release(cx, taker) else { return false };
         item.returned = Some(because);
+        item.attempts -= u32::from(because == Returned::Cancelled);
         if self.settings.attempts.is_some_and(|attempts| item.attempts >= attempts) {
             self.dead.insert(place, item);
             self.settle(cx, place, Outcome::Dead);
@@ -350,6 +354,10 @@ impl Answer<Dead> for Queue {
 impl Granting for Queue {
     type Grant = Given;
     type Leave = Leave;
+
+    fn cancel(request: Sequence) -> Leave {
+        Leave { request, because: Returned::Cancelled }
+    }
 
     fn told(event: QueueEvent) -> Option<GrantEvent<Given>> {
         match event {

@@ -4,6 +4,7 @@ use std::borrow::Borrow;
 use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use atomix_resource::grant::Wait;
 use atomix_resource::{
@@ -17,6 +18,10 @@ use super::handle::{DistributedQueue, encoded, read};
 use super::op::{Dead, Discard, Given, Inspect, Inspection, Outcome, Returned, Revive, Submit};
 use super::settings::QueueSettings;
 use super::state::Queue;
+
+/// When a task has failed this often, its worker pauses after each further attempt. Otherwise one bad task would fill the log.
+const QUICK_ATTEMPTS: u32 = 10;
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// A queue of tasks of the type `T`, which workers do. See [the module](crate::queue) for what it promises.
 ///
@@ -93,6 +98,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Does tasks, one after the other, until this future is dropped. For more of them side by side, call it several times.
     ///
     /// A task is done when `worker` has returned `Ok`. After an error it is handed out again, to any client.
+    /// From the tenth failed attempt of a task on, this worker pauses for a second after each.
     /// If the session of this client ends, the worker's future is dropped. A client that recovers goes on
     /// with the next task.
     ///
@@ -117,11 +123,16 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
                 },
                 Err(_) => Some(Returned::Unreadable),
             };
+            let pauses = because.is_some() && lease.attempts >= QUICK_ATTEMPTS;
             // After an error, the next request shows whether the client can go on.
             let _ = match because {
                 None => lease.done().await.map(drop),
                 Some(because) => lease.give_back(because).await,
             };
+            if pauses {
+                let session = self.0.queue.handle().session().clone();
+                session.sleep_until(session.now() + PAUSE).await;
+            }
         }
     }
 

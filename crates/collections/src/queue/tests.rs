@@ -363,6 +363,36 @@ fn an_item_that_does_not_decode_is_an_error_of_its_own() {
 }
 
 #[test]
+fn a_cancelled_request_uses_no_attempt() {
+    let session = loopback().session();
+    let tasks = ready(Numbers::open(&session, "/q", QueueSettings::default().attempts(1))).unwrap();
+    let queue: DistributedQueue<u8> = ready(DistributedQueue::open(&session, "/q")).unwrap();
+    {
+        let mut waiting = pin!(queue.take());
+        assert!(poll(&mut waiting).is_pending());
+        ready(tasks.submit(&7)).unwrap();
+    }
+    drop(queue.take());
+    let taken = ready(queue.take()).unwrap();
+    assert_eq!((*taken, taken.attempts(), taken.returned()), (7, 1, Some(Returned::Cancelled)));
+}
+
+#[test]
+fn a_worker_pauses_over_a_task_that_always_fails() {
+    let loopback = loopback();
+    let tasks =
+        ready(Numbers::open(&loopback.session(), "/q", QueueSettings::default().attempts(99))).unwrap();
+    ready(tasks.submit(&7)).unwrap();
+    let attempts = std::cell::Cell::new(0);
+    let mut work = pin!(tasks.work(async |_| Err(attempts.replace(attempts.get() + 1))));
+    for expected in [10, 11] {
+        assert!(poll(&mut work).is_pending());
+        assert_eq!(attempts.get(), expected);
+        loopback.advance(Duration::from_secs(1));
+    }
+}
+
+#[test]
 fn another_configuration_is_named() {
     let session = loopback().session();
     let _tasks = ready(Numbers::open(&session, "/q", settings())).unwrap();
@@ -382,7 +412,8 @@ fn a_deleted_queue_ends_all_that_waits() {
     let mut submitted = pin!(tasks.submit_and_wait(&1));
     let Poll::Ready(taken) = poll(&mut first) else { panic!("an item is there") };
     assert!(poll(&mut second).is_pending() && poll(&mut submitted).is_pending());
-    ready(delete(&bob, "/q", false)).unwrap();
+    ready(delete(&bob, "/q", false)).expect_err("a client has an item");
+    ready(delete(&bob, "/q", true)).unwrap();
     let deleted = || QueueError::Resource(ResourceError::Deleted);
     assert_eq!(ready(second).map(drop), Err(deleted()));
     assert_eq!(ready(submitted), Err(deleted()));

@@ -28,6 +28,11 @@ pub trait Granting: Resource + Apply<Self::Leave> {
     /// The command that ends a grant, or the wait for one. It names the request.
     type Leave: Operation<Reply: Send> + From<Sequence>;
 
+    /// Returns the command that ends a request whose grant the program has not seen.
+    fn cancel(request: Sequence) -> Self::Leave {
+        request.into()
+    }
+
     /// Returns the part of an event that concerns requests and grants, if there is one.
     fn told(event: Self::Event) -> Option<GrantEvent<Self::Grant>>;
 }
@@ -289,6 +294,8 @@ pub(super) trait AnyRequests: Send + Sync {
     fn leave(&self, request: Sequence) -> Pin<Box<dyn Future<Output = Result<(), ResourceError>> + Send>>;
     /// The same from a `Drop`.
     fn leave_detached(&self, request: Sequence);
+    /// Ends a request whose grant the program has not seen.
+    fn cancel(&self, request: Sequence);
     /// Ignores the verdict on a request.
     fn forget(&self, request: Sequence);
 }
@@ -321,6 +328,10 @@ impl<S: Granting> AnyRequests for InSession<S> {
 
     fn leave_detached(&self, request: Sequence) {
         self.handle.command_detached(&S::Leave::from(request));
+    }
+
+    fn cancel(&self, request: Sequence) {
+        self.handle.command_detached(&S::cancel(request));
     }
 
     fn forget(&self, request: Sequence) {
@@ -432,7 +443,7 @@ impl Request {
 impl Drop for Request {
     fn drop(&mut self) {
         if let Some(request) = self.decided() {
-            self.requests.leave_detached(request);
+            self.requests.cancel(request);
         }
     }
 }

@@ -216,7 +216,8 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         &self,
         mut decide: impl FnMut(Option<&Bytes>) -> Result<(Option<Option<Bytes>>, R), ValueError>,
     ) -> Result<R, ValueError> {
-        let mut held = self.handle.query(&Get {}, self.consistency).await?.1;
+        // If nothing is written, this read alone decides the result. So it must not be stale.
+        let mut held = self.handle.query(&Get {}, Consistency::Linearizable).await?.1;
         loop {
             let (write, result) = decide(held.as_ref().map(|held| &held.value))?;
             let Some(value) = write else { return Ok(result) };

@@ -243,3 +243,19 @@ fn a_value_that_was_written_without_a_new_field_is_equal() {
     assert_eq!(ready(new.replace_value(&1, &ada(0), &ada(2))), Ok(true));
     assert_eq!(ready(new.remove_value(&1, &ada(2))), Ok(true));
 }
+
+#[test]
+fn a_copy_that_failed_half_way_brings_no_removed_key_back() {
+    let session = loopback().session();
+    let open = |path| ready(DistributedMap::<u8, u8>::open(&session, path)).unwrap();
+    let (old, new) = (open("/old"), open("/new"));
+    let mut copying = ready(new.copy_from(&old)).unwrap();
+    ready(old.put(&1, &1)).unwrap();
+    let words: DistributedMap<u8, String> = ready(DistributedMap::open(&session, "/old")).unwrap();
+    ready(words.put(&2, "no number")).unwrap();
+    ready(copying.catch_up()).unwrap_err();
+    assert_eq!(ready(new.entries()), Ok(vec![(1, 1)]));
+    ready(old.clear()).unwrap();
+    ready(copying.finish()).unwrap();
+    assert_eq!(ready(new.entries()), Ok(vec![]));
+}
