@@ -1,6 +1,8 @@
 //! Three replicas over real sockets and files, and a map that survives their leader.
 
-use atomix::{DistributedMap, Error, Replica};
+use std::time::Duration;
+
+use atomix::{Consistency, DistributedLong, DistributedMap, Error, Replica};
 use atomix_tests::Cluster;
 
 type Map = DistributedMap<String, u64>;
@@ -67,6 +69,64 @@ async fn commands_take_effect_in_the_order_of_calls() {
         previous = Some(previous.map_or(0, |value| value + 1));
     }
     assert_eq!(map.get("counter").await.expect("answered"), Some(499));
+    // A version is the index of its write, so versions show the order across resources.
+    let other: Map = cluster.replica(0).atomix().map("/other").await.expect("the map opens");
+    let writes: Vec<_> = [&map, &other].into_iter().cycle().zip((0..100).map(|n| n.to_string())).collect();
+    let calls: Vec<_> = writes.iter().map(|(map, key)| map.put(key, &0)).collect();
+    for call in calls.into_iter().rev() {
+        call.await.expect("done");
+    }
+    let mut versions = Vec::new();
+    for (map, key) in &writes {
+        versions.push(map.get_versioned(key).await.expect("answered").expect("written").version);
+    }
+    assert!(versions.is_sorted(), "{versions:?}");
+}
+
+#[tokio::test]
+async fn replicas_and_clients_create_and_list_resources() -> Result<(), Error> {
+    let cluster = Cluster::in_memory(3).await;
+    let client = cluster.client().await?;
+    for server in 0..3 {
+        cluster.replica(server).atomix().long(&format!("/app/{server}")).await?.set(7).await?;
+    }
+    let (set, pairs) = (client.set::<u8>("/app/set").await?, client.multimap::<u8, u8>("/pairs").await?);
+    assert!(set.is_empty().await? && set.add(&1).await? && !set.is_empty().await?);
+    assert!(pairs.put(&1, &2).await? && !pairs.is_empty().await?);
+    assert_eq!(client.keys("/app").await?.len(), 4);
+    assert_eq!(client.keys_of::<DistributedLong>("/").await?, ["/app/0", "/app/1", "/app/2"]);
+    cluster.replica(1).atomix().multimap::<u8, u8>("/pairs").await?.clear().await?;
+    assert!(pairs.is_empty().await?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn handles_with_options_share_their_resource() -> Result<(), Error> {
+    let cluster = Cluster::in_memory(3).await;
+    let map = map(cluster.replica(0)).await;
+    for (value, consistency) in [(1, Consistency::Sequential), (2, Consistency::Causal)] {
+        map.put("kept", &value).await?;
+        assert_eq!(map.with_consistency(consistency).get("kept").await?, Some(value));
+    }
+    let ttl = Duration::from_millis(10);
+    map.put("replaced", &0).await?;
+    let mut changes = map.with_queue(16).watch().await?;
+    map.with_ttl(ttl).replace("replaced", &1).await?;
+    map.with_ttl(ttl).put_if_absent("absent", &1).await?;
+    map.put_for("put", &1, ttl).await?;
+    // Three writes, and three entries that expire.
+    for _ in 0..6 {
+        changes.next().await?;
+    }
+    assert_eq!(map.entries().await?, [("kept".to_owned(), 2)]);
+    let pairs = cluster.replica(0).atomix().multimap::<u8, u8>("/pairs").await?;
+    let mut changes = pairs.watch().await?;
+    pairs.with_ttl(ttl).put(&1, &2).await?;
+    for _ in 0..2 {
+        changes.next().await?;
+    }
+    assert!(pairs.is_empty().await?);
+    Ok(())
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Workers of a task queue, while workers and the leader are killed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::env;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,6 +31,8 @@ struct Tally {
     next: AtomicU64,
     /// Those whose submission was answered.
     submitted: Mutex<Vec<u64>>,
+    /// Those whose work a worker has completed.
+    done: Mutex<BTreeSet<u64>>,
     /// Why each task was handed out: `None` for the first time.
     runs: Mutex<BTreeMap<u64, Vec<Option<Returned>>>>,
 }
@@ -90,6 +92,7 @@ async fn work(client: Atomix, tally: Arc<Tally>) {
                 };
                 tally.runs.lock().expect("no panic").entry(*task).or_default().push(task.returned());
                 sleep(WORK).await;
+                tally.done.lock().expect("no panic").insert(*task);
                 let _ = task.done().await;
             }
         });
@@ -137,7 +140,8 @@ async fn each_task_is_done_and_again_only_for_a_reason() {
             kills[0] += 1;
         }
     }
-    let dead = queue.dead().await.expect("answered").len();
+    let dead = queue.dead().await.expect("answered");
+    let dead: Vec<u64> = dead.into_iter().map(|dead| dead.task.expect("a number")).collect();
     workers.into_iter().chain([submitter]).for_each(Runtime::shutdown_background);
     let (submitted, runs) = (tally.submitted.lock().expect("no panic"), tally.runs.lock().expect("no panic"));
     let mut reasons: BTreeMap<String, u64> = BTreeMap::new();
@@ -148,18 +152,19 @@ async fn each_task_is_done_and_again_only_for_a_reason() {
             *reasons.entry(format!("{because:?}")).or_default() += 1;
         }
     }
-    let lost = submitted.iter().filter(|task| !runs.contains_key(task)).count();
+    let done = tally.done.lock().expect("no panic");
+    let lost: Vec<_> = submitted.iter().filter(|task| !done.contains(task) && !dead.contains(task)).collect();
     let twice = runs.values().filter(|runs| runs.len() > 1).count();
     println!(
-        "{count} tasks in {:?}: {} submitted for certain, {} run",
+        "{count} tasks in {:?}: {} submitted for certain, {} done",
         began.elapsed(),
         submitted.len(),
-        runs.len()
+        done.len()
     );
     println!(
-        "killed: {} workers, {} leaders; {twice} tasks run again: {reasons:?}; {dead} dead",
+        "killed: {} workers, {} leaders; {twice} tasks run again: {reasons:?}; dead: {dead:?}",
         kills[0], kills[1]
     );
-    assert!(lost <= dead, "{lost} tasks are lost");
+    assert!(lost.is_empty(), "tasks are lost: {lost:?}");
     assert!(submitted.len() as u64 > count * 9 / 10, "most submissions are answered");
 }
