@@ -21,7 +21,6 @@
 //! ```
 
 use std::borrow::Borrow;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

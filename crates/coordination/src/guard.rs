@@ -1,7 +1,6 @@
 //! Guards of locks, shares, permits and leaderships.
 
 use std::fmt;
-use std::future::Future;
 use std::time::Duration;
 
 use atomix_resource::fencing::{Fencing, FencingToken};

@@ -1,6 +1,5 @@
 //! How long a request waits for its grant.
 
-use std::future::Future;
 use std::time::Duration;
 
 use atomix_resource::grant::{Denied, Refusal, Wait};

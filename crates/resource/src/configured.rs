@@ -1,7 +1,6 @@
 //! Resources that are created with a configuration.
 
 use std::fmt::Display;
-use std::future::Future;
 use std::sync::Arc;
 
 use atomix_protocol::client::Consistency;

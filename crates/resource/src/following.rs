@@ -1,7 +1,7 @@
 //! The client side of a watch: the present value first, and then each later one.
 
 use std::fmt;
-use std::future::{Future, poll_fn};
+use std::future::{poll_fn};
 use std::task::{Context, Poll, ready};
 
 use atomix_protocol::{Index, Sequence, limits};

@@ -5,7 +5,6 @@
 //! operation still takes effect.
 
 use std::fmt;
-use std::future::Future;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;

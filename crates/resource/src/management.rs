@@ -1,6 +1,5 @@
 //! Deleting a resource, looking up its kind, and listing what exists. This works for resources of any kind.
 
-use std::future::Future;
 use std::sync::Arc;
 
 use atomix_protocol::client::Consistency;

@@ -1,6 +1,5 @@
 //! Where a resource is open: in one session, or in each session of a client that recovers (S14).
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Kinds that a newer kind replaces.
 
-use std::future::Future;
 use std::sync::Arc;
 
 use atomix_protocol::envelope::Sharing;

@@ -1,7 +1,6 @@
 //! The interface between a resource's handle and its session.
 
 use std::fmt;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::future::Future;
 
 use atomix_resource::OrdMap;
 use bytes::Bytes;

@@ -1,7 +1,6 @@
 //! Writes that depend on the value before. The client reads, decides, and writes if the entry has not changed meanwhile.
 
 use std::borrow::Borrow;
-use std::future::Future;
 
 use atomix_resource::Consistency;
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! The open resource behind a map: a [`Table`], or a map that the first release created.
 
-use std::future::{Future, ready};
+use std::future::{ready};
 use std::pin::Pin;
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Ranges of keys, and the entries of a range.
 
 use std::fmt;
-use std::future::{Future, poll_fn};
+use std::future::{poll_fn};
 use std::ops::{
     Bound, Range as HalfOpen, RangeBounds, RangeFrom, RangeFull, RangeInclusive, RangeTo, RangeToInclusive,
 };

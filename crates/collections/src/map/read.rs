@@ -1,7 +1,6 @@
 //! The methods that read a map.
 
 use std::borrow::Borrow;
-use std::future::Future;
 use std::pin::Pin;
 
 use atomix_resource::ResourceError;

@@ -1,6 +1,5 @@
 //! How writes are submitted, and what they return.
 
-use std::future::Future;
 use std::marker::PhantomData;
 use std::pin::Pin;
 

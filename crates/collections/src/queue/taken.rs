@@ -1,7 +1,6 @@
 //! An item that this program has taken out of a queue.
 
 use std::fmt;
-use std::future::Future;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;

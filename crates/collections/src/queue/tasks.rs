@@ -2,7 +2,6 @@
 
 use std::borrow::Borrow;
 use std::convert::Infallible;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! The handle of an election.
 
-use std::future::Future;
 use std::sync::Arc;
 
 use atomix_resource::grant::{Pending, Requests};

@@ -1,7 +1,6 @@
 //! The handle of a group.
 
 use std::fmt;
-use std::future::Future;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;

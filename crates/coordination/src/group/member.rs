@@ -1,7 +1,6 @@
 //! A member of a group, and the calls that send it tasks.
 
 use std::fmt;
-use std::future::Future;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! The handle of a read-write lock.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! The handle of a semaphore.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! The place of this client on a bus, also through recoveries.
 
-use std::future::Future;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! The handle of a topic.
 
 use std::fmt;
-use std::future::Future;
 use std::marker::PhantomData;
 use std::sync::Arc;
 

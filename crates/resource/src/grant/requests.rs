@@ -1,7 +1,7 @@
 //! Requests for a grant, from the call until the grant is there or the call has ended (L4).
 
 use std::fmt;
-use std::future::{Future, pending, ready};
+use std::future::{pending, ready};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -1,6 +1,5 @@
 //! The handle of an id generator.
 
-use std::future::Future;
 use std::ops::Range;
 use std::sync::Arc;
 

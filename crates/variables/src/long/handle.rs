@@ -1,6 +1,5 @@
 //! The handle of a number.
 
-use std::future::Future;
 use std::sync::Arc;
 
 use atomix_resource::{

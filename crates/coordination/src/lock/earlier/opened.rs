@@ -1,6 +1,5 @@
 //! An open lock of either kind, and the names of the first release.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
