@@ -231,14 +231,9 @@ impl<T: DeserializeOwned> Stream for SetStream<T> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
-            match ready!(Pin::new(&mut self.0).poll_next(cx)) {
-                None => return Poll::Ready(None),
-                Some(Err(end)) => return Poll::Ready(Some(Err(end))),
-                Some(Ok(change)) => {
-                    if let Some(change) = changed(change) {
-                        return Poll::Ready(Some(Ok(change)));
-                    }
-                }
+            let Some(change) = ready!(Pin::new(&mut self.0).poll_next(cx)) else { return Poll::Ready(None) };
+            if let Some(change) = change.map(changed).transpose() {
+                return Poll::Ready(Some(change));
             }
         }
     }

@@ -8,19 +8,19 @@ use std::task::{Context, Poll, ready};
 use std::vec;
 
 use atomix_resource::stream::{EventStream, StreamEnd};
-use atomix_resource::{Call, Index, NotDone, ResourceError};
+use atomix_resource::{Call, Index};
 use bytes::Bytes;
 use futures_core::Stream;
 use serde::de::DeserializeOwned;
-use thiserror::Error;
 
-use super::error::{MapError, Unreadable};
+use super::dispatch::Received;
+use super::error::WatchEnd;
 #[cfg(doc)]
 use super::handle::DistributedMap;
 use super::handle::{Versioned, example};
 use super::op::{Entry, MapEvent, Page, Version};
 use super::read::read_pair;
-use super::watch::{Received, Registration};
+use super::watch::Registration;
 use crate::encoding::Encoding;
 
 /// A change of a map, or an entry that [`MapStream::current_first`] adds.
@@ -64,58 +64,6 @@ pub enum MapChange<K, V> {
         /// Version of the removal.
         version: Version,
     },
-}
-
-/// Why a stream of changes has ended.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum WatchEnd {
-    /// The program took changes too slowly, so changes are missing from here on. To continue, watch again,
-    /// with [`current_first`](MapStream::current_first).
-    #[error("lagged behind: changes are missing")]
-    Lagged,
-    /// The session has ended.
-    #[error("the session has ended")]
-    SessionEnded,
-    /// The map was deleted.
-    #[error("the map was deleted")]
-    Deleted,
-    /// Not an end: one entry does not decode as the types of this map. The stream continues with the next
-    /// change.
-    #[error(transparent)]
-    Unreadable(Unreadable),
-    /// A change does not decode as the types of this stream. Only streams of maps of the first release end
-    /// with this.
-    #[error("a change does not decode as the expected types")]
-    Undecodable,
-    /// The current entries could not be read. [`current_first`](MapStream::current_first) needs them.
-    #[error("the current entries could not be read: {0}")]
-    Unread(ResourceError),
-}
-
-impl From<MapError> for WatchEnd {
-    fn from(error: MapError) -> Self {
-        match error {
-            MapError::Unreadable(unreadable) => WatchEnd::Unreadable(unreadable),
-            MapError::Resource(error) => error.into(),
-            // Only writes and registrations are refused, and no stream is made of a range that the servers do not know.
-            MapError::Refused(_) | MapError::Fenced(_) | MapError::Occupied(_) | MapError::EarlierMap(_) => {
-                WatchEnd::Undecodable
-            }
-        }
-    }
-}
-
-impl From<ResourceError> for WatchEnd {
-    fn from(error: ResourceError) -> Self {
-        match error {
-            ResourceError::Undecodable => WatchEnd::Undecodable,
-            ResourceError::Lagged => WatchEnd::Lagged,
-            ResourceError::Deleted => WatchEnd::Deleted,
-            ResourceError::NotDone(NotDone::SessionEnded | NotDone::Recovering) => WatchEnd::SessionEnded,
-            other => WatchEnd::Unread(other),
-        }
-    }
 }
 
 /// The changes of a map or of one key, in the order of the log. [`DistributedMap::watch`] and

@@ -1,13 +1,11 @@
 //! Errors of maps and of single entries.
 
-use atomix_resource::ResourceError;
 use atomix_resource::encoding::EncodingError;
 use atomix_resource::fencing::FenceRefusal;
+use atomix_resource::{NotDone, ResourceError};
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-#[cfg(doc)]
-use super::handle::DistributedMap;
 use super::op::{Entry, MapRefusal, Version};
 use crate::encoding::Encoding;
 
@@ -24,7 +22,7 @@ pub enum MapError {
     /// An entry does not decode as the types of this map. A write that returns this was done.
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
-    /// The key has an entry, which does not decode as the types of this map. [`DistributedMap::put_if_absent`] has written nothing.
+    /// The key has an entry, which does not decode as the types of this map. [`DistributedMap::put_if_absent`](super::DistributedMap::put_if_absent) has written nothing.
     #[error("not done: {0}")]
     Occupied(Unreadable),
     /// The first release has created the map at this path. Its servers know no ranges and no time to live.
@@ -64,7 +62,7 @@ impl Unreadable {
         &self.value
     }
 
-    /// The version of the entry, for [`DistributedMap::remove_if`] and [`DistributedMap::replace_if`].
+    /// The version of the entry, for [`DistributedMap::remove_if`](super::DistributedMap::remove_if) and [`DistributedMap::replace_if`](super::DistributedMap::replace_if).
     #[must_use]
     pub fn version(&self) -> Version {
         self.version
@@ -111,5 +109,57 @@ impl MapError {
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         matches!(self, MapError::Resource(error) if error.is_unknown())
+    }
+}
+
+/// Why a stream of changes has ended.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum WatchEnd {
+    /// The program took changes too slowly, so changes are missing from here on. To continue, watch again,
+    /// with [`current_first`](super::MapStream::current_first).
+    #[error("lagged behind: changes are missing")]
+    Lagged,
+    /// The session has ended.
+    #[error("the session has ended")]
+    SessionEnded,
+    /// The map was deleted.
+    #[error("the map was deleted")]
+    Deleted,
+    /// Not an end: one entry does not decode as the types of this map. The stream continues with the next
+    /// change.
+    #[error(transparent)]
+    Unreadable(Unreadable),
+    /// A change does not decode as the types of this stream. Only streams of maps of the first release end
+    /// with this.
+    #[error("a change does not decode as the expected types")]
+    Undecodable,
+    /// The current entries could not be read. [`current_first`](super::MapStream::current_first) needs them.
+    #[error("the current entries could not be read: {0}")]
+    Unread(ResourceError),
+}
+
+impl From<MapError> for WatchEnd {
+    fn from(error: MapError) -> Self {
+        match error {
+            MapError::Unreadable(unreadable) => WatchEnd::Unreadable(unreadable),
+            MapError::Resource(error) => error.into(),
+            // Only writes and registrations are refused, and no stream is made of a range that the servers do not know.
+            MapError::Refused(_) | MapError::Fenced(_) | MapError::Occupied(_) | MapError::EarlierMap(_) => {
+                WatchEnd::Undecodable
+            }
+        }
+    }
+}
+
+impl From<ResourceError> for WatchEnd {
+    fn from(error: ResourceError) -> Self {
+        match error {
+            ResourceError::Undecodable => WatchEnd::Undecodable,
+            ResourceError::Lagged => WatchEnd::Lagged,
+            ResourceError::Deleted => WatchEnd::Deleted,
+            ResourceError::NotDone(NotDone::SessionEnded | NotDone::Recovering) => WatchEnd::SessionEnded,
+            other => WatchEnd::Unread(other),
+        }
     }
 }

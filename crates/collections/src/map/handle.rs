@@ -13,6 +13,7 @@ use atomix_resource::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::dispatch::Watching;
 use super::earlier::MapState;
 use super::error::MapError;
 #[cfg(doc)]
@@ -20,7 +21,6 @@ use super::op::MapRefusal;
 use super::op::Version;
 use super::opened::Opened;
 use super::range::KeyRange;
-use super::watch::Watching;
 use crate::table::When;
 
 /// Makes a complete doc example out of some lines. The lines can use an empty `map` over a loop-back session.
@@ -410,7 +410,12 @@ impl<K, V> ResourceHandle for DistributedMap<K, V> {
         sharing: Sharing,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<K, V> {
         let opening = Replaced::open(session, path, sharing);
-        async move { opening.await.map(|opened| Opened::from(opened).into()) }
+        async move {
+            Ok(match opening.await? {
+                Replaced::Current(table) => Opened::Table(table).into(),
+                Replaced::Earlier(map) => Opened::Earlier(map).into(),
+            })
+        }
     }
 }
 

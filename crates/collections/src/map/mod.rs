@@ -115,6 +115,7 @@
 
 mod changes;
 mod copying;
+mod dispatch;
 pub(crate) mod earlier;
 mod error;
 mod exchange;
@@ -130,10 +131,10 @@ mod write;
 
 use atomix_resource::Handle;
 
-pub use self::changes::{MapChange, MapStream, WatchEnd};
+pub use self::changes::{MapChange, MapStream};
 pub use self::copying::Copying;
 pub use self::earlier::{MapState, op};
-pub use self::error::{MapError, Unreadable};
+pub use self::error::{MapError, Unreadable, WatchEnd};
 pub use self::handle::{DistributedMap, Versioned};
 pub use self::op::{MapRefusal, Version};
 pub use self::range::{Entries, KeyRange, Prefix};

@@ -1,20 +1,19 @@
 //! The open resource behind a map: a [`Table`], or a map that the first release created.
 
-use std::future::{ready};
+use std::future::ready;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use atomix_resource::fencing::{Fenceable, Fenced, FencingToken};
 use atomix_resource::{
-    Apply, Call, Consistency, Handle, Index, Renewed, Replaced, Resource, ResourceError, Sequence,
-    Subscription,
+    Apply, Call, Consistency, Handle, Index, Renewed, Resource, ResourceError, Sequence, Subscription,
 };
 use bytes::Bytes;
 
+use super::dispatch::Watching;
 use super::earlier::{MapState, op};
 use super::error::MapError;
 use super::op::{Entry, MapEvent, MapRefusal, Page};
-use super::watch::Watching;
 use crate::encoding::Encoding;
 use crate::table::op::{self as table, Range, RemoveRange, Scope, Write};
 use crate::table::{Span, Table, When, Written};
@@ -26,15 +25,6 @@ pub(super) enum Opened {
     Table(Handle<Table>),
     /// A map that the first release created.
     Earlier(Handle<MapState>),
-}
-
-impl From<Replaced<Table, MapState>> for Opened {
-    fn from(opened: Replaced<Table, MapState>) -> Self {
-        match opened {
-            Replaced::Current(table) => Opened::Table(table),
-            Replaced::Earlier(map) => Opened::Earlier(map),
-        }
-    }
 }
 
 /// The future of a submitted write.

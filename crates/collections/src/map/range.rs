@@ -1,7 +1,7 @@
 //! Ranges of keys, and the entries of a range.
 
 use std::fmt;
-use std::future::{poll_fn};
+use std::future::poll_fn;
 use std::ops::{
     Bound, Range as HalfOpen, RangeBounds, RangeFrom, RangeFull, RangeInclusive, RangeTo, RangeToInclusive,
 };
@@ -141,7 +141,8 @@ impl<T> Entries<T> {
     /// # Errors
     /// The first error of [`Entries::next`].
     pub fn all(mut self) -> impl Future<Output = Result<Vec<T>, MapError>> + Send + use<T> {
-        self.begin();
+        // After an error, `poll` begins again and reports it.
+        let _ = self.begin();
         async move {
             let mut all = Vec::new();
             while let Some(entry) = poll_fn(|cx| self.poll(cx)).await {
@@ -152,16 +153,10 @@ impl<T> Entries<T> {
     }
 
     /// Asks for the next page.
-    fn begin(&mut self) -> Option<MapError> {
-        let asked = match &self.range {
-            Ok(range) => self.opened.page(range, self.last.as_ref(), self.consistency),
-            Err(error) => Err(error.clone().into()),
-        };
-        match asked {
-            Ok(page) => self.reading = Some(page),
-            Err(error) => return Some(error),
-        }
-        None
+    fn begin(&mut self) -> Result<(), MapError> {
+        let range = self.range.as_ref().map_err(Clone::clone)?;
+        self.reading = Some(self.opened.page(range, self.last.as_ref(), self.consistency)?);
+        Ok(())
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<T, MapError>>> {
@@ -180,7 +175,7 @@ impl<T> Entries<T> {
                 return Poll::Ready(None);
             }
             if self.reading.is_none()
-                && let Some(error) = self.begin()
+                && let Err(error) = self.begin()
             {
                 self.is_over = true;
                 return Poll::Ready(Some(Err(error)));
