@@ -6,7 +6,7 @@ use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use atomix_protocol::{ClusterTime, Index, InstanceId, ResourceId, Sequence, SessionId};
-use atomix_session::TimerId;
+use atomix_session::{TimerId, Timers};
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use rand::rngs::Xoshiro256PlusPlus;
@@ -21,8 +21,7 @@ use crate::encoding::Encoding;
 pub(crate) trait Applying: fmt::Debug {
     fn index(&self) -> Index;
     fn time(&self) -> ClusterTime;
-    fn set_timer(&mut self, deadline: ClusterTime) -> TimerId;
-    fn cancel_timer(&mut self, timer: TimerId) -> bool;
+    fn timers(&mut self) -> &mut Timers;
     fn publish(&mut self, to: Vec<(SessionId, InstanceId)>, body: Bytes);
     fn publish_optional(
         &mut self,
@@ -43,12 +42,8 @@ impl Applying for atomix_session::Context<'_> {
         atomix_session::Context::time(self)
     }
 
-    fn set_timer(&mut self, deadline: ClusterTime) -> TimerId {
-        self.timers().set(deadline)
-    }
-
-    fn cancel_timer(&mut self, timer: TimerId) -> bool {
-        self.timers().cancel(timer)
+    fn timers(&mut self) -> &mut Timers {
+        atomix_session::Context::timers(self)
     }
 
     fn publish(&mut self, to: Vec<(SessionId, InstanceId)>, body: Bytes) {
@@ -182,7 +177,7 @@ impl Context<'_> {
 
     /// Sets a timer of this resource. It fires once cluster time has reached `deadline`, never before.
     pub fn set_timer(&mut self, deadline: ClusterTime) -> TimerId {
-        let timer = self.entry.set_timer(deadline);
+        let timer = self.entry.timers().set(deadline);
         self.timers.insert(timer, self.resource);
         timer
     }
@@ -199,7 +194,7 @@ impl Context<'_> {
             return false;
         }
         self.timers.remove(&timer);
-        self.entry.cancel_timer(timer)
+        self.entry.timers().cancel(timer)
     }
 
     /// Returns a random number generator that gives the same numbers on every replica. Its seed is the index

@@ -1,7 +1,7 @@
 //! The client side of a watch: the present value first, and then each later one.
 
 use std::fmt;
-use std::future::{poll_fn};
+use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
 use atomix_protocol::{Index, Sequence, limits};
@@ -131,8 +131,9 @@ impl<T: Send + 'static> Following<T> {
 
 /// A registered watch. Dropping it ends the watch.
 pub(crate) struct Watch {
+    /// Sends the command that ends the watch. Fields drop in order, so this precedes the end of the events.
+    _end: Subscription,
     _events: Subscription,
-    end: Option<Box<dyn FnOnce() + Send + Sync>>,
 }
 
 impl Watch {
@@ -156,15 +157,7 @@ impl Watch {
                 handle.command_detached(&U::from(watch));
             }
         };
-        (Watch { _events: events, end: Some(Box::new(end)) }, call)
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        if let Some(end) = self.end.take() {
-            end();
-        }
+        (Watch { _end: Subscription::new(end), _events: events }, call)
     }
 }
 

@@ -173,16 +173,12 @@ impl<'d> EnumAccess<'d> for Variant<'_> {
     }
 }
 
-impl<'d> Variant<'_> {
+impl Variant<'_> {
     fn content<T>(self, read: impl FnOnce(Probe<'_>) -> Result<T, Error>) -> Result<T, Error> {
         let mut content = String::new();
         let value = read(Probe { outline: self.probe.outline, content: &mut content });
         self.probe.outline.note(self.key, self.index, content);
         value
-    }
-
-    fn fields<V: Visitor<'d>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
-        self.content(|probe| visitor.visit_seq(probe.elements(None, length)))
     }
 }
 
@@ -198,7 +194,7 @@ impl<'d> VariantAccess<'d> for Variant<'_> {
     }
 
     fn tuple_variant<V: Visitor<'d>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
-        self.fields(length, visitor)
+        self.content(|probe| visitor.visit_seq(probe.elements(None, length)))
     }
 
     fn struct_variant<V: Visitor<'d>>(

@@ -81,32 +81,6 @@ impl Registry {
         self
     }
 
-    /// Returns whether the state holds no instance, no timer and no ended session.
-    #[cfg(test)]
-    pub(crate) fn has_no_session_state(&self) -> bool {
-        let State {
-            resources: _,
-            paths: _,
-            alive: _,
-            instances,
-            opened,
-            shared,
-            openings,
-            users,
-            timers,
-            ending,
-            stopped: _,
-            tracer: _,
-        } = &self.state;
-        instances.is_empty()
-            && openings.is_empty()
-            && users.is_empty()
-            && opened.is_empty()
-            && shared.is_empty()
-            && timers.is_empty()
-            && ending.is_empty()
-    }
-
     fn open(&mut self, cx: &EntryContext<'_>, session: SessionId, open: &OpenResource) -> OpenReply {
         if !is_valid_path(&open.path) {
             return OpenReply::BadPath;

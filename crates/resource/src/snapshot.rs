@@ -14,13 +14,6 @@ use serde::de::DeserializeOwned;
 
 use crate::encoding::{self, Encoding, EncodingError};
 
-/// A part that was read from a snapshot.
-pub(crate) struct Part {
-    name: String,
-    version: u16,
-    body: Bytes,
-}
-
 /// Writes a part: its length, its name and version, and its body. `body` is called twice, and must write the
 /// same bytes both times.
 pub(crate) fn write_part(
@@ -37,22 +30,15 @@ pub(crate) fn write_part(
     body(out)
 }
 
-/// Reads the next part.
-pub(crate) fn read_part(bytes: &mut Bytes) -> Result<Part, RestoreError> {
+/// Takes the next part, which must have this name. Returns its version and its body.
+pub(crate) fn read_part(name: &str, bytes: &mut Bytes) -> Result<(u16, Bytes), RestoreError> {
     let part = take_part(bytes).map_err(|error| RestoreError(format!("part: {error}")))?;
-    let ((name, version), body) = codec::take_from_bytes::<(String, u16)>(&part)
+    let ((found, version), body) = codec::take_from_bytes::<(String, u16)>(&part)
         .map_err(|error| RestoreError(format!("header of a part: {error}")))?;
-    Ok(Part { name, version, body })
-}
-
-impl Part {
-    /// Returns the version and body, if the part has this name.
-    pub(crate) fn named(self, name: &str) -> Result<(u16, Bytes), RestoreError> {
-        if self.name != name {
-            return Err(RestoreError(format!("found part {:?} instead of {name:?}", self.name)));
-        }
-        Ok((self.version, self.body))
+    if found != name {
+        return Err(RestoreError(format!("found part {found:?} instead of {name:?}")));
     }
+    Ok((version, body))
 }
 
 /// Writes a value in its postcard form.
@@ -168,7 +154,7 @@ mod tests {
         let bytes = part("ab", 3, &[7, 8, 9]);
         assert_eq!(bytes[..], [7, 0, 0, 0, 0, 0, 0, 0, 2, b'a', b'b', 3, 7, 8, 9]);
         let mut rest = bytes;
-        let (version, body) = read_part(&mut rest).unwrap().named("ab").unwrap();
+        let (version, body) = read_part("ab", &mut rest).unwrap();
         assert_eq!((version, &body[..], rest.len()), (3, &[7, 8, 9][..], 0));
     }
 
@@ -176,9 +162,9 @@ mod tests {
     fn a_truncated_or_misnamed_part_is_refused() {
         let whole = part("ab", 3, &[]);
         for end in 0..whole.len() {
-            assert!(read_part(&mut whole.slice(..end)).is_err(), "cut at {end}");
+            assert!(read_part("ab", &mut whole.slice(..end)).is_err(), "cut at {end}");
         }
-        assert!(read_part(&mut whole.clone()).unwrap().named("b").is_err());
+        assert!(read_part("b", &mut whole.clone()).is_err());
     }
 
     #[test]

@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use atomix_protocol::envelope::Sharing;
 use atomix_protocol::question::{List, Listed};
-use atomix_protocol::{InstanceId, ResourceId, SessionId, codec};
-use atomix_session::{Context as EntryContext, RestoreError, SnapshotSource, TimerId};
+use atomix_protocol::stop::{ResumeReply, revision_of};
+use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
+use atomix_session::{Context as EntryContext, RestoreError, Slice, SnapshotSource, TimerId};
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use serde::de::DeserializeOwned;
@@ -20,7 +21,7 @@ use crate::machine::{AnyMachine, Kind, Machine, unshared};
 use crate::path::is_valid_path;
 use crate::resource::kind_name;
 use crate::snapshot::{read_exact, read_part, write_part, write_value};
-use crate::stopped::{Changed, Stopped, guarded, is_guarded, reason};
+use crate::stopped::{Changed, Notification, Stopped, guarded, is_guarded, reason};
 use crate::trace::{Tracer, is_traced};
 
 /// Most resources that one answer lists.
@@ -294,20 +295,20 @@ impl SnapshotSource for State {
 
 impl State {
     pub(crate) fn read(kinds: &BTreeMap<&'static str, Kind>, mut bytes: Bytes) -> Result<Self, RestoreError> {
-        let instances = read_ordered::<InstanceId, Instance>(INSTANCES, &mut bytes)?;
-        let timers = read_ordered(TIMERS, &mut bytes)?;
-        let ending = read_ordered(ENDING, &mut bytes)?;
+        let Ordered::<InstanceId, Instance>(instances) = read_one(INSTANCES, &mut bytes)?;
+        let Ordered(timers) = read_one(TIMERS, &mut bytes)?;
+        let Ordered(ending) = read_one(ENDING, &mut bytes)?;
         let mut state = State { timers, ending, ..State::default() };
         let count: u64 = read_one(RESOURCES, &mut bytes)?;
         for _ in 0..count {
-            let (version, body) = read_part(&mut bytes)?.named(RESOURCE)?;
+            let (version, body) = read_part(RESOURCE, &mut bytes)?;
             state.read_resource(kinds, version, &body)?;
         }
         if has_next(OPENINGS, &bytes) {
-            state.openings = read_ordered(OPENINGS, &mut bytes)?;
+            Ordered(state.openings) = read_one(OPENINGS, &mut bytes)?;
         }
         if has_next(STOPPED, &bytes) {
-            state.stopped = read_ordered(STOPPED, &mut bytes)?;
+            Ordered(state.stopped) = read_one(STOPPED, &mut bytes)?;
         }
         if !bytes.is_empty() {
             return Err(RestoreError("bytes are left over after the last part".into()));
@@ -347,24 +348,75 @@ impl State {
 
 /// Whether the next part has this name.
 fn has_next(name: &str, bytes: &Bytes) -> bool {
-    read_part(&mut bytes.clone()).is_ok_and(|part| part.named(name).is_ok())
-}
-
-fn read_ordered<K, V>(name: &str, bytes: &mut Bytes) -> Result<OrdMap<K, V>, RestoreError>
-where
-    K: Ord + Clone + Serialize + for<'de> Deserialize<'de>,
-    V: Clone + Serialize + for<'de> Deserialize<'de>,
-{
-    let Ordered(map) = read_one(name, bytes)?;
-    Ok(map)
+    read_part(name, &mut bytes.clone()).is_ok()
 }
 
 fn read_one<T: Serialize + DeserializeOwned>(name: &str, bytes: &mut Bytes) -> Result<T, RestoreError> {
-    let (version, body) = read_part(bytes)?.named(name)?;
+    let (version, body) = read_part(name, bytes)?;
     if version != VERSION {
         return Err(RestoreError(format!(
             "part {name} has version {version}, but this binary reads version {VERSION}"
         )));
     }
     read_exact(&body).map_err(|reason| RestoreError(format!("part {name}: {reason}")))
+}
+
+impl State {
+    /// Stops a resource.
+    pub(crate) fn stop(
+        &mut self,
+        entry: &EntryContext<'_>,
+        resource: ResourceId,
+        since: Option<Index>,
+        is_logged: bool,
+        reason: String,
+    ) {
+        let Some(slot) = self.resources.get(&resource) else { return };
+        let revision = entry.level(&revision_of(slot.kind));
+        let stopped = Stopped { reason, since, is_logged, revision, missed: Vec::new() };
+        self.stopped.insert(resource, stopped);
+    }
+
+    /// Notifies a resource. For a stopped resource, keeps the notification until it is resumed.
+    pub(crate) fn notify(
+        &mut self,
+        entry: &mut EntryContext<'_>,
+        resource: ResourceId,
+        notification: Notification,
+    ) -> Slice {
+        let result = self.change(entry, resource, |machine: &mut dyn Machine, mut context: Context<'_>| {
+            match notification {
+                Notification::Timer(timer) => {
+                    machine.fire_timer(&mut context, timer);
+                    Slice::Done
+                }
+                Notification::End(session) => machine.end_session(&mut context, session),
+            }
+        });
+        match result {
+            Changed::Done(slice) => {
+                // The notification may have ended the last state that kept an unused resource.
+                if !self.users.contains_key(&resource) {
+                    self.remove_idle(resource);
+                }
+                slice
+            }
+            Changed::Missing => Slice::Done,
+            Changed::Stopped(_) => {
+                if let Some(stopped) = self.stopped.get_mut(&resource) {
+                    stopped.missed.push(notification);
+                }
+                Slice::Done
+            }
+        }
+    }
+
+    /// Resumes a stopped resource, and delivers the notifications that it missed.
+    pub(crate) fn resume(&mut self, entry: &mut EntryContext<'_>, resource: ResourceId) -> ResumeReply {
+        let missed = self.stopped.remove(&resource).map(|stopped| stopped.missed);
+        for notification in missed.into_iter().flatten() {
+            while self.notify(entry, resource, notification) == Slice::More {}
+        }
+        if self.stopped.contains_key(&resource) { ResumeReply::StoppedAgain } else { ResumeReply::Resumed }
+    }
 }

@@ -8,14 +8,9 @@
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use atomix_protocol::stop::{ResumeReply, revision_of};
-use atomix_protocol::{Index, ResourceId, SessionId};
-use atomix_session::{Context as EntryContext, Slice, TimerId};
+use atomix_protocol::{Index, SessionId};
+use atomix_session::TimerId;
 use serde::{Deserialize, Serialize};
-
-use crate::context::Context;
-use crate::machine::Machine;
-use crate::state::State;
 
 /// Longest reason, in characters.
 const REASON: usize = 1_000;
@@ -74,64 +69,4 @@ fn message_of(panic: &(dyn Any + Send)) -> &str {
 /// Returns the error for operations after a panic at this entry.
 pub(crate) fn reason(index: Index, message: &str) -> String {
     format!("the resource has stopped: its code panicked at entry {index}: {message}")
-}
-
-impl State {
-    /// Stops a resource.
-    pub(crate) fn stop(
-        &mut self,
-        entry: &EntryContext<'_>,
-        resource: ResourceId,
-        since: Option<Index>,
-        is_logged: bool,
-        reason: String,
-    ) {
-        let Some(slot) = self.resources.get(&resource) else { return };
-        let revision = entry.level(&revision_of(slot.kind));
-        let stopped = Stopped { reason, since, is_logged, revision, missed: Vec::new() };
-        self.stopped.insert(resource, stopped);
-    }
-
-    /// Notifies a resource. For a stopped resource, keeps the notification until it is resumed.
-    pub(crate) fn notify(
-        &mut self,
-        entry: &mut EntryContext<'_>,
-        resource: ResourceId,
-        notification: Notification,
-    ) -> Slice {
-        let result = self.change(entry, resource, |machine: &mut dyn Machine, mut context: Context<'_>| {
-            match notification {
-                Notification::Timer(timer) => {
-                    machine.fire_timer(&mut context, timer);
-                    Slice::Done
-                }
-                Notification::End(session) => machine.end_session(&mut context, session),
-            }
-        });
-        match result {
-            Changed::Done(slice) => {
-                // The notification may have ended the last state that kept an unused resource.
-                if !self.users.contains_key(&resource) {
-                    self.remove_idle(resource);
-                }
-                slice
-            }
-            Changed::Missing => Slice::Done,
-            Changed::Stopped(_) => {
-                if let Some(stopped) = self.stopped.get_mut(&resource) {
-                    stopped.missed.push(notification);
-                }
-                Slice::Done
-            }
-        }
-    }
-
-    /// Resumes a stopped resource, and delivers the notifications that it missed.
-    pub(crate) fn resume(&mut self, entry: &mut EntryContext<'_>, resource: ResourceId) -> ResumeReply {
-        let missed = self.stopped.remove(&resource).map(|stopped| stopped.missed);
-        for notification in missed.into_iter().flatten() {
-            while self.notify(entry, resource, notification) == Slice::More {}
-        }
-        if self.stopped.contains_key(&resource) { ResumeReply::StoppedAgain } else { ResumeReply::Resumed }
-    }
 }

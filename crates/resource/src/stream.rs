@@ -61,10 +61,7 @@ impl<T> Feed<T> {
         let Some(sender) = &self.sender else { return };
         match sender.try_send(event) {
             Ok(()) => {}
-            Err(TrySendError::Full(_)) => {
-                self.lagged.store(true, Ordering::Release);
-                self.sender = None;
-            }
+            Err(TrySendError::Full(_)) => self.lag(),
             // The receiver was dropped.
             Err(TrySendError::Closed(_)) => self.sender = None,
         }

@@ -757,3 +757,30 @@ fn operations_that_the_servers_do_not_know_are_reported() {
     let look = ready(desk.query(&Look, Consistency::Linearizable));
     assert_eq!(look.unwrap_err(), not_understood(32));
 }
+
+impl Registry {
+    /// Returns whether the state holds no instance, no timer and no ended session.
+    fn has_no_session_state(&self) -> bool {
+        let crate::state::State {
+            resources: _,
+            paths: _,
+            alive: _,
+            instances,
+            opened,
+            shared,
+            openings,
+            users,
+            timers,
+            ending,
+            stopped: _,
+            tracer: _,
+        } = &self.state;
+        instances.is_empty()
+            && openings.is_empty()
+            && users.is_empty()
+            && opened.is_empty()
+            && shared.is_empty()
+            && timers.is_empty()
+            && ending.is_empty()
+    }
+}

@@ -11,11 +11,11 @@ use serde::de::{
 use serde::forward_to_deserialize_any;
 
 use super::any::AS_WRITTEN;
-use super::error::EncodingError;
+use super::error::{EncodingError, Result};
 use super::token::{Input, Integer, Read, Token};
 
 /// Decodes a value from exactly these bytes. Lists and maps may be `limit` levels deep.
-pub(super) fn decode<F: Read, T: DeserializeOwned>(bytes: &[u8], limit: u8) -> Result<T, EncodingError> {
+pub(super) fn decode<F: Read, T: DeserializeOwned>(bytes: &[u8], limit: u8) -> Result<T> {
     let mut decoder = Decoder::<F> {
         input: Input(bytes),
         peeked: None,
@@ -48,11 +48,11 @@ struct Decoder<'d, F> {
 }
 
 impl<'d, F: Read> Decoder<'d, F> {
-    fn token(&mut self) -> Result<Token<'d>, EncodingError> {
+    fn token(&mut self) -> Result<Token<'d>> {
         self.peeked.take().map_or_else(|| F::token(&mut self.input), Ok)
     }
 
-    fn visit<V: Visitor<'d>>(&mut self, token: Token<'d>, visitor: V) -> Result<V::Value, EncodingError> {
+    fn visit<V: Visitor<'d>>(&mut self, token: Token<'d>, visitor: V) -> Result<V::Value> {
         let as_written = mem::take(&mut self.as_written);
         match token {
             Token::Null(0) => visitor.visit_unit(),
@@ -89,8 +89,8 @@ impl<'d, F: Read> Decoder<'d, F> {
     fn group<T>(
         &mut self,
         length: Option<usize>,
-        read: impl FnOnce(&mut Elements<'_, 'd, F>) -> Result<T, EncodingError>,
-    ) -> Result<T, EncodingError> {
+        read: impl FnOnce(&mut Elements<'_, 'd, F>) -> Result<T>,
+    ) -> Result<T> {
         let limit = self.limit;
         let too_deep = || EncodingError::new(format!("lists and maps are more than {limit} levels deep"));
         self.depth = self.depth.checked_sub(1).ok_or_else(too_deep)?;
@@ -105,10 +105,7 @@ impl<'d, F: Read> Decoder<'d, F> {
     }
 
     /// The next token; if it is text in the place of a map's key, what `parse` makes of it.
-    fn parsed(
-        &mut self,
-        parse: impl FnOnce(&str) -> Option<Token<'static>>,
-    ) -> Result<Token<'d>, EncodingError> {
+    fn parsed(&mut self, parse: impl FnOnce(&str) -> Option<Token<'static>>) -> Result<Token<'d>> {
         let token = self.token()?;
         let parsed = match &token {
             Token::Text(text) if self.is_key => parse(text),
@@ -151,10 +148,7 @@ impl<F: Read> Elements<'_, '_, F> {
 impl<'d, F: Read> de::SeqAccess<'d> for Elements<'_, 'd, F> {
     type Error = EncodingError;
 
-    fn next_element_seed<T: DeserializeSeed<'d>>(
-        &mut self,
-        seed: T,
-    ) -> Result<Option<T::Value>, EncodingError> {
+    fn next_element_seed<T: DeserializeSeed<'d>>(&mut self, seed: T) -> Result<Option<T::Value>> {
         if self.next() { seed.deserialize(&mut *self.decoder).map(Some) } else { Ok(None) }
     }
 
@@ -166,7 +160,7 @@ impl<'d, F: Read> de::SeqAccess<'d> for Elements<'_, 'd, F> {
 impl<'d, F: Read> de::MapAccess<'d> for Elements<'_, 'd, F> {
     type Error = EncodingError;
 
-    fn next_key_seed<T: DeserializeSeed<'d>>(&mut self, seed: T) -> Result<Option<T::Value>, EncodingError> {
+    fn next_key_seed<T: DeserializeSeed<'d>>(&mut self, seed: T) -> Result<Option<T::Value>> {
         if !self.next() {
             return Ok(None);
         }
@@ -176,7 +170,7 @@ impl<'d, F: Read> de::MapAccess<'d> for Elements<'_, 'd, F> {
         Ok(Some(key))
     }
 
-    fn next_value_seed<T: DeserializeSeed<'d>>(&mut self, seed: T) -> Result<T::Value, EncodingError> {
+    fn next_value_seed<T: DeserializeSeed<'d>>(&mut self, seed: T) -> Result<T::Value> {
         seed.deserialize(&mut *self.decoder)
     }
 
@@ -187,7 +181,7 @@ impl<'d, F: Read> de::MapAccess<'d> for Elements<'_, 'd, F> {
 
 macro_rules! integers {
     ($($method:ident)*) => {
-        $(fn $method<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, EncodingError> {
+        $(fn $method<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value> {
             let token = self.parsed(integer)?;
             self.visit(token, visitor)
         })*
@@ -202,17 +196,17 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
         deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
     }
 
-    fn deserialize_any<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, EncodingError> {
+    fn deserialize_any<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value> {
         let token = self.token()?;
         self.visit(token, visitor)
     }
 
-    fn deserialize_bool<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, EncodingError> {
+    fn deserialize_bool<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value> {
         let token = self.parsed(|text| text.parse().ok().map(Token::Bool))?;
         self.visit(token, visitor)
     }
 
-    fn deserialize_f32<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, EncodingError> {
+    fn deserialize_f32<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value> {
         match self.parsed(float)? {
             Token::Integer(value) => visitor.visit_f32(exact(value, 24)? as f32),
             // A float that was written with more digits is rounded. One that is out of range would become infinite.
@@ -223,14 +217,14 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
         }
     }
 
-    fn deserialize_f64<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, EncodingError> {
+    fn deserialize_f64<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value> {
         match self.parsed(float)? {
             Token::Integer(value) => visitor.visit_f64(exact(value, 53)?),
             token => self.visit(token, visitor),
         }
     }
 
-    fn deserialize_bytes<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, EncodingError> {
+    fn deserialize_bytes<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value> {
         match self.token()? {
             Token::Bytes(Cow::Borrowed(bytes)) => visitor.visit_borrowed_bytes(bytes),
             Token::Bytes(Cow::Owned(bytes)) => visitor.visit_byte_buf(bytes),
@@ -238,11 +232,11 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
         }
     }
 
-    fn deserialize_byte_buf<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, EncodingError> {
+    fn deserialize_byte_buf<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value> {
         self.deserialize_bytes(visitor)
     }
 
-    fn deserialize_option<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, EncodingError> {
+    fn deserialize_option<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value> {
         self.peeked = Some(match self.token()? {
             Token::Null(0) => return visitor.visit_none(),
             Token::Null(somes) => Token::Null(somes - 1),
@@ -251,11 +245,7 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
         visitor.visit_some(self)
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'d>>(
-        self,
-        name: &'static str,
-        visitor: V,
-    ) -> Result<V::Value, EncodingError> {
+    fn deserialize_newtype_struct<V: Visitor<'d>>(self, name: &'static str, visitor: V) -> Result<V::Value> {
         self.as_written = name == AS_WRITTEN;
         visitor.visit_newtype_struct(self)
     }
@@ -265,7 +255,7 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
         _: &'static str,
         _: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, EncodingError> {
+    ) -> Result<V::Value> {
         match self.token()? {
             // Serde would take its elements for the fields in their present order.
             Token::List(_) => Err(EncodingError::invalid_type(Unexpected::Seq, &visitor)),
@@ -278,7 +268,7 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
         _: &'static str,
         _: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, EncodingError> {
+    ) -> Result<V::Value> {
         match self.token()? {
             Token::Text(name) => visitor.visit_enum(name.into_deserializer()),
             Token::Map(length) => self.group(length, |variant| match variant.next() {
@@ -307,7 +297,7 @@ impl<'d, F: Read> de::EnumAccess<'d> for Variant<'_, 'd, F> {
     type Error = EncodingError;
     type Variant = Self;
 
-    fn variant_seed<T: DeserializeSeed<'d>>(self, seed: T) -> Result<(T::Value, Self), EncodingError> {
+    fn variant_seed<T: DeserializeSeed<'d>>(self, seed: T) -> Result<(T::Value, Self)> {
         let name = seed.deserialize(&mut *self.0)?;
         Ok((name, self))
     }
@@ -316,23 +306,19 @@ impl<'d, F: Read> de::EnumAccess<'d> for Variant<'_, 'd, F> {
 impl<'d, F: Read> de::VariantAccess<'d> for Variant<'_, 'd, F> {
     type Error = EncodingError;
 
-    fn unit_variant(self) -> Result<(), EncodingError> {
+    fn unit_variant(self) -> Result<()> {
         de::Deserialize::deserialize(self.0)
     }
 
-    fn newtype_variant_seed<T: DeserializeSeed<'d>>(self, seed: T) -> Result<T::Value, EncodingError> {
+    fn newtype_variant_seed<T: DeserializeSeed<'d>>(self, seed: T) -> Result<T::Value> {
         seed.deserialize(self.0)
     }
 
-    fn tuple_variant<V: Visitor<'d>>(self, length: usize, visitor: V) -> Result<V::Value, EncodingError> {
+    fn tuple_variant<V: Visitor<'d>>(self, length: usize, visitor: V) -> Result<V::Value> {
         self.0.deserialize_tuple(length, visitor)
     }
 
-    fn struct_variant<V: Visitor<'d>>(
-        self,
-        fields: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, EncodingError> {
+    fn struct_variant<V: Visitor<'d>>(self, fields: &'static [&'static str], visitor: V) -> Result<V::Value> {
         self.0.deserialize_struct("", fields, visitor)
     }
 }
@@ -348,7 +334,7 @@ fn float(text: &str) -> Option<Token<'static>> {
 
 /// An integer as a float whose fraction has so many bits. It is refused if the float can't hold it: an identifier would
 /// silently become its neighbour.
-fn exact(value: Integer, bits: u32) -> Result<f64, EncodingError> {
+fn exact(value: Integer, bits: u32) -> Result<f64> {
     let (magnitude, float) = match value {
         Integer::Positive(value) => (value, value as f64),
         Integer::Negative(value) => (value.unsigned_abs(), value as f64),

@@ -10,6 +10,8 @@ use thiserror::Error;
 #[error("{0}")]
 pub struct EncodingError(String);
 
+pub(super) type Result<T> = std::result::Result<T, EncodingError>;
+
 impl EncodingError {
     /// The reason.
     pub fn new(reason: impl Into<String>) -> Self {

@@ -7,11 +7,11 @@ use std::marker::PhantomData;
 use serde::ser::{self, Serialize, Serializer};
 
 use super::any::AS_WRITTEN;
-use super::error::EncodingError;
+use super::error::{EncodingError, Result};
 use super::token::{DEPTH, Group, Integer, Token, Write};
 
 /// Encodes a value.
-pub(super) fn encode<F: Write, T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, EncodingError> {
+pub(super) fn encode<F: Write, T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>> {
     let mut out = Vec::with_capacity(128);
     value.serialize(Encoder::<F>::new(&mut out, DEPTH))?;
     Ok(out)
@@ -47,16 +47,11 @@ impl<'a, F: Write> Encoder<'a, F> {
         Encoder { out, somes: 0, depth, as_written: false, form: PhantomData }
     }
 
-    fn scalar(self, token: Token<'_>) -> Result<(), EncodingError> {
+    fn scalar(self, token: Token<'_>) -> Result<()> {
         F::scalar(self.out, token)
     }
 
-    fn elements(
-        self,
-        is_map: bool,
-        announced: Option<usize>,
-        is_sorted: bool,
-    ) -> Result<Elements<'a, F>, EncodingError> {
+    fn elements(self, is_map: bool, announced: Option<usize>, is_sorted: bool) -> Result<Elements<'a, F>> {
         let depth = deeper(self.depth)?;
         let group = F::begin(self.out, is_map, announced);
         let starts = is_sorted.then(Vec::new);
@@ -64,7 +59,7 @@ impl<'a, F: Write> Encoder<'a, F> {
     }
 
     /// Begins a variant with content: a map with one entry, from its name to the content.
-    fn variant(&mut self, name: &'static str) -> Result<Group, EncodingError> {
+    fn variant(&mut self, name: &'static str) -> Result<Group> {
         self.depth = deeper(self.depth)?;
         let variant = F::begin(self.out, true, Some(1));
         F::scalar(self.out, Token::Text(Cow::Borrowed(name)))?;
@@ -72,14 +67,14 @@ impl<'a, F: Write> Encoder<'a, F> {
     }
 }
 
-fn deeper(depth: u8) -> Result<u8, EncodingError> {
+fn deeper(depth: u8) -> Result<u8> {
     let too_deep = || EncodingError::new(format!("lists and maps are more than {DEPTH} levels deep"));
     depth.checked_sub(1).ok_or_else(too_deep)
 }
 
 impl<F: Write> Elements<'_, F> {
     /// An element, or the key of an entry.
-    fn next<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), EncodingError> {
+    fn next<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<()> {
         self.length += 1;
         if let Some(starts) = &mut self.starts {
             starts.push(self.out.len());
@@ -87,17 +82,11 @@ impl<F: Write> Elements<'_, F> {
         self.part(element)
     }
 
-    fn part<T: Serialize + ?Sized>(&mut self, part: &T) -> Result<(), EncodingError> {
+    fn part<T: Serialize + ?Sized>(&mut self, part: &T) -> Result<()> {
         part.serialize(Encoder::<F>::new(self.out, self.depth))
     }
 
-    fn field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), EncodingError> {
-        self.length += 1;
-        F::scalar(self.out, Token::Text(Cow::Borrowed(name)))?;
-        self.part(value)
-    }
-
-    fn finish(self) -> Result<(), EncodingError> {
+    fn finish(self) -> Result<()> {
         if let Some(starts) = &self.starts {
             sort(self.out, starts);
         }
@@ -134,7 +123,7 @@ fn name_of<T: ?Sized>() -> &'static str {
 
 macro_rules! integers {
     ($($method:ident($type:ty as $wide:ty)),*) => {
-        $(fn $method(self, value: $type) -> Result<(), EncodingError> {
+        $(fn $method(self, value: $type) -> Result<()> {
             self.scalar(Token::Integer(Integer::from(<$wide>::from(value))))
         })*
     };
@@ -157,55 +146,50 @@ impl<'a, F: Write> Serializer for Encoder<'a, F> {
         serialize_u32(u32 as u128), serialize_u64(u64 as u128), serialize_u128(u128 as u128)
     }
 
-    fn serialize_bool(self, value: bool) -> Result<(), EncodingError> {
+    fn serialize_bool(self, value: bool) -> Result<()> {
         self.scalar(Token::Bool(value))
     }
 
-    fn serialize_f32(self, value: f32) -> Result<(), EncodingError> {
+    fn serialize_f32(self, value: f32) -> Result<()> {
         self.scalar(Token::F32(value))
     }
 
-    fn serialize_f64(self, value: f64) -> Result<(), EncodingError> {
+    fn serialize_f64(self, value: f64) -> Result<()> {
         self.scalar(Token::F64(value))
     }
 
-    fn serialize_char(self, value: char) -> Result<(), EncodingError> {
+    fn serialize_char(self, value: char) -> Result<()> {
         self.serialize_str(value.encode_utf8(&mut [0; 4]))
     }
 
-    fn serialize_str(self, value: &str) -> Result<(), EncodingError> {
+    fn serialize_str(self, value: &str) -> Result<()> {
         self.scalar(Token::Text(Cow::Borrowed(value)))
     }
 
-    fn serialize_bytes(self, value: &[u8]) -> Result<(), EncodingError> {
+    fn serialize_bytes(self, value: &[u8]) -> Result<()> {
         self.scalar(Token::Bytes(Cow::Borrowed(value)))
     }
 
-    fn serialize_none(self) -> Result<(), EncodingError> {
+    fn serialize_none(self) -> Result<()> {
         self.serialize_unit()
     }
 
-    fn serialize_some<T: Serialize + ?Sized>(mut self, value: &T) -> Result<(), EncodingError> {
+    fn serialize_some<T: Serialize + ?Sized>(mut self, value: &T) -> Result<()> {
         let too_many = || EncodingError::new("an `Option` is inside more than 255 others");
         self.somes = self.somes.checked_add(1).ok_or_else(too_many)?;
         value.serialize(self)
     }
 
-    fn serialize_unit(self) -> Result<(), EncodingError> {
+    fn serialize_unit(self) -> Result<()> {
         let somes = self.somes;
         self.scalar(Token::Null(somes))
     }
 
-    fn serialize_unit_struct(self, _: &'static str) -> Result<(), EncodingError> {
+    fn serialize_unit_struct(self, _: &'static str) -> Result<()> {
         self.serialize_unit()
     }
 
-    fn serialize_unit_variant(
-        self,
-        _: &'static str,
-        _: u32,
-        name: &'static str,
-    ) -> Result<(), EncodingError> {
+    fn serialize_unit_variant(self, _: &'static str, _: u32, name: &'static str) -> Result<()> {
         self.serialize_str(name)
     }
 
@@ -213,7 +197,7 @@ impl<'a, F: Write> Serializer for Encoder<'a, F> {
         mut self,
         name: &'static str,
         value: &T,
-    ) -> Result<(), EncodingError> {
+    ) -> Result<()> {
         self.as_written = name == AS_WRITTEN;
         value.serialize(self)
     }
@@ -224,26 +208,22 @@ impl<'a, F: Write> Serializer for Encoder<'a, F> {
         _: u32,
         name: &'static str,
         value: &T,
-    ) -> Result<(), EncodingError> {
+    ) -> Result<()> {
         let variant = self.variant(name)?;
         value.serialize(Encoder::<F>::new(self.out, self.depth))?;
         F::end(self.out, variant, 1);
         Ok(())
     }
 
-    fn serialize_seq(self, length: Option<usize>) -> Result<Elements<'a, F>, EncodingError> {
+    fn serialize_seq(self, length: Option<usize>) -> Result<Elements<'a, F>> {
         self.elements(false, length, false)
     }
 
-    fn serialize_tuple(self, length: usize) -> Result<Elements<'a, F>, EncodingError> {
+    fn serialize_tuple(self, length: usize) -> Result<Elements<'a, F>> {
         self.elements(false, Some(length), false)
     }
 
-    fn serialize_tuple_struct(
-        self,
-        _: &'static str,
-        length: usize,
-    ) -> Result<Elements<'a, F>, EncodingError> {
+    fn serialize_tuple_struct(self, _: &'static str, length: usize) -> Result<Elements<'a, F>> {
         self.elements(false, Some(length), false)
     }
 
@@ -253,17 +233,17 @@ impl<'a, F: Write> Serializer for Encoder<'a, F> {
         _: u32,
         name: &'static str,
         length: usize,
-    ) -> Result<Elements<'a, F>, EncodingError> {
+    ) -> Result<Elements<'a, F>> {
         let variant = Some(self.variant(name)?);
         Ok(Elements { variant, ..self.elements(false, Some(length), false)? })
     }
 
-    fn serialize_map(self, length: Option<usize>) -> Result<Elements<'a, F>, EncodingError> {
+    fn serialize_map(self, length: Option<usize>) -> Result<Elements<'a, F>> {
         let is_sorted = F::IS_KEY && !self.as_written;
         self.elements(true, length, is_sorted)
     }
 
-    fn serialize_struct(self, _: &'static str, length: usize) -> Result<Elements<'a, F>, EncodingError> {
+    fn serialize_struct(self, _: &'static str, length: usize) -> Result<Elements<'a, F>> {
         self.elements(true, Some(length), false)
     }
 
@@ -273,12 +253,12 @@ impl<'a, F: Write> Serializer for Encoder<'a, F> {
         _: u32,
         name: &'static str,
         length: usize,
-    ) -> Result<Elements<'a, F>, EncodingError> {
+    ) -> Result<Elements<'a, F>> {
         let variant = Some(self.variant(name)?);
         Ok(Elements { variant, ..self.elements(true, Some(length), false)? })
     }
 
-    fn collect_seq<I>(self, elements: I) -> Result<(), EncodingError>
+    fn collect_seq<I>(self, elements: I) -> Result<()>
     where
         I: IntoIterator,
         I::Item: Serialize,
@@ -303,7 +283,7 @@ impl<'a, F: Write> Serializer for Encoder<'a, F> {
         list.finish()
     }
 
-    fn collect_map<K, V, I>(self, entries: I) -> Result<(), EncodingError>
+    fn collect_map<K, V, I>(self, entries: I) -> Result<()>
     where
         K: Serialize,
         V: Serialize,
@@ -335,11 +315,11 @@ macro_rules! lists {
             type Ok = ();
             type Error = EncodingError;
 
-            fn $method<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), EncodingError> {
+            fn $method<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<()> {
                 self.next(element)
             }
 
-            fn end(self) -> Result<(), EncodingError> {
+            fn end(self) -> Result<()> {
                 self.finish()
             }
         })*
@@ -357,15 +337,13 @@ macro_rules! structs {
             type Ok = ();
             type Error = EncodingError;
 
-            fn serialize_field<T: Serialize + ?Sized>(
-                &mut self,
-                name: &'static str,
-                value: &T,
-            ) -> Result<(), EncodingError> {
-                self.field(name, value)
+            fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<()> {
+                self.length += 1;
+                F::scalar(self.out, Token::Text(Cow::Borrowed(name)))?;
+                self.part(value)
             }
 
-            fn end(self) -> Result<(), EncodingError> {
+            fn end(self) -> Result<()> {
                 self.finish()
             }
         })*
@@ -378,15 +356,15 @@ impl<F: Write> ser::SerializeMap for Elements<'_, F> {
     type Ok = ();
     type Error = EncodingError;
 
-    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), EncodingError> {
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<()> {
         self.next(key)
     }
 
-    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), EncodingError> {
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
         self.part(value)
     }
 
-    fn end(self) -> Result<(), EncodingError> {
+    fn end(self) -> Result<()> {
         self.finish()
     }
 }
@@ -398,7 +376,7 @@ impl Write for Octets {
     const IS_KEY: bool = false;
 
     #[inline]
-    fn scalar(out: &mut Vec<u8>, token: Token<'_>) -> Result<(), EncodingError> {
+    fn scalar(out: &mut Vec<u8>, token: Token<'_>) -> Result<()> {
         let byte = match token {
             Token::Integer(Integer::Positive(number)) => u8::try_from(number).ok(),
             _ => None,

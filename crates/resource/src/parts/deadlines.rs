@@ -44,11 +44,7 @@ const EVENT_BYTES_PER_ENTRY: usize = 256 << 10;
 /// }
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(
-    from = "Written<K>",
-    into = "Written<K>",
-    bound(serialize = "K: Ord + Clone + Serialize", deserialize = "K: Ord + Clone + Deserialize<'de>")
-)]
+#[serde(from = "Written<K>", into = "Written<K>")]
 pub struct Deadlines<K: Ord + Clone> {
     deadlines: OrdMap<K, ClusterTime>,
     /// Invariant: derived from `deadlines`.

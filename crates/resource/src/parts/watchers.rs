@@ -28,11 +28,7 @@ const FIRST: Caller = Caller { session: SessionId(0), instance: InstanceId(0), s
 /// }
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(
-    from = "Registered<S>",
-    into = "Registered<S>",
-    bound(serialize = "S: Ord + Clone + Serialize", deserialize = "S: Ord + Clone + Deserialize<'de>")
-)]
+#[serde(from = "Registered<S>", into = "Registered<S>")]
 pub struct Watchers<S: Ord + Clone> {
     /// The scope of each watch, by the command that registered it.
     scopes: OrdMap<Caller, S>,
