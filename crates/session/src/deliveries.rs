@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use atomix_protocol::client::EventHeader;
 use atomix_protocol::session::Acknowledged;
 use atomix_protocol::{Index, Sequence, SessionId};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use crate::table::{Backlog, Event, SessionInfo, Table};
 
@@ -276,11 +276,7 @@ impl EventFrame {
         };
         let bodies = match &event.bodies[..] {
             [body] => body.clone(),
-            bodies => {
-                let mut all = BytesMut::with_capacity(bodies.iter().map(Bytes::len).sum());
-                bodies.iter().for_each(|body| all.extend_from_slice(body));
-                all.freeze()
-            }
+            bodies => bodies.concat().into(),
         };
         EventFrame { header, bodies, again }
     }

@@ -1,8 +1,7 @@
 //! Committed levels: the operations of each resource kind that all members with state are known to support.
 
 use imbl::OrdMap;
-
-use crate::state_machine::KindLevel;
+use serde::{Deserialize, Serialize};
 
 /// Pseudo kind by which servers announce that they can keep the list of recent leaderships. Replicas keep it once all
 /// members can.
@@ -31,6 +30,15 @@ impl Levels {
     pub fn iter(&self) -> impl Iterator<Item = (&str, u16)> + '_ {
         self.0.iter().map(|(kind, level)| (kind.as_str(), *level))
     }
+}
+
+/// A resource kind and the highest operation number that a binary supports.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KindLevel {
+    /// Name of the kind.
+    pub kind: String,
+    /// Its highest operation number.
+    pub level: u16,
 }
 
 impl FromIterator<KindLevel> for Levels {

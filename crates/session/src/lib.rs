@@ -41,14 +41,13 @@ pub mod table;
 mod timers;
 mod traced;
 
-pub use levels::{LEADERSHIPS, Levels};
+pub use levels::{KindLevel, LEADERSHIPS, Levels};
 pub use outcome::{NotDone, Outcome, SessionError};
 pub use session::{Completion, EventSink, Session, SessionEnd, SessionState, Subscription};
 pub use sessions::{ClientState, Guard, Renewal, Renewing, Sessions};
 pub use shared::{Clock, CoreSession, Due, SharedCore};
 pub use state_machine::{
-    Context, KindLevel, Mark, Publication, Published, QueryContext, RestoreError, Slice, SnapshotSource,
-    StateMachine,
+    Context, Mark, Publication, Published, QueryContext, RestoreError, Slice, SnapshotSource, StateMachine,
 };
 pub use timers::{TimerId, Timers};
 pub use traced::Traced;

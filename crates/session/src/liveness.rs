@@ -205,10 +205,7 @@ impl Liveness {
                 continue;
             };
             let mut last = 0;
-            while let Some((_, contact)) =
-                watched.contacts.front().copied().filter(|(begun, _)| *begun < round)
-            {
-                watched.contacts.pop_front();
+            while let Some((_, contact)) = watched.contacts.pop_front_if(|(begun, _)| *begun < round) {
                 last = last.max(contact);
             }
             if let Some((next, _)) = watched.contacts.front() {

@@ -1,7 +1,7 @@
 //! A client that opens a new session when the last one has ended.
 
 use std::fmt;
-use std::future::{poll_fn};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Poll;

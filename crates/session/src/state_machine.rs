@@ -9,11 +9,9 @@ use atomix_protocol::{ClusterTime, Index, InstanceId, Sequence, SessionId, codec
 use bytes::Bytes;
 use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
-use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::levels::Levels;
-use crate::table::Backlog;
+use crate::levels::{KindLevel, Levels};
 use crate::timers::{TimerId, Timers};
 use crate::traced::Traced;
 
@@ -107,15 +105,6 @@ pub enum Slice {
     More,
 }
 
-/// A resource kind and the highest operation number that a binary supports.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KindLevel {
-    /// Name of the kind.
-    pub kind: String,
-    /// Its highest operation number.
-    pub level: u16,
-}
-
 /// Why a snapshot can't be restored.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("this server can't read the snapshot: {0}")]
@@ -162,6 +151,15 @@ pub struct Mark {
     events: usize,
     atomic: bool,
     holds_reply: bool,
+}
+
+/// Amount of events.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Backlog {
+    /// Number of indexes with events.
+    pub events: u64,
+    /// Bytes of their distinct bodies, with a flat charge for each index, body and event.
+    pub bytes: u64,
 }
 
 /// The events that clients have not acknowledged, according to the log. All replicas agree on them.

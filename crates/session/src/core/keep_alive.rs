@@ -10,7 +10,7 @@ use atomix_protocol::LocalTime;
 const CONTACTS_REMEMBERED: usize = 64;
 
 /// The keep-alives of one session, over all its links.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Contacts {
     /// Bound on clock drift (ρ).
     clock_drift: f64,
@@ -34,16 +34,7 @@ pub(super) struct Contacts {
 
 impl Contacts {
     pub(super) fn new(clock_drift: f64) -> Self {
-        Contacts {
-            clock_drift,
-            last: 0,
-            sent: VecDeque::new(),
-            confirmed: 0,
-            next_at: None,
-            valid_until: LocalTime::ZERO,
-            settled_at: LocalTime::ZERO,
-            counts: true,
-        }
+        Contacts { clock_drift, counts: true, ..Contacts::default() }
     }
 
     /// Notes that a keep-alive is sent now, and returns its number. The next one is due after a third of the timeout.

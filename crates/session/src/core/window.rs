@@ -17,7 +17,7 @@ pub(super) type Ending = (Sequence, Result<Outcome, SessionError>);
 type Stream = Option<InstanceId>;
 
 /// Submitted commands, until they are answered and their results have been reported to the callers.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Window {
     /// Sequence of the first command in `commands`, or of the next one to be submitted.
     lowest: Sequence,
@@ -36,7 +36,7 @@ pub(super) struct Window {
     retries: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Command {
     body: Bytes,
     stream: Stream,
@@ -63,16 +63,7 @@ struct Answer {
 
 impl Window {
     pub(super) fn new() -> Self {
-        Window {
-            lowest: Sequence(1),
-            commands: VecDeque::new(),
-            streams: BTreeMap::new(),
-            events: Index::ZERO,
-            waiting: BTreeSet::new(),
-            deadlines: BTreeSet::new(),
-            unanswered: 0,
-            retries: 0,
-        }
+        Window { lowest: Sequence(1), ..Window::default() }
     }
 
     /// Adds a command and returns its sequence.
@@ -87,17 +78,7 @@ impl Window {
         if let Some(before) = self.command_mut(before) {
             before.next = Some(sequence);
         }
-        self.commands.push_back(Command {
-            body,
-            stream,
-            next: None,
-            deadline,
-            sent: false,
-            refused: None,
-            until_accepted: false,
-            reported: false,
-            answer: None,
-        });
+        self.commands.push_back(Command { body, stream, deadline, ..Command::default() });
         sequence
     }
 

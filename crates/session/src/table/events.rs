@@ -132,9 +132,7 @@ impl State {
         };
         let replies = record.trim(lowest_unanswered);
         let (events, atomic) = record.outbox.trim(event);
-        for index in atomic {
-            self.awaited.remove(&(index, session));
-        }
+        self.stop_awaiting(session, &atomic);
         replies || events
     }
 

@@ -22,6 +22,7 @@ use crate::levels::Levels;
 use crate::state_machine::Published;
 use crate::timers::Timers;
 
+pub use crate::state_machine::Backlog;
 pub use snapshot::Restored;
 
 /// Limits of the table. All replicas must use the same values.
@@ -162,15 +163,6 @@ pub struct Event {
     pub bodies: Vec<Bytes>,
     /// The events in order: the instance of each, and the position of its body in `bodies`.
     pub parts: Vec<(InstanceId, u32)>,
-}
-
-/// Amount of events.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Backlog {
-    /// Number of indexes with events.
-    pub events: u64,
-    /// Bytes of their distinct bodies, with a flat charge for each index, body and event.
-    pub bytes: u64,
 }
 
 /// Description of an open session.

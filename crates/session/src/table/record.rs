@@ -8,6 +8,7 @@ use atomix_protocol::session::Open;
 use atomix_protocol::{ClientId, Index, Sequence, SessionKey};
 use bytes::Bytes;
 use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
 
 use super::outbox::Outbox;
 
@@ -44,7 +45,9 @@ pub(super) struct Record {
 const NEVER: Index = Index(u64::MAX);
 
 /// A reply that is kept until the client has it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+///
+/// Snapshots contain these fields in this order.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeptReply {
     /// Index at which the command took effect.
     pub(super) index: Index,

@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use atomix_protocol::client::{Leadership, ReplyOutcome};
+use atomix_protocol::client::Leadership;
 use atomix_protocol::{ClientId, ClusterTime, Index, InstanceId, Sequence, SessionId, SessionKey, codec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,8 @@ use super::leaderships::Leaderships;
 use super::outbox::{Draft, Outbox, Stored};
 use super::record::{KeptReply, Record};
 use super::{State, Table};
-use crate::state_machine::{KindLevel, RestoreError, SnapshotSource, StateMachine};
+use crate::levels::KindLevel;
+use crate::state_machine::{RestoreError, SnapshotSource, StateMachine};
 use crate::timers::Timers;
 
 const SESSIONS: (&str, u16) = ("sessions", 2);
@@ -74,7 +75,7 @@ struct SessionImage {
     /// The later events.
     events: Vec<EventImage>,
     /// Replies of the latest sequences, through `last_sequence`.
-    replies: Vec<ReplyImage>,
+    replies: Vec<KeptReply>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -84,15 +85,6 @@ struct EventImage {
     /// Numbers of the bodies.
     bodies: Vec<u32>,
     parts: Vec<(InstanceId, u32)>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct ReplyImage {
-    index: Index,
-    event_index: Index,
-    atomic: bool,
-    outcome: ReplyOutcome,
-    body: Bytes,
 }
 
 /// The bodies of a snapshot, and whether an event uses each.
@@ -163,9 +155,9 @@ impl SnapshotSource for Source {
     fn write_to(&mut self, out: &mut dyn Write) -> io::Result<()> {
         // The sessions are encoded twice, first to get their length. To hold the encoded bytes could almost double the
         // memory.
-        let mut length = Count(0);
+        let mut length = Counted { out: &mut io::sink(), count: 0 };
         self.state.write(&mut length)?;
-        begin_part(out, SESSIONS, length.0)?;
+        begin_part(out, SESSIONS, length.count)?;
         self.state.write(out)?;
         let leaderships = self.state.leaderships_part();
         if !leaderships.is_empty() {
@@ -173,9 +165,9 @@ impl SnapshotSource for Source {
             out.write_all(&leaderships)?;
         }
         begin_part(out, MACHINE, TO_THE_TRAILER)?;
-        let mut counted = Counted { out, count: Count(0) };
+        let mut counted = Counted { out, count: 0 };
         self.machine.write_to(&mut counted)?;
-        let length = counted.count.0;
+        let length = counted.count;
         out.write_all(&length.to_le_bytes())
     }
 }
@@ -357,13 +349,6 @@ impl State {
 
 impl SessionImage {
     fn of(session: SessionId, record: &Record) -> Self {
-        let reply = |reply: &KeptReply| ReplyImage {
-            index: reply.index,
-            event_index: reply.event_index,
-            atomic: reply.atomic,
-            outcome: reply.outcome,
-            body: reply.body.clone(),
-        };
         SessionImage {
             session,
             client: record.client,
@@ -377,7 +362,7 @@ impl SessionImage {
             given_up: record.given_up,
             trimmed: record.outbox.trimmed(),
             events: record.outbox.iter().map(|(index, stored)| EventImage::of(index, stored)).collect(),
-            replies: record.replies.iter().map(|(_, kept)| reply(kept)).collect(),
+            replies: record.replies.values().cloned().collect(),
         }
     }
 
@@ -388,10 +373,8 @@ impl SessionImage {
         if lowest < Sequence(1) || lowest > self.last_sequence.next() || (kept > 0 && first < lowest.0) {
             return Err(malformed("the sequences of a session are inconsistent"));
         }
-        let replies = self.replies.into_iter().zip(first..).map(|(image, sequence)| {
-            let ReplyImage { index, event_index, atomic, outcome, body } = image;
-            (Sequence(sequence), KeptReply { index, event_index, atomic, outcome, body })
-        });
+        let replies =
+            self.replies.into_iter().zip(first..).map(|(reply, sequence)| (Sequence(sequence), reply));
         if self.given_up && !self.events.is_empty() {
             return Err(malformed("a session that was given up has events"));
         }
@@ -447,30 +430,16 @@ impl EventImage {
     }
 }
 
-/// Counts bytes.
-struct Count(u64);
-
-impl Write for Count {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0 += bytes.len() as u64;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
 /// Passes bytes on, and counts them.
 struct Counted<'a> {
     out: &'a mut dyn Write,
-    count: Count,
+    count: u64,
 }
 
 impl Write for Counted<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.out.write(bytes)?;
-        self.count.0 += written as u64;
+        self.count += written as u64;
         Ok(written)
     }
 
