@@ -2,6 +2,8 @@
 
 use std::io;
 
+use atomix_storage::StorageError;
+
 /// One flat directory of files. [`FolderDisk`](crate::FolderDisk) is the real one. The simulator has its own, which
 /// can drop unsynced data in a simulated crash.
 ///
@@ -83,4 +85,19 @@ pub trait Disk: Send {
     /// # Errors
     /// The error of the operating system.
     fn fork(&self) -> io::Result<Box<dyn Disk>>;
+}
+
+/// Turns an I/O error into a message that names the operation and the file.
+pub(crate) fn failed(what: &str, name: &str) -> impl FnOnce(io::Error) -> StorageError {
+    move |error| StorageError::Failed(format!("can't {what} {name}: {error}"))
+}
+
+/// Like [`failed`], for operations that change nothing on a full disk. Their caller may try again when there is room.
+pub(crate) fn failed_or_full(what: &str, name: &str) -> impl FnOnce(io::Error) -> StorageError {
+    move |error| match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            StorageError::Full(format!("can't {what} {name}: {error}"))
+        }
+        _ => failed(what, name)(error),
+    }
 }

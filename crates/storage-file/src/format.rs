@@ -3,7 +3,7 @@
 //! Three fields have the same place in every version: the magic number, the version after it, and the CRC in the last
 //! four of the first 64 bytes. So an older program can distinguish a newer format from damage.
 
-use atomix_protocol::{ClusterTime, EntryId, GroupId, Index, Term};
+use atomix_protocol::{ClusterTime, EntryId, GroupId, Identity, Index, Term};
 
 /// The version that is written, and the only one that is read.
 pub(crate) const VERSION: u16 = 2;
@@ -279,15 +279,18 @@ pub(crate) const fn record_bytes(payload: u64) -> u64 {
     HEADER as u64 + payload.next_multiple_of(ALIGNMENT)
 }
 
-/// Position up to which the log was synced.
+/// Position up to which the log is known to have been synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Mark {
-    pub(crate) segment: u64,
-    /// Offset at which the batch ends in the segment.
-    pub(crate) offset: u64,
-    pub(crate) batch: u64,
+#[non_exhaustive]
+pub struct Mark {
+    /// Number of the segment.
+    pub segment: u64,
+    /// Offset in the segment.
+    pub offset: u64,
+    /// Number of the batch that ends there.
+    pub batch: u64,
     /// Last entry of the log at that time.
-    pub(crate) last: EntryId,
+    pub last: EntryId,
 }
 
 impl Mark {
@@ -322,6 +325,12 @@ impl Mark {
         let slots = file.chunks((MARK_BYTES / 2) as usize).filter_map(|slot| slot.first_chunk());
         slots.filter_map(Mark::decode).max_by_key(|mark| mark.batch)
     }
+}
+
+/// Returns the key of the first segment of a log. It depends on the server's identity, so that no client can know it.
+pub(crate) fn first_seed(identity: Option<Identity>, segment: u64) -> u32 {
+    let identity = identity.map_or([0; 16], |identity| identity.incarnation.0.to_le_bytes());
+    crc32c::crc32c_append(crc32c::crc32c(&identity), &segment.to_le_bytes())
 }
 
 #[cfg(test)]

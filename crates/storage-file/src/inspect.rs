@@ -40,9 +40,10 @@ use atomix_storage::StorageError;
 
 use self::records::Holds;
 pub use self::records::{Record, RecordKind, Standing};
-pub use self::report::{ManifestCopy, Mark, Part, Place, Report, SegmentFile, SnapshotFile, SnapshotState};
+pub use self::report::{ManifestCopy, Part, Place, Report, SegmentFile, SnapshotFile, SnapshotState};
+use crate::disk::failed;
 use crate::folder::LOCK;
-use crate::log::failed;
+pub use crate::format::Mark;
 use crate::names::Listing;
 use crate::recovery::Survey;
 pub use crate::recovery::{Finding, Verdict};

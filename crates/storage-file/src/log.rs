@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::io;
 use std::sync::Arc;
 
 use atomix_protocol::{EntryId, GroupId, Identity, Index, WriteBatch};
@@ -11,7 +10,8 @@ use parking_lot::Mutex;
 
 use crate::batch::{Encoded, Place, batch_bytes, entry_bytes};
 use crate::catalog::Catalog;
-use crate::format::{HEADER, MARK_BYTES, Mark, SegmentHeader};
+use crate::disk::{failed, failed_or_full};
+use crate::format::{HEADER, MARK_BYTES, Mark, SegmentHeader, first_seed};
 use crate::recovery::{Survey, Tail};
 use crate::spares::Spares;
 use crate::{Disk, FileOptions, names};
@@ -39,27 +39,6 @@ pub(crate) struct Log {
     /// Length of the mark file; zero if it does not exist.
     mark_bytes: u64,
     scratch: Vec<u8>,
-}
-
-/// Turns an I/O error into a message that names the operation and the file.
-pub(crate) fn failed(what: &str, name: &str) -> impl FnOnce(io::Error) -> StorageError {
-    move |error| StorageError::Failed(format!("can't {what} {name}: {error}"))
-}
-
-/// Like [`failed`], for operations that change nothing on a full disk. Their caller may try again when there is room.
-pub(crate) fn failed_or_full(what: &str, name: &str) -> impl FnOnce(io::Error) -> StorageError {
-    move |error| match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            StorageError::Full(format!("can't {what} {name}: {error}"))
-        }
-        _ => failed(what, name)(error),
-    }
-}
-
-/// Returns the key of the first segment of a log. It depends on the server's identity, so that no client can know it.
-pub(crate) fn first_seed(identity: Option<Identity>, segment: u64) -> u32 {
-    let identity = identity.map_or([0; 16], |identity| identity.incarnation.0.to_le_bytes());
-    crc32c::crc32c_append(crc32c::crc32c(&identity), &segment.to_le_bytes())
 }
 
 impl Log {

@@ -8,8 +8,8 @@ use atomix_storage::StorageError;
 use serde::{Deserialize, Serialize};
 
 use crate::Disk;
+use crate::disk::{failed, failed_or_full};
 use crate::format::{Decoded, HEADER, ManifestHeader};
-use crate::log::{failed, failed_or_full};
 use crate::names::{self, Listing};
 
 /// Initial length of a copy, so that it seldom needs new space.

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::catalog::{Catalog, Location, POINT_BYTES};
+use crate::disk::failed;
 use crate::format::Kind;
-use crate::log::failed;
 use crate::snapshot::{PIECE, SnapshotList, data_at};
 use crate::window::Window;
 use crate::{Disk, names};
@@ -18,9 +18,9 @@ use crate::{Disk, names};
 /// Reads beside the storage thread. Positions from the catalog stay valid during a read, because no record is ever
 /// overwritten. A file may be deleted during a read; its entries leave the catalog before.
 pub(crate) struct FileReader {
-    disk: Box<dyn Disk>,
-    catalog: Arc<Mutex<Catalog>>,
-    list: Arc<Mutex<SnapshotList>>,
+    pub(crate) disk: Box<dyn Disk>,
+    pub(crate) catalog: Arc<Mutex<Catalog>>,
+    pub(crate) list: Arc<Mutex<SnapshotList>>,
 }
 
 /// A read request and its progress.
@@ -32,14 +32,6 @@ struct Request {
 }
 
 impl FileReader {
-    pub(crate) fn new(
-        disk: Box<dyn Disk>,
-        catalog: Arc<Mutex<Catalog>>,
-        list: Arc<Mutex<SnapshotList>>,
-    ) -> Self {
-        FileReader { disk, catalog, list }
-    }
-
     /// Reads entries of one run, starting at a location. Returns false if the request ends there, because enough
     /// entries were read or the rest is gone.
     fn take_run(&mut self, from: Location, request: &mut Request) -> Result<bool, StorageError> {

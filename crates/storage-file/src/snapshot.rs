@@ -12,8 +12,8 @@ use atomix_protocol::{EntryId, codec};
 use atomix_storage::{SnapshotWriter, StorageError};
 use parking_lot::Mutex;
 
+use crate::disk::{failed, failed_or_full};
 use crate::format::{Decoded, HEADER, check_preamble, field, preamble};
-use crate::log::{failed, failed_or_full};
 use crate::{Disk, names};
 
 const MAGIC: [u8; 8] = *b"ATOMIXSN";

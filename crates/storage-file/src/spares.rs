@@ -2,7 +2,7 @@
 
 use atomix_storage::StorageError;
 
-use crate::log::{failed, failed_or_full};
+use crate::disk::{failed, failed_or_full};
 use crate::names::{self, Listing};
 use crate::{Disk, FileOptions};
 

@@ -6,7 +6,8 @@ use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Entry, Index, WriteBatch};
 use atomix_storage::{Recovered, SnapshotWriter, Storage, StorageError, StorageReader};
 
-use crate::log::{Log, failed};
+use crate::disk::failed;
+use crate::log::Log;
 use crate::manifest::{Manifest, Manifests};
 use crate::names;
 use crate::reader::FileReader;
@@ -228,11 +229,6 @@ impl Open {
     }
 }
 
-fn reader(disk: &dyn Disk, log: &Log, snapshots: &Snapshots) -> Result<FileReader, StorageError> {
-    let disk = disk.fork().map_err(failed("open", "the data directory"))?;
-    Ok(FileReader::new(disk, log.catalog().clone(), snapshots.list().clone()))
-}
-
 impl Storage for FileStorage {
     fn recover(&mut self, entry: &mut dyn FnMut(Entry)) -> Result<Recovered, StorageError> {
         assert!(self.open.is_none() && self.failed.is_none(), "`recover` must be called only once");
@@ -294,7 +290,9 @@ impl Storage for FileStorage {
 
     fn reader(&mut self) -> Result<Box<dyn StorageReader>, StorageError> {
         self.run(|disk, open| {
-            Ok(Box::new(reader(disk, &open.log, &open.snapshots)?) as Box<dyn StorageReader>)
+            let disk = disk.fork().map_err(failed("open", "the data directory"))?;
+            let (catalog, list) = (open.log.catalog().clone(), open.snapshots.list().clone());
+            Ok(Box::new(FileReader { disk, catalog, list }) as Box<dyn StorageReader>)
         })
     }
 }

@@ -15,13 +15,7 @@ use crate::tables::{
 /// Reads beside the storage thread. Each call has a transaction of its own.
 #[derive(Debug)]
 pub(crate) struct RedbReader {
-    shared: Arc<Shared>,
-}
-
-impl RedbReader {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        RedbReader { shared }
-    }
+    pub(crate) shared: Arc<Shared>,
 }
 
 impl StorageReader for RedbReader {

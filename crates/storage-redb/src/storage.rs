@@ -254,6 +254,6 @@ impl Storage for RedbStorage {
     }
 
     fn reader(&mut self) -> Result<Box<dyn StorageReader>, StorageError> {
-        self.run(|this| Ok(Box::new(RedbReader::new(this.shared.clone())) as Box<dyn StorageReader>))
+        self.run(|this| Ok(Box::new(RedbReader { shared: this.shared.clone() }) as Box<dyn StorageReader>))
     }
 }

@@ -38,9 +38,7 @@ impl MemoryStorage {
     pub fn new() -> Self {
         Self::default()
     }
-}
 
-impl MemoryStorage {
     /// Locks the data for a change. Fails if another clone has recovered since.
     fn owned(&self) -> Result<MutexGuard<'_, Image>, StorageError> {
         let image = self.image.lock();

@@ -3,8 +3,8 @@
 use atomix_storage::StorageError;
 
 use super::report::{Part, Place, SegmentFile, SnapshotFile, SnapshotState};
+use crate::disk::failed;
 use crate::format::{self, HEADER, MARK_BYTES};
-use crate::log::failed;
 use crate::manifest::Copy;
 use crate::recovery::{FOREIGN, Finding, Survey, Verdict, up_to};
 use crate::{Disk, names};

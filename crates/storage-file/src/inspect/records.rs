@@ -10,8 +10,8 @@ use atomix_storage::StorageError;
 use bytes::Bytes;
 
 use crate::catalog::Catalog;
+use crate::disk::failed;
 use crate::format::{ALIGNMENT, Decoded, HEADER, Kind, RecordHeader, record_bytes};
-use crate::log::failed;
 use crate::recovery::{Segment, Survey, Verdict};
 use crate::window::Window;
 use crate::{Disk, names};

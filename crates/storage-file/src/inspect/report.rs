@@ -8,7 +8,7 @@ use atomix_storage::StorageError;
 
 use super::checks;
 use super::records::{self, Holds};
-use crate::format::Decoded;
+use crate::format::{Decoded, Mark};
 use crate::manifest::Copy;
 use crate::recovery::{Finding, Segment, Survey, Verdict};
 use crate::{Disk, names, snapshot};
@@ -98,20 +98,6 @@ impl fmt::Display for ManifestCopy {
             ManifestCopy::Whole(_) => "whole",
         })
     }
-}
-
-/// Position up to which the log is known to have been synced.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Mark {
-    /// Number of the segment.
-    pub segment: u64,
-    /// Offset in the segment.
-    pub offset: u64,
-    /// Number of the batch that ends there.
-    pub batch: u64,
-    /// Last entry of the log at that time.
-    pub last: EntryId,
 }
 
 /// A segment file.
@@ -224,12 +210,6 @@ impl Report {
         findings.extend(checks::snapshots(survey, &snapshots));
         findings.extend(checks::mark(disk, survey)?);
         findings.extend(checks::abstention(survey));
-        let mark = survey.mark.map(|mark| Mark {
-            segment: mark.segment,
-            offset: mark.offset,
-            batch: mark.batch,
-            last: mark.last,
-        });
         let member =
             manifest.identity.zip(manifest.configuration.as_ref()).and_then(|(own, configuration)| {
                 configuration.member_by_incarnation(own.incarnation).map(|member| member.id)
@@ -249,7 +229,7 @@ impl Report {
             manifests: survey.copies.0.each_ref().map(copy),
             log_base: catalog.base(),
             log_last: catalog.last(),
-            mark,
+            mark: survey.mark,
             notes: checks::notes(survey, &segments),
             segments,
             snapshots,

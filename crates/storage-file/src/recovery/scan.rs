@@ -8,8 +8,7 @@ use bytes::Bytes;
 
 use super::log_segments::Segment;
 use crate::catalog::Catalog;
-use crate::format::{HEADER, Kind, RecordHeader, SegmentHeader};
-use crate::log::first_seed;
+use crate::format::{HEADER, Kind, RecordHeader, SegmentHeader, first_seed};
 use crate::window::{Read, Window};
 
 /// Position of the next batch.
