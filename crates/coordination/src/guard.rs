@@ -19,13 +19,9 @@ use crate::token::Token;
 /// When the lock is deleted by force, the guard is lost at once. The server deletes the lock only after the guard was dropped, or
 /// its session has ended. So the holder has the time to stop.
 #[must_use = "dropping it gives the lock back"]
-pub struct LockGuard(Hold);
+pub struct LockGuard(pub(crate) Hold);
 
 impl LockGuard {
-    pub(crate) fn new(hold: Hold) -> Self {
-        LockGuard(hold)
-    }
-
     /// The fencing token of this grant. A later holder of the same lock has a greater one.
     #[doc = example!(r#"
 let first = lock.lock().await?;
@@ -65,13 +61,9 @@ assert_eq!(lock.holder().await?, None);
 ///
 /// A lost leadership stays lost. After an eviction, the next candidate leads only when this was dropped, or the session has ended.
 #[must_use = "dropping it resigns"]
-pub struct Leadership(Hold);
+pub struct Leadership(pub(crate) Hold);
 
 impl Leadership {
-    pub(crate) fn new(hold: Hold) -> Self {
-        Leadership(hold)
-    }
-
     /// The epoch of this leadership. A later leader has a greater one. Pass it along with each effect, so that the receiver can refuse
     /// an earlier leader: see [`Fence`](crate::Fence).
     #[must_use]
@@ -93,13 +85,9 @@ impl Leadership {
 ///
 /// It has no fencing token. Several clients hold shares at once, so a fence would refuse all but the last of them.
 #[must_use = "dropping it gives the share back"]
-pub struct ReadGuard(Hold);
+pub struct ReadGuard(pub(crate) Hold);
 
 impl ReadGuard {
-    pub(crate) fn new(hold: Hold) -> Self {
-        ReadGuard(hold)
-    }
-
     /// Gives the share back, and returns when the cluster has it.
     ///
     /// # Errors
@@ -114,13 +102,9 @@ impl ReadGuard {
 ///
 /// It has no fencing token, for the reason given at [`ReadGuard`].
 #[must_use = "dropping it gives the permits back"]
-pub struct Permit(Hold);
+pub struct Permit(pub(crate) Hold);
 
 impl Permit {
-    pub(crate) fn new(hold: Hold) -> Self {
-        Permit(hold)
-    }
-
     /// Gives the permits back, and returns when the cluster has them.
     ///
     /// # Errors

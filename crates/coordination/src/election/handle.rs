@@ -146,7 +146,7 @@ impl Elections {
             let elected = candidacy.await;
             self.candidacy = None;
             match elected {
-                Ok((hold, ())) => return Ok(Leadership::new(hold)),
+                Ok((hold, ())) => return Ok(Leadership(hold)),
                 Err(denied) if self.election.recover_from(&denied).await => {}
                 Err(denied) => return Err(denied.into()),
             }

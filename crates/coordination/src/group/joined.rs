@@ -1,7 +1,7 @@
 //! The membership of this client, also through recoveries.
 
 use std::future::{pending, poll_fn};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
@@ -14,7 +14,7 @@ use atomix_resource::{
 use tokio::sync::watch;
 
 use super::error::GroupError;
-use super::op::{GroupEvent, How, Join, JoinRefusal, Leave, Leaving};
+use super::op::{GroupEvent, How, Join, Leave, Leaving};
 use super::state::Group;
 
 /// Pause before a client repeats a command that the cluster refused.
@@ -138,46 +138,12 @@ impl Opened {
         data: Bytes,
     ) -> impl Future<Output = Result<Joined, GroupError>> + Send + use<> {
         let handle = self.begin_to_join();
-        let call = handle.command_delivered(&Join { how: how.clone(), data: data.clone() });
-        self.joining(handle, how, data, call)
-    }
-
-    /// Joins again in the next session. Does not wait for the other clients, because a silent one would delay
-    /// the recovery of this client.
-    fn join_again(
-        self: &Arc<Self>,
-        how: How,
-        data: Bytes,
-    ) -> impl Future<Output = Result<Joined, GroupError>> + Send + use<> {
-        let handle = self.begin_to_join();
-        let call = handle.command(&Join { how: how.clone(), data: data.clone() });
-        self.joining(handle, how, data, call)
-    }
-
-    /// Returns the handle in the present session. From now on, events report the end of this client's
-    /// membership.
-    fn begin_to_join(&self) -> Handle<Group> {
-        let handle = self.requests.handle().present();
-        self.may_be_member.store(true, Ordering::Relaxed);
-        let membership = Arc::downgrade(&self.membership);
-        let recovers = self.requests.handle().session().client().is_some();
-        self.ends.of(&handle, || {
-            let end = MembershipEnd { membership, recovers };
-            handle.events(move |index, event| end.hear(index, &event))
-        });
-        handle
-    }
-
-    fn joining<C>(
-        self: &Arc<Self>,
-        handle: Handle<Group>,
-        how: How,
-        data: Bytes,
-        call: C,
-    ) -> impl Future<Output = Result<Joined, GroupError>> + Send + use<C>
-    where
-        C: Future<Output = Result<(Index, Result<String, JoinRefusal>), ResourceError>> + Send,
-    {
+        let join = Join { how: how.clone(), data: data.clone() };
+        let call: Pin<Box<dyn Future<Output = _> + Send>> = match how {
+            // A recovering client does not wait for the other clients, because a silent one would delay it.
+            How::Again { .. } => Box::pin(handle.command(&join)),
+            How::Temporary | How::Persistent { .. } => Box::pin(handle.command_delivered(&join)),
+        };
         let persistence = match how {
             How::Temporary => None,
             How::Persistent { forget_after_ms, .. } => Some(forget_after_ms),
@@ -206,6 +172,20 @@ impl Opened {
             }
             Ok(joined)
         }
+    }
+
+    /// Returns the handle in the present session. From now on, events report the end of this client's
+    /// membership.
+    fn begin_to_join(&self) -> Handle<Group> {
+        let handle = self.requests.handle().present();
+        self.may_be_member.store(true, Ordering::Relaxed);
+        let membership = Arc::downgrade(&self.membership);
+        let recovers = self.requests.handle().session().client().is_some();
+        self.ends.of(&handle, || {
+            let end = MembershipEnd { membership, recovers };
+            handle.events(move |index, event| end.hear(index, &event))
+        });
+        handle
     }
 }
 
@@ -272,7 +252,7 @@ impl Renewal for Opened {
                 let Some(Joined { id, persistence, data, instance, .. }) = opened.joined() else { return };
                 if opened.requests.handle().recovered().await {
                     let how = How::Again { id, persistence, before: instance };
-                    match opened.join_again(how, data).await {
+                    match opened.join(how, data).await {
                         Err(GroupError::NotJoined(_) | GroupError::Resource(ResourceError::Deleted)) => {
                             return opened.membership.send_modify(|membership| membership.joined = None);
                         }

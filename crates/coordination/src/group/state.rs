@@ -3,6 +3,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
 use atomix_resource::grant::{GrantEvent, Granting};
@@ -331,11 +332,7 @@ impl Apply<Unwatch> for Group {
 
 impl Answer<Members> for Group {
     fn answer(&self, _: &QueryContext, Members { after }: Members) -> Vec<(String, Listed)> {
-        let members = match &after {
-            Some(after) => self.members.range(after.clone()..),
-            None => self.members.range(String::new()..),
-        };
-        let behind = members.filter(|(id, _)| Some(*id) != after.as_ref());
+        let behind = self.members.range::<_, String>((after.map_or(Unbounded, Excluded), Unbounded));
         let mut bytes = 0;
         let page = behind.take_while(|(id, member)| {
             let fits = bytes < PAGE_BYTES;

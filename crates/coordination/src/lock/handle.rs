@@ -50,7 +50,7 @@ guard.unlock().await?;
     /// granted, it is given back.
     pub fn lock(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
         let request = self.0.request(Patience::FOREVER);
-        async move { Ok(LockGuard::new(request.await?.0)) }
+        async move { Ok(LockGuard(request.await?.0)) }
     }
 
     /// Takes the lock if it is free. Returns `None` if another request has it.
@@ -110,6 +110,6 @@ assert_eq!(lock.queue_len().await?, 2);
     /// Submits a request immediately.
     fn request(&self, patience: Patience) -> impl Future<Output = Attempt> + Send + use<> {
         let request = attempt(self.0.request(patience));
-        async move { Ok(request.await?.map(|(hold, ())| LockGuard::new(hold))) }
+        async move { Ok(request.await?.map(|(hold, ())| LockGuard(hold))) }
     }
 }

@@ -45,7 +45,7 @@ impl DistributedReadWriteLock {
     /// As [`DistributedLock::lock`](crate::DistributedLock::lock).
     pub fn read(&self) -> impl Future<Output = Result<ReadGuard, LockError>> + Send + use<> {
         let request = self.share(Patience::FOREVER);
-        async move { Ok(ReadGuard::new(request.await?.0)) }
+        async move { Ok(ReadGuard(request.await?.0)) }
     }
 
     /// Returns `None` if another client writes, or waits to write.
@@ -54,7 +54,7 @@ impl DistributedReadWriteLock {
     /// As [`DistributedReadWriteLock::read`].
     pub fn try_read(&self) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
         let request = attempt(self.share(Patience::NONE));
-        async move { Ok(request.await?.map(|(hold, ())| ReadGuard::new(hold))) }
+        async move { Ok(request.await?.map(|(hold, ())| ReadGuard(hold))) }
     }
 
     /// Waits at most this long, from this call on. Returns `None` if the time was up.
@@ -66,7 +66,7 @@ impl DistributedReadWriteLock {
         limit: Duration,
     ) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
         let request = attempt(self.share(self.patience(limit)));
-        async move { Ok(request.await?.map(|(hold, ())| ReadGuard::new(hold))) }
+        async move { Ok(request.await?.map(|(hold, ())| ReadGuard(hold))) }
     }
 
     /// Waits until this client can write, behind earlier requests.
@@ -75,7 +75,7 @@ impl DistributedReadWriteLock {
     /// As [`DistributedReadWriteLock::read`].
     pub fn write(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
         let request = self.acquire(Patience::FOREVER);
-        async move { Ok(LockGuard::new(request.await?.0)) }
+        async move { Ok(LockGuard(request.await?.0)) }
     }
 
     /// Returns `None` if another client reads or writes.
@@ -84,7 +84,7 @@ impl DistributedReadWriteLock {
     /// As [`DistributedReadWriteLock::read`].
     pub fn try_write(&self) -> impl Future<Output = Result<Option<LockGuard>, LockError>> + Send + use<> {
         let request = attempt(self.acquire(Patience::NONE));
-        async move { Ok(request.await?.map(|(hold, ())| LockGuard::new(hold))) }
+        async move { Ok(request.await?.map(|(hold, ())| LockGuard(hold))) }
     }
 
     /// Waits at most this long, from this call on. Returns `None` if the time was up.
@@ -96,7 +96,7 @@ impl DistributedReadWriteLock {
         limit: Duration,
     ) -> impl Future<Output = Result<Option<LockGuard>, LockError>> + Send + use<> {
         let request = attempt(self.acquire(self.patience(limit)));
-        async move { Ok(request.await?.map(|(hold, ())| LockGuard::new(hold))) }
+        async move { Ok(request.await?.map(|(hold, ())| LockGuard(hold))) }
     }
 
     /// Returns the number of readers. Linearizable, but it can change before the program sees the answer.

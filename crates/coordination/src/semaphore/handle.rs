@@ -48,7 +48,7 @@ impl DistributedSemaphore {
     /// session ends meanwhile; *unknown*: if permits were granted, they are given back.
     pub fn acquire(&self, permits: u32) -> impl Future<Output = Result<Permit, LockError>> + Send + use<> {
         let request = self.request(permits, Patience::FOREVER);
-        async move { Ok(Permit::new(request.await?.0)) }
+        async move { Ok(Permit(request.await?.0)) }
     }
 
     /// Takes permits that are free. Returns `None` if there are not enough, or if another request waits.
@@ -60,7 +60,7 @@ impl DistributedSemaphore {
         permits: u32,
     ) -> impl Future<Output = Result<Option<Permit>, LockError>> + Send + use<> {
         let request = attempt(self.request(permits, Patience::NONE));
-        async move { Ok(request.await?.map(|(hold, ())| Permit::new(hold))) }
+        async move { Ok(request.await?.map(|(hold, ())| Permit(hold))) }
     }
 
     /// Waits at most this long, from this call on. Returns `None` if the time was up.
@@ -74,7 +74,7 @@ impl DistributedSemaphore {
     ) -> impl Future<Output = Result<Option<Permit>, LockError>> + Send + use<> {
         let patience = Patience::of(limit, &**self.0.handle().session());
         let request = attempt(self.request(permits, patience));
-        async move { Ok(request.await?.map(|(hold, ())| Permit::new(hold))) }
+        async move { Ok(request.await?.map(|(hold, ())| Permit(hold))) }
     }
 
     /// Returns the number of free permits. Linearizable, but it can change before the program sees the answer.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use atomix_resource::encoding::encode_readable_value;
@@ -87,17 +88,13 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
     {
         let is_atomic = self.delivery == Delivery::Atomic;
         let publish = encode_readable_value::<T, Q>(message).map(|message| Publish { message, is_atomic });
-        let sent = publish.map(|publish| match self.delivery {
-            Delivery::Sequential => Sent::Logged(self.handle.command(&publish)),
-            Delivery::Atomic => Sent::Delivered(self.handle.command_delivered(&publish)),
+        let sent = publish.map(|publish| -> Pin<Box<dyn Future<Output = _> + Send>> {
+            match self.delivery {
+                Delivery::Sequential => Box::pin(self.handle.command(&publish)),
+                Delivery::Atomic => Box::pin(self.handle.command_delivered(&publish)),
+            }
         });
-        async move {
-            let (_, subscribers) = match sent.map_err(ResourceError::Refused)? {
-                Sent::Logged(publish) => publish.await?,
-                Sent::Delivered(publish) => publish.await?,
-            };
-            Ok(subscribers)
-        }
+        async move { Ok(sent.map_err(ResourceError::Refused)?.await?.1) }
     }
 
     /// Returns the number of subscriptions. Linearizable.
@@ -105,15 +102,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
     /// # Errors
     /// [`ResourceError::Deleted`]; *not done*.
     pub fn subscriptions(&self) -> impl Future<Output = Result<u64, ResourceError>> + Send + use<T> {
-        let answer = self.handle.query(&Subscriptions {}, Consistency::Linearizable);
-        async move { Ok(answer.await?.1) }
+        self.handle.query(&Subscriptions {}, Consistency::Linearizable).reply()
     }
-}
-
-/// A message that was published.
-enum Sent<L, D> {
-    Logged(L),
-    Delivered(D),
 }
 
 impl<T: Serialize + DeserializeOwned> ResourceHandle for DistributedTopic<T> {

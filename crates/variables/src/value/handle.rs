@@ -156,10 +156,8 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// # Errors
     /// As [`DistributedValue::update`].
     pub async fn compare_and_set(&self, old: Option<&T>, new: Option<&T>) -> Result<bool, ValueError> {
-        let old =
-            old.map(|old| encode_readable_value::<T, T>(old).map_err(ResourceError::Refused)).transpose()?;
-        let new =
-            new.map(|new| encode_readable_value::<T, T>(new).map_err(ResourceError::Refused)).transpose()?;
+        let old = old.map_or(Ok(None), encoded::<T, T>)?;
+        let new = new.map_or(Ok(None), encoded::<T, T>)?;
         self.exchange(|held| {
             let is_equal = match (held, &old) {
                 (None, None) => true,
@@ -188,11 +186,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         self.exchange(|held| {
             let held = held.map(|held| decode_value(held).map_err(ValueError::Unreadable)).transpose()?;
             let new = change(held);
-            let value = new
-                .as_ref()
-                .map(encode_readable_value::<T, T>)
-                .transpose()
-                .map_err(ResourceError::Refused)?;
+            let value = new.as_ref().map_or(Ok(None), encoded::<T, T>)?;
             Ok((Some(value), new))
         })
         .await
