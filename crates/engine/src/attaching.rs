@@ -45,10 +45,7 @@ impl Engine {
         if let Err(refused) = self.propose(now, &entry, None) {
             self.take_opening(client, attempt);
             match refused {
-                Refused::NotLeader { .. } => {
-                    let response = self.not_leader();
-                    self.respond(id, response);
-                }
+                Refused::NotLeader { .. } => self.respond(id, self.not_leader()),
                 // The request is handled again as soon as the transfer of leadership has ended.
                 Refused::HandingOver => self.park(id, ClientRequest::Open(open)),
                 _ => self.turn_away(now, id, "busy"),
@@ -134,8 +131,7 @@ impl Engine {
     /// seen.
     pub(crate) fn attach_to_read(&mut self, now: LocalTime, id: LinkId, attach: Attach) {
         if self.failed().is_some() {
-            let response = self.not_leader();
-            return self.respond(id, response);
+            return self.respond(id, self.not_leader());
         }
         let session = attach.session;
         let seen = self.links.client(id).and_then(|client| client.seen).unwrap_or_default();
@@ -149,8 +145,7 @@ impl Engine {
         self.links.set_deadline(id, None);
         if self.is_ahead(id) {
             // Only a leader decides that the session has ended.
-            let response = self.not_leader();
-            return self.respond(id, response);
+            return self.respond(id, self.not_leader());
         }
         match self.open_session(session, attach.key) {
             Ok(info) => {
@@ -168,8 +163,7 @@ impl Engine {
     pub(crate) fn on_attach_deadline(&mut self, id: LinkId) {
         let parked = self.links.client_mut(id).and_then(|client| client.parked.take());
         if self.links.parked.remove(&id) && parked.is_some() {
-            let response = self.not_leader();
-            self.respond(id, response);
+            self.respond(id, self.not_leader());
         }
     }
 

@@ -119,8 +119,7 @@ impl Engine {
         if self.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader) {
             self.park(id, request());
         } else {
-            let response = self.not_leader();
-            self.respond(id, response);
+            self.respond(id, self.not_leader());
         }
         false
     }
@@ -239,10 +238,7 @@ impl Engine {
                     attachment.closing = true;
                 }
             }
-            Err(Refused::NotLeader { .. }) => {
-                let response = self.not_leader();
-                self.respond(id, response);
-            }
+            Err(Refused::NotLeader { .. }) => self.respond(id, self.not_leader()),
             // The client repeats the request.
             Err(_) => {}
         }

@@ -90,17 +90,12 @@ impl Engine {
                 self.consensus(now, atomix_raft::Input::Received { from, message });
             }
             (Stage::Peer(peer), Frame::Kinds(kinds)) if accepted => {
-                let from = peer.server;
-                self.on_kinds(now, id, from, kinds);
+                self.on_kinds(now, id, peer.server, kinds)
             }
             (Stage::Peer(peer), Frame::Traces(report)) if accepted => {
-                let from = peer.server;
-                self.on_traces(now, id, from, report);
+                self.on_traces(now, id, peer.server, report)
             }
-            (Stage::Peer(peer), Frame::Replace) if accepted => {
-                let from = peer.server;
-                self.on_replace(now, from);
-            }
+            (Stage::Peer(peer), Frame::Replace) if accepted => self.on_replace(now, peer.server),
             // Any process can open a link. Only a server that this one dialled, or that has a record, may end the link by a refusal.
             (Stage::Peer(peer), Frame::Refusal(refusal))
                 if !accepted || self.record(peer.server).is_some() =>

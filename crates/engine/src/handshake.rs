@@ -84,15 +84,13 @@ impl Engine {
                 self.refuse(now, id, RefusalReason::Busy, "too many clients");
             }
             Ok(Remote::Client) => {
-                let answer = self.hello(Role::Server);
-                self.send(id, &Frame::Hello(answer));
+                self.send(id, &Frame::Hello(self.hello(Role::Server)));
                 self.settle_stage(id, Stage::Client(ClientLink::default()));
                 self.tell_servers(&[id]);
             }
             Ok(Remote::Forming) => {
                 if dialed.is_none() {
-                    let answer = self.hello(Role::Peer);
-                    self.send(id, &Frame::Hello(answer));
+                    self.send(id, &Frame::Hello(self.hello(Role::Peer)));
                 }
                 let cluster = hello.cluster;
                 self.settle_stage(id, Stage::Forming(hello));
@@ -308,8 +306,7 @@ impl Engine {
             self.consensus(now, atomix_raft::Input::LinkOpened { to: server });
             return;
         }
-        let answer = self.hello(Role::Peer);
-        self.send(id, &Frame::Hello(answer));
+        self.send(id, &Frame::Hello(self.hello(Role::Peer)));
         self.watch(now, id);
         // The earlier link is from the same process, which has dialled again. Nothing more comes on it, and nothing was lost.
         if let Some(before) = self.peers.incoming.insert(server, id) {

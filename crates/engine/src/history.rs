@@ -27,10 +27,7 @@ impl Engine {
             Some(Ok(())) => {
                 self.reads.attachments.insert(read, (id, attach));
             }
-            _ => {
-                let response = self.not_leader();
-                self.respond(id, response);
-            }
+            _ => self.respond(id, self.not_leader()),
         }
     }
 
@@ -59,8 +56,7 @@ impl Engine {
     pub(crate) fn redirect_unconfirmed(&mut self, reads: &[u64]) {
         for read in reads {
             if let Some((id, _)) = self.reads.attachments.remove(read) {
-                let response = self.not_leader();
-                self.respond(id, response);
+                self.respond(id, self.not_leader());
             }
         }
     }

@@ -104,11 +104,8 @@ impl Links {
     }
 
     pub(crate) fn remove(&mut self, id: LinkId) -> Option<Link> {
-        let link = self.map.remove(&id)?;
-        if let Some(deadline) = link.deadline {
-            self.deadlines.remove(&(deadline, id));
-        }
-        Some(link)
+        self.set_deadline(id, None);
+        self.map.remove(&id)
     }
 
     pub(crate) fn link(&self, id: LinkId) -> Option<&Link> {

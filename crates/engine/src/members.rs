@@ -9,7 +9,7 @@ use atomix_raft::Role;
 
 use crate::engine::Engine;
 use crate::links::Stage;
-use crate::membership::{Members, Membership, NonMember, Waiting};
+use crate::membership::{Membership, NonMember, Waiting};
 use crate::output::Notice;
 
 /// Most waiting requests of operators on one link.
@@ -92,7 +92,7 @@ impl Engine {
     /// then no change starts. Otherwise a removed server could be added a second time, and keep its earlier id.
     pub(crate) fn unnoted_configuration(&self) -> Option<Index> {
         let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader)?;
-        let noted = self.members.committed.as_ref().map_or(Index::ZERO, |committed| committed.index);
+        let noted = self.members.committed_index();
         Some(raft.configuration().index).filter(|index| *index > noted && *index <= raft.commit_index())
     }
 
@@ -135,14 +135,9 @@ impl Engine {
             .filter_map(|(id, link)| matches!(link.stage, Stage::Client(_)).then_some(id))
             .collect();
         self.tell_servers(&clients);
-        let changes = core::mem::take(&mut self.members.changes);
-        for waiting in changes {
-            if waiting.awaits <= configuration.index {
-                let outcome = ManageOutcome::Changed(configuration.clone());
-                self.managed(waiting.link, waiting.ticket, outcome);
-            } else {
-                self.members.changes.push(waiting);
-            }
+        let done: Vec<_> = self.members.changes.extract_if(.., |waiting| waiting.awaits <= index).collect();
+        for waiting in done {
+            self.managed(waiting.link, waiting.ticket, ManageOutcome::Changed(configuration.clone()));
         }
         let left = self.raft.as_ref().is_some_and(|raft| configuration.member(raft.server()).is_none());
         if left && matches!(self.membership, Membership::Member { .. }) {
@@ -187,7 +182,7 @@ impl Engine {
         let Some(raft) = &self.raft else { return };
         // An uncommitted configuration can be undone, and replaced by another one at the same index. So its term counts too.
         let used = raft.configuration().index;
-        let committed = self.members.committed.as_ref().map_or(Index::ZERO, |committed| committed.index);
+        let committed = self.members.committed_index();
         let configurations = Some(((raft.entry_term(used), used), committed));
         if self.members.linked_for != configurations {
             self.members.linked_for = configurations;
@@ -210,22 +205,13 @@ impl Engine {
                 self.resume_commands();
             }
         }
-        if self.members.changes.is_empty() && self.members.transfers.is_empty() {
-            return;
-        }
         let leads = |waiting_term| role == Role::Leader && term == waiting_term;
-        let (kept, unknown) = core::mem::take(&mut self.members.changes)
-            .into_iter()
-            .partition::<Vec<_>, _>(|waiting| leads(waiting.term));
-        self.members.changes = kept;
+        let unknown: Vec<_> = self.members.changes.extract_if(.., |waiting| !leads(waiting.term)).collect();
         for waiting in unknown {
             self.managed(waiting.link, waiting.ticket, ManageOutcome::Unknown);
         }
         let Some(leader) = leader else { return };
-        let (over, kept) = core::mem::take(&mut self.members.transfers)
-            .into_iter()
-            .partition::<Vec<_>, _>(|waiting| term > waiting.term);
-        self.members.transfers = kept;
+        let over: Vec<_> = self.members.transfers.extract_if(.., |waiting| term > waiting.term).collect();
         for waiting in over {
             let outcome = if leader == own {
                 ManageOutcome::TransferRefused(TransferRefused::TimedOut)
@@ -239,12 +225,10 @@ impl Engine {
     /// Answers all waiting operators, because this server no longer takes part in the cluster.
     pub(crate) fn dismiss_operators(&mut self) {
         let leader = self.leader_address();
-        let Members { changes, transfers, .. } = &mut self.members;
-        let (changes, transfers) = (core::mem::take(changes), core::mem::take(transfers));
-        for waiting in changes {
+        for waiting in core::mem::take(&mut self.members.changes) {
             self.managed(waiting.link, waiting.ticket, ManageOutcome::Unknown);
         }
-        for waiting in transfers {
+        for waiting in core::mem::take(&mut self.members.transfers) {
             let refused = TransferRefused::NotLeader { leader: leader.clone() };
             self.managed(waiting.link, waiting.ticket, ManageOutcome::TransferRefused(refused));
         }

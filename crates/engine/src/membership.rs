@@ -127,6 +127,11 @@ pub(crate) struct Waiting<T> {
 }
 
 impl Members {
+    /// Returns the index of the committed configuration, or zero without one.
+    pub(crate) fn committed_index(&self) -> Index {
+        self.committed.as_ref().map_or(Index::ZERO, |committed| committed.index)
+    }
+
     /// Forgets the requests of a closed link.
     pub(crate) fn forget(&mut self, link: LinkId) {
         self.changes.retain(|waiting| waiting.link != link);

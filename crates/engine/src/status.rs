@@ -1,7 +1,7 @@
 //! The status of this server, with a notice for operators if something keeps it from its role.
 
 use atomix_protocol::status::{Counters, Status};
-use atomix_protocol::{Address, Configuration, LocalTime, Member, MemberKind, ServerId, limits};
+use atomix_protocol::{Address, Configuration, Index, LocalTime, Member, MemberKind, ServerId, limits};
 
 use crate::engine::Engine;
 use crate::membership::Membership;
@@ -22,16 +22,11 @@ impl Engine {
             role: self.role_in_words().into(),
             notice: self.notice_in_words(),
             members: configuration.map_or_else(Vec::new, |configuration| configuration.members.clone()),
-            configuration_index: configuration
-                .map_or_else(Default::default, |configuration| configuration.index),
+            configuration_index: configuration.map_or(Index::ZERO, |configuration| configuration.index),
             sessions: self.table.len() as u64,
             client_address: self.options.client_address.clone(),
             joint: configuration.is_some_and(|configuration| configuration.outgoing_voters.is_some()),
-            committed_configuration: self
-                .members
-                .committed
-                .as_ref()
-                .map_or_else(Default::default, |committed| committed.index),
+            committed_configuration: self.members.committed_index(),
             damage: self.disk.damage.clone(),
             full: self.disk.full,
             ..Status::default()

@@ -82,10 +82,7 @@ impl Reads {
 
     /// Moves the reads whose index is applied to `by_sequence`. An index that a hostile client makes up costs only the wait.
     pub(crate) fn take_reached(&mut self, applied: Index) {
-        while let Some((index, read)) = self.by_index.first().copied() {
-            if index > applied {
-                return;
-            }
+        while let Some((_, read)) = self.by_index.first().copied().filter(|(index, _)| *index <= applied) {
             self.by_index.pop_first();
             self.by_sequence.insert(read);
         }
@@ -101,11 +98,8 @@ impl Reads {
     }
 
     pub(crate) fn remove(&mut self, read: u64) -> Option<Waiting> {
-        self.by_sequence.remove(&read);
+        self.unconfirm(read);
         let waiting = self.waiting.remove(&read)?;
-        if let Some(index) = waiting.index {
-            self.by_index.remove(&(index, read));
-        }
         self.bytes -= waiting.size();
         Some(waiting)
     }

@@ -18,7 +18,7 @@ const WRITE_BYTES_FULL: u64 = 64 << 10;
 const HELD: usize = 256;
 
 /// What is durable, and what is being written.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Durability {
     /// Durable term and vote.
     hard_state: HardState,
@@ -86,13 +86,8 @@ impl Durability {
             handed: hard_state,
             index: last,
             written: last,
-            truncate: None,
             configuration,
-            repaired: false,
-            in_flight: None,
-            refused: Parts::default(),
-            token: 0,
-            held: VecDeque::new(),
+            ..Durability::default()
         }
     }
 

@@ -15,9 +15,10 @@ use crate::pipeline::Pipeline;
 const SNAPSHOTS_OUTLASTED: u8 = 4;
 
 /// How entries are sent to a follower.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) enum Mode {
     /// It is unknown whether the logs agree right before `next_index`. One AppendEntries is sent at a time.
+    #[default]
     Probe,
     /// The logs agree there, so AppendEntries are pipelined.
     Replicate,
@@ -26,7 +27,7 @@ pub(crate) enum Mode {
 }
 
 /// What a leader knows of one follower.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Progress {
     /// Last index through which the follower holds the leader's log durably.
     ///
@@ -81,25 +82,7 @@ pub(crate) struct Removal {
 impl Progress {
     /// Returns what a new leader knows of a follower: nothing. `next_index` is right behind the leader's last entry (§3.3).
     pub(crate) fn new(last: Index, now: LocalTime) -> Self {
-        Progress {
-            match_index: Index::ZERO,
-            next_index: last.next(),
-            highest_sent: last,
-            mode: Mode::Probe,
-            replacement: None,
-            catching_up: 0,
-            in_flight: Pipeline::default(),
-            heartbeat_prev: None,
-            fetching: None,
-            unavailable: false,
-            contact: now,
-            round: Round::ZERO,
-            promised: Round::ZERO,
-            answered: false,
-            room: false,
-            abstains: false,
-            removal: None,
-        }
+        Progress { next_index: last.next(), highest_sent: last, contact: now, ..Progress::default() }
     }
 
     pub(crate) fn match_index(&self) -> Index {

@@ -7,7 +7,7 @@ use crate::server::Server;
 use crate::{ChunkOutcome, Output};
 
 /// The newest snapshot, the applied state, and a snapshot that is being received.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Snapshots {
     /// Newest published snapshot. Invariant: at or before `applied`.
     pub(crate) published: Option<SnapshotMeta>,
@@ -56,16 +56,9 @@ pub(crate) enum Stage {
 
 impl Snapshots {
     pub(crate) fn new(published: Option<SnapshotMeta>) -> Self {
-        Snapshots {
-            applied: published.as_ref().map_or(EntryId::ZERO, |meta| meta.last),
-            applied_time: published.as_ref().map_or(ClusterTime::ZERO, |meta| meta.time),
-            bytes_since: 0,
-            tail: published.as_ref().map_or(Index::ZERO, |meta| meta.last.index),
-            published,
-            receiving: None,
-            waits: false,
-            writing: 0,
-        }
+        let (applied, applied_time) =
+            published.as_ref().map(|meta| (meta.last, meta.time)).unwrap_or_default();
+        Snapshots { published, applied, applied_time, tail: applied.index, ..Snapshots::default() }
     }
 
     pub(crate) fn published_index(&self) -> Index {
