@@ -44,9 +44,7 @@ mod collections {
         {
             self.get(path).await
         }
-    }
 
-    impl Atomix {
         /// The set at `path`, created if need be: as [`Atomix::get`].
         ///
         /// # Errors

@@ -1,6 +1,6 @@
 //! Synchronous calls, for programs without async code.
 
-use std::future::{pending};
+use std::future::pending;
 use std::io;
 use std::sync::OnceLock;
 use std::thread;

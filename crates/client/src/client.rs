@@ -68,7 +68,7 @@ impl Client {
             client.session = sessions.clone();
             Recovery::new(&sessions, options, transport, name)
         });
-        tokio::spawn(Supervisor::new(shared, recovery).run());
+        tokio::spawn(Supervisor { shared, recovery }.run());
         Ok(client)
     }
 

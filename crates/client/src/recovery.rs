@@ -84,16 +84,11 @@ impl Shared {
 
 /// The task that follows a client's sessions. When it stops, the client has ended.
 pub(crate) struct Supervisor {
-    shared: Arc<Shared>,
-    recovery: Option<Recovery>,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) recovery: Option<Recovery>,
 }
 
 impl Supervisor {
-    /// Creates the task. Without `recovery`, the client ends with its first session.
-    pub(crate) fn new(shared: Arc<Shared>, recovery: Option<Recovery>) -> Self {
-        Supervisor { shared, recovery }
-    }
-
     pub(crate) async fn run(mut self) {
         loop {
             let end = self.ended().await;

@@ -45,7 +45,7 @@ impl Definition {
         let mut problems = Problems::default();
         let arguments = problems.take(Arguments::parse(arguments));
         let mut block = parse_block(block)?;
-        let mut found = Methods::default();
+        let (mut operations, mut timer_fired, mut session_ended, mut create) = (Vec::new(), None, None, None);
         let next = next_number(&block);
         for item in &mut block.items {
             let ImplItem::Fn(method) = item else { continue };
@@ -53,18 +53,17 @@ impl Definition {
             let Some(role) = problems.take(Role::parse(&marker, method, next)) else { continue };
             let is_first = match role {
                 Role::Operation(operation) => {
-                    found.operations.push(operation);
+                    operations.push(operation);
                     true
                 }
-                Role::TimerFired(name) => found.timer_fired.replace(name).is_none(),
-                Role::SessionEnded(name) => found.session_ended.replace(name).is_none(),
-                Role::Create(create) => found.create.replace(create).is_none(),
+                Role::TimerFired(name) => timer_fired.replace(name).is_none(),
+                Role::SessionEnded(name) => session_ended.replace(name).is_none(),
+                Role::Create(constructor) => create.replace(constructor).is_none(),
             };
             if !is_first {
                 problems.add(Error::new_spanned(marker, "another method has this role already; keep one"));
             }
         }
-        let Methods { mut operations, timer_fired, session_ended, create } = found;
         if problems.0.is_none() {
             problems.take(check_numbers(&mut operations, &block.self_ty));
         }
@@ -75,15 +74,6 @@ impl Definition {
             (problems, _) => Err(problems.unwrap_or_else(|| Error::new_spanned(&block, "invalid arguments"))),
         }
     }
-}
-
-/// The methods with a role.
-#[derive(Default)]
-struct Methods {
-    operations: Vec<Operation>,
-    timer_fired: Option<Ident>,
-    session_ended: Option<Ident>,
-    create: Option<Create>,
 }
 
 fn parse_block(block: TokenStream) -> Result<ItemImpl> {

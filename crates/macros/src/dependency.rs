@@ -21,7 +21,9 @@ pub(crate) fn path() -> Result<TokenStream> {
     let ident = |name: &str| Ident::new(name, Span::call_site());
     let (direct, umbrella) = (found("atomix-resource"), found("atomix"));
     match (direct, umbrella) {
-        (Some(direct), Some(umbrella)) if !ships(&direct) && ships(&umbrella) => {
+        (direct, Some(umbrella))
+            if direct.as_ref().is_none_or(|direct| !ships(direct) && ships(&umbrella)) =>
+        {
             let umbrella = ident(&umbrella);
             Ok(quote!(::#umbrella::resource))
         }
@@ -29,11 +31,7 @@ pub(crate) fn path() -> Result<TokenStream> {
             let direct = ident(&direct);
             Ok(quote!(::#direct))
         }
-        (None, Some(umbrella)) => {
-            let umbrella = ident(&umbrella);
-            Ok(quote!(::#umbrella::resource))
-        }
-        (None, None) => {
+        (None, _) => {
             let problem =
                 "this program does not depend on Atomix; add the crate `atomix` or `atomix-resource`";
             Err(Error::new(Span::call_site(), problem))

@@ -317,14 +317,8 @@ fn encode_peer(group: GroupId, message: &PeerMessage) -> Bytes {
         PeerMessage::AppendEntries(m) => encode_append_entries(group, m),
         PeerMessage::AppendEntriesReply(m) => frame(APPEND_ENTRIES_REPLY, group, m, &[]),
         PeerMessage::InstallSnapshot(m) => {
-            let header = InstallSnapshotHeader {
-                term: m.term,
-                meta: m.meta.clone(),
-                offset: m.offset,
-                done: m.done,
-                time: m.time,
-                round: m.round,
-            };
+            let InstallSnapshot { term, offset, done, time, round, .. } = *m;
+            let header = InstallSnapshotHeader { term, meta: m.meta.clone(), offset, done, time, round };
             frame(INSTALL_SNAPSHOT, group, &header, &[&m.data])
         }
         PeerMessage::InstallSnapshotReply(m) => frame(INSTALL_SNAPSHOT_REPLY, group, m, &[]),

@@ -15,9 +15,7 @@ pub fn put_part(out: &mut BytesMut, part: &[u8]) {
 /// # Errors
 /// If `bytes` is shorter than the prefix requires.
 pub fn take_part(bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
-    let prefix = bytes.get(..8).ok_or(DecodeError::Truncated)?;
-    let mut length = [0; 8];
-    length.copy_from_slice(prefix);
+    let length = *bytes.first_chunk().ok_or(DecodeError::Truncated)?;
     let length = usize::try_from(u64::from_le_bytes(length)).map_err(|_| DecodeError::Truncated)?;
     let end = length.checked_add(8).filter(|end| *end <= bytes.len()).ok_or(DecodeError::Truncated)?;
     let part = bytes.slice(8..end);

@@ -226,10 +226,7 @@ fn engine_options(options: &ServerOptions) -> Result<Options, ServerError> {
     engine.fresh_incarnation = Incarnation(random_u128()?);
     engine.fresh_cluster = ClusterId(random_u128()?);
     engine.boot_nonce = BootNonce(random_u64()?);
-    engine.seed = match options.seed {
-        Some(seed) => seed,
-        None => random_u64()?,
-    };
+    engine.seed = options.seed.map_or_else(random_u64, Ok)?;
     engine.raft.validate().map_err(|error| ServerError::Settings(error.to_string()))?;
     Ok(engine)
 }

@@ -244,13 +244,8 @@ fn open(storage: &mut dyn Storage) -> Result<Opened, StorageError> {
     let found = storage.recover(&mut |entry| entries.push(entry))?;
     let writer = storage.snapshot_writer()?;
     let mut reader = storage.reader()?;
-    let snapshot = match found.snapshot {
-        Some(meta) => {
-            let bytes = load(&mut *reader, &meta)?;
-            Some((meta, bytes))
-        }
-        None => None,
-    };
+    let read = |meta| load(&mut *reader, &meta).map(|bytes| (meta, bytes));
+    let snapshot = found.snapshot.map(read).transpose()?;
     let recovered = Recovered {
         identity: found.identity,
         hard_state: found.hard_state,
