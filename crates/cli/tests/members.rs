@@ -17,7 +17,10 @@ type Map = DistributedMap<String, u64>;
 
 pub(crate) async fn cluster(servers: usize) -> Cluster {
     let cluster = Cluster::start(&executable(), servers, &[]).expect("servers");
-    cluster.leader(WAIT).await.expect("a leader");
+    // A majority is not enough: the leader refuses a removal while a remaining voter has not answered yet.
+    for server in 0..servers {
+        cluster.caught_up(server, WAIT).await.expect("caught up");
+    }
     cluster
 }
 
