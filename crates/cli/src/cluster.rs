@@ -5,22 +5,22 @@
 //! end, the servers as their standard output. So the pipe closes when the last of them has ended.
 
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, PipeWriter, Write};
+use std::io::{self, BufRead, BufReader, PipeWriter};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-use atomix::{Incarnation, MemberKind, Status};
-use rustix::process::Signal;
+use atomix::{MemberKind, Status};
+use rustix::process::{Signal, kill_process};
 use tokio::process::{Child, Command};
 
-use crate::exit::{Exit, Failure};
+use crate::exit::{Failure, Result, ensure, failure, try_write};
 use crate::{signals, status};
 
 /// Time between two checks of an awaited condition.
-const POLL: Duration = Duration::from_millis(5);
+pub(crate) const POLL: Duration = Duration::from_millis(5);
 /// Longest wait for the status of a server.
 const STATUS: Duration = Duration::from_millis(500);
 /// Ports of servers lie between this one and the first ephemeral port. A client that connects from an ephemeral port to the same port of a
@@ -64,9 +64,7 @@ impl Cluster {
     /// If the system refuses a process, a directory or a port.
     pub fn start(executable: &Path, servers: usize, options: &[&str]) -> io::Result<Self> {
         let mut cluster = Self::prepare(executable, servers, options)?;
-        for server in 0..cluster.servers.len() {
-            cluster.start_server(server)?;
-        }
+        (0..servers).try_for_each(|server| cluster.start_server(server))?;
         Ok(cluster)
     }
 
@@ -88,17 +86,13 @@ impl Cluster {
         let guard = Command::new(executable)
             .arg("guard")
             .arg(std::env::temp_dir())
-            .stdin(Stdio::from(reader))
-            .stdout(Stdio::from(guards_output))
+            .stdin(reader)
+            .stdout(guards_output)
             .process_group(0)
             .spawn()?;
-        let mut root = String::new();
-        BufReader::new(output).read_line(&mut root)?;
         // If the guard could not create the directory, it has printed the reason.
-        let root = root
-            .strip_suffix('\n')
-            .ok_or_else(|| io::Error::other("the guard created no directory for the data"))?;
-        let root = PathBuf::from(root);
+        let missing = || io::Error::other("the guard created no directory for the data");
+        let root = PathBuf::from(BufReader::new(output).lines().next().ok_or_else(missing)??);
         let entry = ["--bootstrap".to_owned(), addresses.join(",")].to_vec();
         let server = |address| Server { address, entry: entry.clone(), process: None };
         let servers = addresses.into_iter().map(server).collect();
@@ -149,15 +143,9 @@ impl Cluster {
     /// # Errors
     /// If the system refuses.
     pub fn start_server_under(&mut self, server: usize, program: &[&str]) -> io::Result<()> {
-        let mut command = match program {
-            [] => Command::new(&self.executable),
-            [program, arguments @ ..] => {
-                let mut command = Command::new(program);
-                command.args(arguments).arg(&self.executable);
-                command
-            }
-        };
-        let process = command
+        let line: Vec<&Path> = program.iter().map(Path::new).chain([self.executable.as_path()]).collect();
+        let process = Command::new(line[0])
+            .args(&line[1..])
             .args(["serve", "--exit-with-stdin", "--listen", &self.servers[server].address])
             .args(&self.servers[server].entry)
             .arg("--data-dir")
@@ -226,42 +214,31 @@ impl Cluster {
     /// If it is not running, or the system refuses.
     pub fn signal(&self, server: usize, signal: Signal) -> io::Result<()> {
         let process = self.servers[server].process.as_ref();
-        signals::send(process.ok_or_else(|| io::Error::other("the server is not running"))?, signal)
+        let process = process.ok_or_else(|| io::Error::other("the server is not running"))?;
+        Ok(kill_process(signals::pid(process)?, signal)?)
     }
 
     /// Waits until a server has ended by itself. Returns its exit code, if no signal ended it.
     ///
     /// # Errors
     /// If it does not end in time.
-    pub async fn ended(&mut self, server: usize, within: Duration) -> Result<Option<i32>, Failure> {
+    pub async fn ended(&mut self, server: usize, within: Duration) -> Result<Option<i32>> {
         let Some(mut process) = self.servers[server].process.take() else { return Ok(None) };
         // `wait` closes the standard input of a child, which would end the server.
-        let stdin = process.stdin.take();
-        let ended = tokio::time::timeout(within, process.wait()).await;
-        drop(stdin);
-        match ended {
-            Ok(Ok(status)) => Ok(status.code()),
-            Ok(Err(error)) => Err(Failure::new(Exit::Refused, error.to_string())),
-            Err(_) => Err(late(&format!("server {} to end", server + 1), within)),
-        }
+        let _stdin = process.stdin.take();
+        Ok(in_time(&format!("server {} to end", server + 1), within, process.wait()).await??.code())
     }
 
     /// Returns the status of a server. `None` if it does not answer.
     pub async fn status(&self, server: usize) -> Option<Status> {
         self.servers[server].process.as_ref()?;
-        let address = [self.servers[server].address.clone()];
-        status::query(&address, STATUS).await.pop()?.status.ok()
+        status::query_one(&self.servers[server].address, STATUS).await.ok()
     }
 
     /// Returns the status of each running server.
     pub async fn statuses(&self) -> Vec<Option<Status>> {
-        let running: Vec<bool> = self.servers.iter().map(|server| server.process.is_some()).collect();
-        let answers = status::query(&self.addresses(), STATUS).await;
-        answers
-            .into_iter()
-            .zip(running)
-            .map(|(answer, running)| answer.status.ok().filter(|_| running))
-            .collect()
+        let answers = status::query(&self.addresses(), STATUS).await.into_iter().zip(&self.servers);
+        answers.map(|(answer, server)| answer.status.ok().filter(|_| server.process.is_some())).collect()
     }
 
     /// Waits until a server leads in the newest term that a running server knows, and a majority of its voters follows it. Returns its
@@ -269,76 +246,59 @@ impl Cluster {
     ///
     /// # Errors
     /// If none does in time.
-    pub async fn leader(&self, within: Duration) -> Result<usize, Failure> {
-        until("a leader", within, async || {
-            let statuses = self.statuses().await;
-            let leader = statuses
-                .iter()
-                .position(|status| status.as_ref().is_some_and(|status| status.role == "leader"))?;
-            let of_leader = statuses[leader].as_ref()?;
-            let known = statuses.iter().flatten();
-            let members = of_leader.members.iter();
-            let voters: Vec<Incarnation> = members
-                .filter(|member| matches!(member.kind, MemberKind::Voter | MemberKind::Leaving))
-                .map(|member| member.incarnation)
-                .collect();
-            let voting = known.clone().filter(|status| voters.contains(&status.incarnation));
-            let followed =
-                voting.filter(|s| s.leader == of_leader.server && s.term == of_leader.term).count();
-            let newest = known.map(|status| status.term).max();
-            (newest == Some(of_leader.term) && followed > voters.len() / 2).then_some(leader)
-        })
-        .await
+    pub async fn leader(&self, within: Duration) -> Result<usize> {
+        until("a leader", within, async || followed_leader(&self.statuses().await)).await
     }
 
     /// Waits until a server has applied all entries that the leader has committed at the time of this call.
     ///
     /// # Errors
     /// If it has not in time.
-    pub async fn caught_up(&self, server: usize, within: Duration) -> Result<(), Failure> {
+    pub async fn caught_up(&self, server: usize, within: Duration) -> Result {
         let leader = self.leader(within).await?;
-        let goal =
-            until("the leader's status", within, async || self.status(leader).await).await?.commit_index;
-        until(&format!("server {} to catch up", server + 1), within, async || {
-            self.status(server).await.filter(|status| status.applied_index >= goal).map(|_| ())
-        })
-        .await
+        let goal = until("the leader's status", within, async || self.status(leader).await).await?;
+        let reached = async || (self.status(server).await?.applied_index >= goal.commit_index).then_some(());
+        until(&format!("server {} to catch up", server + 1), within, reached).await
     }
 
     /// Ends all processes, and waits until the guard has removed all files.
     ///
     /// # Errors
     /// If the system refuses, or the guard does not end.
-    pub async fn stop(mut self) -> Result<(), Failure> {
+    pub async fn stop(mut self) -> Result {
         for server in 0..self.size() {
-            self.kill(server).await.map_err(|error| Failure::new(Exit::Refused, error.to_string()))?;
+            self.kill(server).await?;
         }
-        let Cluster { root, lease, mut guard, .. } = self;
-        drop(lease);
-        let within = Duration::from_secs(10);
-        match tokio::time::timeout(within, guard.wait()).await {
-            Ok(_) if !root.exists() => Ok(()),
-            Ok(_) => Err(Failure::new(Exit::Refused, format!("{} could not be removed", root.display()))),
-            Err(_) => Err(late("the guard to end", within)),
-        }
+        drop(self.lease);
+        let _ = in_time("the guard to end", Duration::from_secs(10), self.guard.wait()).await?;
+        ensure(!self.root.exists(), format!("{} could not be removed", self.root.display()))
     }
+}
+
+/// Returns the number of the leader, if it has the newest term and a majority of its voters follows it.
+fn followed_leader(statuses: &[Option<Status>]) -> Option<usize> {
+    let known = || statuses.iter().flatten();
+    let leader = known().find(|status| status.role == "leader")?;
+    let voters =
+        leader.members.iter().filter(|member| matches!(member.kind, MemberKind::Voter | MemberKind::Leaving));
+    let voters: Vec<_> = voters.map(|voter| voter.incarnation).collect();
+    let followers = known().filter(|status| status.leader == leader.server && status.term == leader.term);
+    let votes = followers.filter(|status| voters.contains(&status.incarnation)).count();
+    let is_followed = votes > voters.len() / 2 && known().all(|status| status.term <= leader.term);
+    statuses.iter().position(|status| status.as_ref() == Some(leader)).filter(|_| is_followed)
 }
 
 /// Runs the guard: creates a directory, prints its path, and removes it when all other ends of its standard input are closed.
 ///
 /// The owner does not create the directory, since a kill between the two steps would leave it behind.
-pub(crate) async fn guard(place: &Path) -> Result<(), Failure> {
-    let created = tempfile::Builder::new().prefix("atomix-").tempdir_in(place);
-    let directory = created.map_err(|error| Failure::new(Exit::Refused, error.to_string()))?.keep();
+pub(crate) async fn guard(place: &Path) -> Result {
+    let directory = tempfile::Builder::new().prefix("atomix-").tempdir_in(place)?.keep();
     // Fails if the owner has ended already.
-    let mut out = io::stdout();
-    let _ = writeln!(out, "{}", directory.display()).and_then(|()| out.flush());
+    let _ = try_write(format!("{}\n", directory.display()).as_bytes());
     signals::stdin_closed().await;
     match fs::remove_dir_all(&directory) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(Failure::new(Exit::Refused, format!("can't remove {}: {error}", directory.display())))
-        }
-        _ => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(|error| failure!("can't remove {}: {error}", directory.display())),
     }
 }
 
@@ -346,26 +306,25 @@ pub(crate) async fn guard(place: &Path) -> Result<(), Failure> {
 ///
 /// # Errors
 /// If there is no value in time.
-pub async fn until<T>(
-    what: &str,
-    within: Duration,
-    mut look: impl AsyncFnMut() -> Option<T>,
-) -> Result<T, Failure> {
+pub async fn until<T>(what: &str, within: Duration, mut look: impl AsyncFnMut() -> Option<T>) -> Result<T> {
     let begin = Instant::now();
     loop {
-        if let Some(found) = look().await {
-            return Ok(found);
+        match look().await {
+            Some(found) => return Ok(found),
+            None if begin.elapsed() > within => return Err(late(what, within)),
+            None => tokio::time::sleep(POLL).await,
         }
-        if begin.elapsed() > within {
-            return Err(late(what, within));
-        }
-        tokio::time::sleep(POLL).await;
     }
 }
 
+/// Waits for a future. Fails if that takes too long.
+pub(crate) async fn in_time<F: Future>(what: &str, within: Duration, future: F) -> Result<F::Output> {
+    tokio::time::timeout(within, future).await.map_err(|_| late(what, within))
+}
+
 /// The failure of a wait.
-pub(crate) fn late(what: &str, within: Duration) -> Failure {
-    Failure::new(Exit::Unreachable, format!("waited {} ms for {what}", within.as_millis()))
+fn late(what: &str, within: Duration) -> Failure {
+    failure!(Unreachable, "waited {} ms for {what}", within.as_millis())
 }
 
 /// Returns free loopback addresses for servers that this process starts. Each call returns new addresses.
@@ -377,13 +336,10 @@ pub(crate) fn late(what: &str, within: Duration) -> Failure {
 /// If there are not enough free ports.
 pub fn free_addresses(wanted: usize) -> io::Result<Vec<String>> {
     static TAKEN: AtomicU16 = AtomicU16::new(0);
-    let end = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range")
-        .ok()
-        .and_then(|text| text.split_whitespace().next().and_then(|first| first.parse().ok()))
-        .filter(|end| *end > FIRST_PORT)
-        .unwrap_or(32_768);
+    let ephemeral = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
+    let end = ephemeral.split_whitespace().next().and_then(|first| first.parse().ok());
     let [_, b, c, d] = std::process::id().to_be_bytes();
-    let ports = end - FIRST_PORT;
+    let ports = end.filter(|end| *end > FIRST_PORT).unwrap_or(32_768) - FIRST_PORT;
     let free: Vec<String> = (0..ports)
         .map(|_| FIRST_PORT + TAKEN.fetch_add(1, Ordering::Relaxed) % ports)
         .map(|port| SocketAddrV4::new(Ipv4Addr::new(127, b, c, d), port))

@@ -5,72 +5,77 @@ use std::time::Duration;
 use atomix::coordination::barrier::Passage;
 use atomix::coordination::latch::{self, DistributedCountDownLatch};
 use atomix::coordination::semaphore::{self, DistributedSemaphore};
-use atomix::coordination::{Holder, Permit, ReadGuard, election};
-use atomix::{Atomix, Error, Leadership, LockGuard, ResourceError, SessionEnd};
+use atomix::coordination::{Holder, ReadGuard, election};
+use atomix::{Atomix, Error, ResourceError, SessionEnd};
 use serde_json::{Value, json};
 
 use crate::args::{self, At, Barrier, Election, Latch, Lock, Look, Patience, Semaphore};
-use crate::exit::{Exit, Failure, ensure, say};
-use crate::job::Ended;
-use crate::job::holding;
-use crate::session;
-use crate::signals::{PassedOn, unless_interrupted};
+use crate::exit::{Exit, Result, bail, ensure, failure, print, say};
+use crate::signals::{Listening, unless_interrupted};
+use crate::{job, session};
 
 /// Time between two attempts to reach the cluster again.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Prints one of two forms of the same content.
-fn print(is_json: bool, (text, json): (String, Value)) {
+fn print_form(is_json: bool, (text, json): (String, Value)) {
     if is_json { say!("{json}") } else { say!("{text}") }
 }
 
 /// Runs `atomix lock`. Returns the exit code.
-pub(crate) async fn run_lock(args: Lock) -> Result<u8, Failure> {
-    let (at, shared, patience, job) = match args {
-        Lock::Run { at, shared, patience, job } => (at, shared, patience, job),
+pub(crate) async fn run_lock(args: Lock) -> Result<u8> {
+    let environment =
+        |at: &At, token| vec![("ATOMIX_LOCK_PATH", Some(at.path.clone())), ("ATOMIX_LOCK_TOKEN", token)];
+    match args {
+        Lock::Run { at, shared: true, patience, job } => {
+            let request =
+                async |atomix: &Atomix| Ok((share(atomix, &at, &patience).await?, environment(&at, None)));
+            job::run(&at, &job, request).await
+        }
+        Lock::Run { at, shared: false, patience, job } => {
+            let request = async |atomix: &Atomix| {
+                let lock = atomix.lock(&at.path).await?;
+                let guard = match patience.limit() {
+                    Some(limit) => granted(lock.try_lock_for(limit).await?, "lock", &at, &patience)?,
+                    None => lock.lock().await?,
+                };
+                let token = guard.token().to_string();
+                Ok((guard, environment(&at, Some(token))))
+            };
+            job::run(&at, &job, request).await
+        }
         Lock::Status(Look { at, json }) => {
             let found = session::with(&at.cluster, async |atomix| inspect(atomix, &at.path).await);
-            print(json, lock_forms(found.await?));
-            return Ok(Exit::Ok as u8);
+            print_form(json, lock_forms(found.await?));
+            Ok(Exit::Ok as u8)
         }
-    };
-    let path = || ("ATOMIX_LOCK_PATH", Some(at.path.clone()));
-    if shared {
-        let environment = |_: &ReadGuard| vec![path(), ("ATOMIX_LOCK_TOKEN", None)];
-        return holding::run(&at, &job, async |atomix| share(atomix, &at.path, &patience).await, environment)
-            .await;
     }
-    let request = async |atomix: &Atomix| {
-        let lock = atomix.lock(&at.path).await?;
-        let within = async |limit| lock.try_lock_for(limit).await;
-        patience.request(&at.path, "lock", within, async || lock.lock().await).await
-    };
-    let environment =
-        |guard: &LockGuard| vec![path(), ("ATOMIX_LOCK_TOKEN", Some(guard.token().to_string()))];
-    holding::run(&at, &job, request, environment).await
 }
 
-async fn share(atomix: &Atomix, path: &str, patience: &Patience) -> Result<ReadGuard, Failure> {
-    let refused = |reason: String| Err(Failure::new(Exit::Refused, reason));
-    let lock = match atomix.read_write_lock(path).await {
+async fn share(atomix: &Atomix, at: &At, patience: &Patience) -> Result<ReadGuard> {
+    let lock = match atomix.read_write_lock(&at.path).await {
         Err(Error::Resource(ResourceError::WrongKind { found, .. })) if found == "lock" => {
-            let reason =
-                "is a lock of an earlier version, which can't be shared; delete it when no client uses it";
-            return refused(format!("{path} {reason}"));
+            let advice = "delete it when no client uses it";
+            bail!("{} is a lock of an earlier version, which can't be shared; {advice}", at.path)
         }
         Err(Error::Resource(ResourceError::UnknownKind(_))) => {
-            return refused(
-                "--shared needs a newer version on all servers of the cluster: upgrade them".into(),
-            );
+            bail!("--shared needs a newer version on all servers of the cluster: upgrade them")
         }
         lock => lock?,
     };
-    let within = async |limit| lock.try_read_for(limit).await;
-    patience.request(path, "lock", within, async || lock.read().await).await
+    let Some(limit) = patience.limit() else { return Ok(lock.read().await?) };
+    granted(lock.try_read_for(limit).await?, "lock", at, patience)
+}
+
+/// Fails if a request with a time limit got no grant. `kind` is the command that shows the holders.
+fn granted<G>(grant: Option<G>, kind: &str, At { path, .. }: &At, patience: &Patience) -> Result<G> {
+    let waited = patience.wait.map_or_else(String::new, |limit| format!(" after {} ms", limit.as_millis()));
+    let advice = format!("see `atomix {kind} status {path}`, or wait longer");
+    grant.ok_or_else(|| failure!("{path} is held by another client{waited}; {advice}"))
 }
 
 /// Returns the holder of a lock, the number of clients that share it, and the number of waiting clients.
-async fn inspect(atomix: &Atomix, path: &str) -> Result<(Option<Holder>, u32, u64), Failure> {
+async fn inspect(atomix: &Atomix, path: &str) -> Result<(Option<Holder>, u32, u64)> {
     // Opening a lock creates it. A lock that no program has open leaves nothing on the servers.
     if atomix.exists(path).await?.is_none() {
         return Ok((None, 0, 0));
@@ -85,33 +90,34 @@ async fn inspect(atomix: &Atomix, path: &str) -> Result<(Option<Holder>, u32, u6
 }
 
 fn lock_forms((holder, readers, waiting): (Option<Holder>, u32, u64)) -> (String, Value) {
-    let text = match holder {
-        _ if readers > 0 => format!("shared by {readers}, {waiting} waiting"),
-        Some(Holder { session, token }) => {
-            format!("held by session {} with token {token}, {waiting} waiting", session.0)
-        }
-        None => format!("free, {waiting} waiting"),
+    let state = match holder {
+        _ if readers > 0 => format!("shared by {readers}"),
+        Some(Holder { session, token }) => format!("held by session {session} with token {token}"),
+        None => "free".into(),
     };
-    let holder =
-        holder.map(|Holder { session, token }| json!({ "session": session.0, "token": u64::from(token) }));
-    (text, json!({ "holder": holder, "shared": readers, "waiting": waiting }))
+    let holder = holder.map(|Holder { session, token }| json!({ "session": session, "token": token }));
+    let json = json!({ "holder": holder, "shared": readers, "waiting": waiting });
+    (format!("{state}, {waiting} waiting"), json)
 }
 
 /// Runs `atomix semaphore`. Returns the exit code.
-pub(crate) async fn run_semaphore(args: Semaphore) -> Result<u8, Failure> {
+pub(crate) async fn run_semaphore(args: Semaphore) -> Result<u8> {
     match args {
         Semaphore::Run { at, permits, take, patience, job } => {
             let request = async |atomix: &Atomix| {
                 let semaphore = atomix.semaphore(&at.path, permits).await?;
-                let within = async |limit| semaphore.try_acquire_for(take, limit).await;
-                patience.request(&at.path, "semaphore", within, async || semaphore.acquire(take).await).await
+                let permit = match patience.limit() {
+                    Some(limit) => semaphore.try_acquire_for(take, limit).await?,
+                    None => Some(semaphore.acquire(take).await?),
+                };
+                let environment = vec![("ATOMIX_SEMAPHORE_PATH", Some(at.path.clone()))];
+                Ok((granted(permit, "semaphore", &at, &patience)?, environment))
             };
-            let environment = |_: &Permit| vec![("ATOMIX_SEMAPHORE_PATH", Some(at.path.clone()))];
-            holding::run(&at, &job, request, environment).await
+            job::run(&at, &job, request).await
         }
         Semaphore::Status(Look { at, json }) => {
             let found = at.find(async |semaphore: DistributedSemaphore| Ok(Some(semaphore.inspect().await?)));
-            print(json, semaphore_forms(found.await?));
+            print_form(json, semaphore_forms(found.await?));
             Ok(Exit::Ok as u8)
         }
     }
@@ -129,7 +135,7 @@ fn semaphore_forms(found: Option<semaphore::Inspection>) -> (String, Value) {
 }
 
 /// Runs `atomix election`. Returns the exit code.
-pub(crate) async fn run_election(args: Election) -> Result<u8, Failure> {
+pub(crate) async fn run_election(args: Election) -> Result<u8> {
     match args {
         Election::Run { at, job } => stand(&at, &job).await,
         Election::Status(Look { at: At { path, cluster }, json }) => {
@@ -137,111 +143,91 @@ pub(crate) async fn run_election(args: Election) -> Result<u8, Failure> {
                 Some(_) => Ok(atomix.election(&path).await?.inspect().await?),
                 None => Ok(election::Inspection { leader: None, candidates: Vec::new() }),
             });
-            print(json, election_forms(&found.await?));
+            print_form(json, election_forms(&found.await?));
             Ok(Exit::Ok as u8)
         }
     }
 }
 
 /// Runs the command while this process leads. Stands for election again after a lost leadership or session.
-async fn stand(at: &At, job: &args::Job) -> Result<u8, Failure> {
-    let mut signals = PassedOn::listen(at.cluster.exit_with_stdin)?;
+async fn stand(at: &At, job: &args::Job) -> Result<u8> {
+    let mut signals = Listening::to_pass_on(at.cluster.exit_with_stdin)?;
     let mut client: Option<Atomix> = None;
     loop {
         let request = async |atomix: &Atomix| {
             client = Some(atomix.clone());
-            Ok(atomix.election(&at.path).await?.on_election().await?.next().await?)
+            let leadership = atomix.election(&at.path).await?.on_election().await?.next().await?;
+            let (epoch, path) = (leadership.epoch().to_string(), at.path.clone());
+            Ok((leadership, vec![("ATOMIX_EPOCH", Some(epoch)), ("ATOMIX_ELECTION_PATH", Some(path))]))
         };
-        let environment = |leadership: &Leadership| {
-            let epoch = leadership.epoch().to_string();
-            vec![("ATOMIX_EPOCH", Some(epoch)), ("ATOMIX_ELECTION_PATH", Some(at.path.clone()))]
-        };
-        let result = holding::run_with(&mut signals, at, job, request, environment).await;
+        let result = job::run_with(&mut signals, at, job, request).await;
         let session_end = client.as_ref().and_then(Atomix::session_end);
         let is_over = session_end.is_some_and(|end| end != SessionEnd::Closed);
         let failure = match result {
-            Err(failure) if signals.any() || client.is_none() => return Err(failure),
+            Err(failure) if signals.has_received || client.is_none() => return Err(failure),
             Err(failure) if is_over || matches!(failure.exit, Exit::LockLost | Exit::Unreachable) => failure,
             ended => return ended,
         };
         eprintln!("atomix: {failure}; this process stands for election again when it reaches the cluster");
-        tokio::select! {
-            () = tokio::time::sleep(PAUSE) => {}
-            _ = signals.next() => return Ended::Interrupted.code(&at.path),
+        if tokio::time::timeout(PAUSE, signals.next()).await.is_ok() {
+            bail!(Interrupted, "interrupted");
         }
     }
 }
 
-fn election_forms(election::Inspection { leader, candidates }: &election::Inspection) -> (String, Value) {
-    let waiting = candidates.len();
-    let text = match leader {
-        Some(election::Leader { session, epoch }) => {
-            format!("session {} leads with epoch {epoch}, {waiting} waiting", session.0)
-        }
-        None => format!("no leader, {waiting} waiting"),
-    };
-    let leader =
-        leader.map(|leader| json!({ "session": leader.session.0, "epoch": u64::from(leader.epoch) }));
-    let candidates: Vec<u64> = candidates.iter().map(|session| session.0).collect();
-    (text, json!({ "leader": leader, "candidates": candidates }))
+fn election_forms(found: &election::Inspection) -> (String, Value) {
+    let state =
+        found.leader.map(|leader| format!("session {} leads with epoch {}", leader.session, leader.epoch));
+    (format!("{}, {} waiting", state.unwrap_or("no leader".into()), found.candidates.len()), json!(found))
 }
 
 /// Runs `atomix barrier`.
-pub(crate) async fn run_barrier(args: Barrier) -> Result<(), Failure> {
+pub(crate) async fn run_barrier(args: Barrier) -> Result {
     let Barrier::Wait { look: Look { at: At { path, cluster }, json }, parties, wait } = args;
     session::with(&cluster, async |atomix| {
         let barrier = atomix.barrier(&path, parties).await?;
         let arrival = async {
-            match wait {
-                Some(limit) => Ok(barrier.wait_for(limit).await?),
-                None => Ok(Some(barrier.wait().await?)),
-            }
+            let Some(limit) = wait else { return Ok(barrier.wait().await?) };
+            let advice = "all that waited must arrive again";
+            let late = failure!("not all {parties} parties of {path} arrived in time: {advice}");
+            barrier.wait_for(limit).await?.ok_or(late)
         };
         // An interrupted party leaves at once.
-        let passage = unless_interrupted(arrival).await?;
-        let late =
-            format!("not all {parties} parties of {path} arrived in time: all that waited must arrive again");
-        let Passage { round, is_last } = passage.ok_or_else(|| Failure::new(Exit::Refused, late))?;
+        let Passage { round, is_last } = unless_interrupted(arrival).await?;
         let text = format!("round {}{}", round.0, if is_last { ", last to arrive" } else { "" });
-        print(json, (text, json!({ "round": round.0, "last": is_last })));
+        print_form(json, (text, json!({ "round": round.0, "last": is_last })));
         Ok(())
     })
     .await
 }
 
 /// Runs `atomix latch`.
-pub(crate) async fn run_latch(args: Latch) -> Result<(), Failure> {
+pub(crate) async fn run_latch(args: Latch) -> Result {
     match args {
         Latch::CountDown { latch: args::LatchAt { at, count }, by } => {
-            session::with(&at.cluster, async |atomix| {
-                say!("{}", atomix.latch(&at.path, count).await?.count_down(by).await?);
-                Ok(())
-            })
-            .await?;
+            let count_down = async |atomix: &Atomix| {
+                Ok(atomix.latch(&at.path, count).await?.count_down(by).await.map(print)?)
+            };
+            session::with(&at.cluster, count_down).await
         }
         Latch::Status(Look { at, json }) => {
             let found = at.find(async |latch: DistributedCountDownLatch| Ok(Some(latch.inspect().await?)));
-            let forms = match found.await? {
-                None => ("unused".into(), Value::Null),
-                Some(latch::Inspection { count, left, waiting }) => (
-                    format!("{left} of {count} left, {waiting} waiting"),
-                    json!({ "count": count, "left": left, "waiting": waiting }),
-                ),
-            };
-            print(json, forms);
+            let forms = found.await?.map(|latch::Inspection { count, left, waiting }| {
+                let text = format!("{left} of {count} left, {waiting} waiting");
+                (text, json!({ "count": count, "left": left, "waiting": waiting }))
+            });
+            print_form(json, forms.unwrap_or(("unused".into(), Value::Null)));
+            Ok(())
         }
         Latch::Wait { latch: args::LatchAt { at, count }, wait } => {
-            let is_open = session::with(&at.cluster, async |atomix| {
+            session::with(&at.cluster, async |atomix| {
                 let latch = atomix.latch(&at.path, count).await?;
-                match wait {
-                    Some(limit) => Ok(latch.wait_for(limit).await?),
-                    None => Ok(latch.wait().await.map(|()| true)?),
-                }
-            });
-            ensure(is_open.await?, || format!("{} did not open in time", at.path))?;
+                let Some(limit) = wait else { return Ok(latch.wait().await?) };
+                ensure(latch.wait_for(limit).await?, format!("{} did not open in time", at.path))
+            })
+            .await
         }
     }
-    Ok(())
 }
 
 #[cfg(test)]

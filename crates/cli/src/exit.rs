@@ -50,41 +50,69 @@ macro_rules! say {
         $crate::exit::print(format_args!($($line)*))
     };
 }
-pub(crate) use say;
 
-/// See [`say`].
-pub(crate) fn print(line: fmt::Arguments<'_>) {
-    written(writeln!(io::stdout(), "{line}"));
+/// Creates a [`Failure`] with a formatted message. The exit code is [`Exit::Refused`], unless the first argument names another.
+macro_rules! failure {
+    ($exit:ident, $($message:tt)+) => {
+        $crate::exit::Failure::new($crate::exit::Exit::$exit, format!($($message)+))
+    };
+    ($($message:tt)+) => {
+        $crate::exit::failure!(Refused, $($message)+)
+    };
+}
+
+/// Returns early with a [`failure`].
+macro_rules! bail {
+    ($($failure:tt)+) => {
+        return Err($crate::exit::failure!($($failure)+))
+    };
+}
+pub(crate) use {bail, failure, say};
+
+/// The result of a command.
+pub(crate) type Result<T = (), E = Failure> = std::result::Result<T, E>;
+
+/// Writes a value as a line. See [`say`].
+pub(crate) fn print(line: impl fmt::Display) {
+    write(format!("{line}\n").as_bytes());
+}
+
+/// Writes a report of several lines, as indented JSON or as text.
+pub(crate) fn print_report(is_json: bool, json: serde_json::Value, text: String) {
+    if is_json { say!("{json:#}") } else { print(text.trim_end()) }
 }
 
 /// Writes bytes to standard output as they are. Otherwise like [`say`].
 pub(crate) fn write(bytes: &[u8]) {
-    let mut out = io::stdout();
-    written(out.write_all(bytes).and_then(|()| out.flush()));
-}
-
-fn written(result: io::Result<()>) {
-    let Err(error) = result else { return };
-    if error.kind() == io::ErrorKind::BrokenPipe {
-        std::process::exit(Exit::Ok as i32);
+    match try_write(bytes) {
+        Ok(true) => {}
+        Ok(false) => std::process::exit(Exit::Ok as i32),
+        Err(failure) => std::process::exit(complain(&failure) as i32),
     }
-    eprintln!("atomix: can't write to standard output: {error}; make room, or choose another target");
-    std::process::exit(Exit::Refused as i32);
 }
 
-/// Prints a failure to standard error. Waits at most a second for a blocked reader.
-pub(crate) fn complain(failure: &Failure) {
+/// Writes bytes to standard output. Returns false if the reader has closed the pipe.
+pub(crate) fn try_write(bytes: &[u8]) -> Result<bool> {
+    match io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => bail!("can't write to standard output: {error}; make room, or choose another target"),
+    }
+}
+
+/// Prints a failure to standard error, and returns its exit code. Waits at most a second for a blocked reader.
+pub(crate) fn complain(failure: &Failure) -> Exit {
     let line = format!("atomix: {failure}\n");
     let (written, is_written) = mpsc::channel();
-    thread::spawn(move || {
-        // There is no other place to report a failure of this write.
-        let _ = written.send(io::stderr().write_all(line.as_bytes()));
-    });
+    // There is no other place to report a failure of this write.
+    thread::spawn(move || written.send(io::stderr().write_all(line.as_bytes())));
     let _ = is_written.recv_timeout(Duration::from_secs(1));
+    failure.exit
 }
 
 /// The failure of a command.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct Failure {
     /// The exit code.
     pub exit: Exit,
@@ -100,49 +128,40 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for Failure {}
-
-/// Fails with [`Exit::Refused`] if the answer of the cluster is no.
-pub(crate) fn ensure(answer: bool, message: impl FnOnce() -> String) -> Result<(), Failure> {
-    if answer { Ok(()) } else { Err(Failure::new(Exit::Refused, message())) }
+/// Fails with [`Exit::Refused`] unless the condition holds.
+pub(crate) fn ensure(condition: bool, message: impl Into<String>) -> Result {
+    if condition { Ok(()) } else { Err(Failure::new(Exit::Refused, message)) }
 }
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
+        use Exit::{DataDirectory, DuplicateIdentity, LockLost, OutcomeUnknown, Refused, Unreachable, Usage};
         let (exit, advice) = match &error {
-            Error::Settings(_) => (Exit::Usage, "see `atomix --help`"),
-            Error::DataDirectory { path, problem, .. } => {
-                return Failure::new(Exit::DataDirectory, format!("{error}; {}", advice(path, *problem)));
-            }
+            Error::Settings(_) => (Usage, "see `atomix --help`"),
+            Error::DataDirectory { path, problem, .. } => (DataDirectory, &*advice(path, *problem)),
             Error::DuplicateIdentity(_) => (
-                Exit::DuplicateIdentity,
+                DuplicateIdentity,
                 "stop the other process, or give this server an empty data directory of its own",
             ),
             Error::CannotListen { .. } => {
-                (Exit::Refused, "does another process listen there? choose another --listen")
+                (Refused, "does another process listen there? choose another --listen")
             }
             Error::Unreachable { .. } => (
-                Exit::Unreachable,
+                Unreachable,
                 "is a majority of the servers running? check --cluster, and see `atomix status`",
             ),
-            Error::DifferentClusters(_) => (Exit::Usage, "check --cluster, and see `atomix status`"),
+            Error::DifferentClusters(_) => (Usage, "check --cluster, and see `atomix status`"),
             Error::DiskFailed(_) => {
-                (Exit::DataDirectory, "replace or repair the disk, then start the server again")
+                (DataDirectory, "replace or repair the disk, then start the server again")
             }
             Error::Stopped(_) | Error::Storage(_) => {
-                (Exit::DataDirectory, "remove the cause, then start the server again")
+                (DataDirectory, "remove the cause, then start the server again")
             }
-            Error::SessionEnded => (Exit::OutcomeUnknown, UNKNOWN),
+            Error::SessionEnded => (OutcomeUnknown, UNKNOWN),
             Error::Resource(error) => resource(error),
-            Error::Lost(_) => (Exit::LockLost, "another client may hold it now"),
-            Error::Refused(_) => (Exit::Refused, "nothing was changed"),
-            _ => (Exit::Refused, "see the log of the server"),
+            Error::Lost(_) => (LockLost, "another client may hold it now"),
+            Error::Refused(_) => (Refused, "nothing was changed"),
+            _ => (Refused, "see the log of the server"),
         };
         Failure::new(exit, format!("{error}; {advice}"))
     }
@@ -223,14 +242,12 @@ fn advice(path: &Path, problem: DirectoryProblem) -> String {
         DirectoryProblem::InUse => "stop the other server, or choose another --data-dir",
         DirectoryProblem::Unusable => "choose a --data-dir that can be created and written",
         DirectoryProblem::Failing => "check its disk, and the rights to its files, then start it again",
-        DirectoryProblem::Corrupt => {
-            return format!(
-                "{verify}; move the directory away, and start with an empty one and --join, as a new member. If this was the only \
-                 voter, restore a backup"
-            );
-        }
+        DirectoryProblem::Corrupt => &format!(
+            "{verify}; move the directory away, and start with an empty one and --join, as a new member. If this was the only \
+             voter, restore a backup"
+        ),
         DirectoryProblem::Irreparable => {
-            return format!("{verify}; restore it from a backup, or start a new cluster with an empty one");
+            &format!("{verify}; restore it from a backup, or start a new cluster with an empty one")
         }
         DirectoryProblem::Foreign => "move the other files out of it, or choose another --data-dir",
         DirectoryProblem::OtherVersion => {

@@ -8,9 +8,8 @@ use atomix::{Atomix, DistributedMembershipGroup, Error, GroupMember};
 use serde_json::json;
 
 use crate::args::{Group, Look};
-use crate::exit::{Exit, Failure, ensure, say};
-use crate::job::Held;
-use crate::job::holding::{self, Grant};
+use crate::exit::{Exit, Result, ensure, say};
+use crate::job::{self, Grant};
 use crate::table::Table;
 use crate::text::{escape, shown, typed};
 
@@ -19,13 +18,9 @@ const FOR_GOOD: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 type AnyGroup = DistributedMembershipGroup<Any>;
 
-/// The membership of this process.
-struct Membership {
-    group: AnyGroup,
-    id: String,
-}
-
-impl Held for Membership {
+/// The grant is the membership of this process.
+impl Grant for AnyGroup {
+    const RECOVERS: bool = true;
     const LOSS: &'static str = "another process joined as the same member, or the member was removed";
 
     fn valid_for(&self) -> Duration {
@@ -33,12 +28,8 @@ impl Held for Membership {
     }
 
     fn lost(&self) -> impl Future<Output = ()> {
-        self.group.left()
+        self.left()
     }
-}
-
-impl Grant for Membership {
-    const RECOVERS: bool = true;
 
     /// The end of the session ends the membership. A member with an id of its own stays in the group as dead.
     async fn give_back(self, _: bool) -> Result<(), Error> {
@@ -47,7 +38,7 @@ impl Grant for Membership {
 }
 
 /// Runs the command. Returns the exit code.
-pub(crate) async fn run(args: Group) -> Result<u8, Failure> {
+pub(crate) async fn run(args: Group) -> Result<u8> {
     match args {
         Group::Join { at, id, data, json, job } => {
             let data = typed(&data, json)?;
@@ -57,15 +48,10 @@ pub(crate) async fn run(args: Group) -> Result<u8, Failure> {
                     Some(id) => group.join_as(&id, &data).await?,
                     None => group.join_with(&data).await?,
                 };
-                Ok(Membership { id: member.id().to_owned(), group })
+                let (id, path) = (member.id().to_owned(), at.path.clone());
+                Ok((group, vec![("ATOMIX_MEMBER_ID", Some(id)), ("ATOMIX_GROUP_PATH", Some(path))]))
             };
-            let environment = |member: &Membership| {
-                vec![
-                    ("ATOMIX_MEMBER_ID", Some(member.id.clone())),
-                    ("ATOMIX_GROUP_PATH", Some(at.path.clone())),
-                ]
-            };
-            return holding::run(&at, &job, request, environment).await;
+            return job::run(&at, &job, request).await;
         }
         Group::List(Look { at, json }) => {
             let members = at.find(async |group: AnyGroup| Ok(group.members().await?)).await?;
@@ -82,13 +68,13 @@ pub(crate) async fn run(args: Group) -> Result<u8, Failure> {
         Group::Watch(look) => watch(look).await?,
         Group::Remove { at, id } => {
             let is_removed = at.find(async |group: AnyGroup| Ok(group.remove(&id).await?)).await?;
-            ensure(is_removed, || format!("{} has no member `{}`", at.path, escape(&id)))?;
+            ensure(is_removed, format!("{} has no member `{}`", at.path, escape(&id)))?;
         }
     }
     Ok(Exit::Ok as u8)
 }
 
-async fn watch(Look { at, json }: Look) -> Result<(), Failure> {
+async fn watch(Look { at, json }: Look) -> Result {
     let line = |change| {
         let (change, member, status) = match change {
             MemberChange::Joined(member) => ("joined", member, "alive"),

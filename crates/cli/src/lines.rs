@@ -1,13 +1,13 @@
 //! Events of a resource, printed one a line.
 
 use std::fmt::Display;
-use std::io::{self, Write};
+use std::io;
 
 use atomix::resource::ResourceHandle;
 use tokio::sync::mpsc;
 
 use crate::args::At;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Result, bail, try_write};
 use crate::{session, signals};
 
 impl At {
@@ -19,26 +19,21 @@ impl At {
         &self,
         [doing, again]: [&str; 2],
         recovers: bool,
-        open: impl AsyncFnOnce(H) -> Result<S, Failure>,
+        open: impl AsyncFnOnce(H) -> Result<S>,
         mut next: impl AsyncFnMut(&mut S) -> Result<String, E>,
-    ) -> Result<(), Failure> {
+    ) -> Result {
         let At { path, cluster } = self;
-        let connecting = session::connect(cluster, session::TIMEOUT, recovers);
-        session::with_client(cluster, connecting, async |atomix| {
+        session::with_client(cluster, recovers, async |atomix| {
             let mut events = open(atomix.get(path).await?).await?;
             eprintln!("atomix: {doing} {path}");
-            let next = async || {
-                let end = match next(&mut events).await {
-                    Ok(line) => return Ok(line),
-                    Err(end) => end,
-                };
-                let reason = match atomix.exists(path).await {
-                    Ok(None) => format!("{path} was deleted; {again} to wait for a new one"),
-                    _ => format!(
-                        "{doing} {path} has ended: {end}; events may be missing from here on: {again}"
-                    ),
-                };
-                Err(Failure::new(Exit::Refused, reason))
+            let next = async || match next(&mut events).await {
+                Ok(line) => Ok(line),
+                Err(_) if matches!(atomix.exists(path).await, Ok(None)) => {
+                    bail!("{path} was deleted; {again} to wait for a new one")
+                }
+                Err(end) => {
+                    bail!("{doing} {path} has ended: {end}; events may be missing from here on: {again}")
+                }
             };
             tokio::select! {
                 end = print(next) => end,
@@ -49,7 +44,7 @@ impl At {
     }
 }
 
-async fn print(mut next: impl AsyncFnMut() -> Result<String, Failure>) -> Result<(), Failure> {
+async fn print(mut next: impl AsyncFnMut() -> Result<String>) -> Result {
     let (lines, queue) = mpsc::channel(1);
     // A blocked reader of standard output blocks only this thread.
     let writing = tokio::task::spawn_blocking(|| write(queue));
@@ -64,22 +59,16 @@ async fn print(mut next: impl AsyncFnMut() -> Result<String, Failure>) -> Result
         }
     };
     drop(lines);
-    match writing.await.map_err(io::Error::other).flatten() {
-        Ok(()) => end,
-        // The reader has closed the pipe.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        Err(error) => Err(Failure::new(
-            Exit::Refused,
-            format!("can't write to standard output: {error}; make room, or choose another target"),
-        )),
-    }
+    let is_read = writing.await.map_err(io::Error::other)??;
+    if is_read { end } else { Ok(()) }
 }
 
-fn write(mut lines: mpsc::Receiver<String>) -> io::Result<()> {
-    let mut out = io::stdout();
+/// Returns false if the reader has closed the pipe.
+fn write(mut lines: mpsc::Receiver<String>) -> Result<bool> {
     while let Some(line) = lines.blocking_recv() {
-        writeln!(out, "{line}")?;
-        out.flush()?;
+        if !try_write((line + "\n").as_bytes())? {
+            return Ok(false);
+        }
     }
-    Ok(())
+    Ok(true)
 }

@@ -1,13 +1,12 @@
 //! `atomix map`.
 
-use atomix::collections::MapChange;
 use atomix::collections::map::Prefix;
 use atomix::resource::encoding::Any;
-use atomix::{DistributedMap, MapStream};
+use atomix::{DistributedMap, MapChange};
 
 use crate::args::{KeyAt, Look, Map};
-use crate::exit::{self, Exit, Failure, say};
-use crate::text::{escape, raw, read, shown, typed};
+use crate::exit::{self, Result, ensure, say};
+use crate::text::{field, print_values, raw, read, shown, typed};
 
 /// Length of a key in messages.
 const KEY_SHOWN: usize = 100;
@@ -18,53 +17,40 @@ pub(crate) const WATCH: [&str; 2] = ["watching", "watch again with --current"];
 type AnyMap = DistributedMap<Any, Any>;
 
 /// Runs the command.
-pub(crate) async fn run(args: Map) -> Result<(), Failure> {
+pub(crate) async fn run(args: Map) -> Result {
     match args {
         Map::Put { key: KeyAt { at, key, json }, value, file, ttl } => {
             let (key, value) = (typed(&key, json)?, read(value.as_deref(), file.as_deref(), json)?);
-            at.open(async |map: AnyMap| {
-                let map = ttl.map_or_else(|| map.clone(), |ttl| map.with_ttl(ttl));
-                map.put(&key, &value).await?.iter().for_each(|previous| say!("{}", shown(previous, json)));
-                Ok(())
-            })
-            .await
+            let put = async |map: AnyMap| {
+                let map = ttl.map_or(map.clone(), |ttl| map.with_ttl(ttl));
+                Ok(print_values(map.put(&key, &value).await?.as_slice(), json))
+            };
+            at.open(put).await.map(drop)
         }
         Map::Get { key: KeyAt { at, key, json }, raw: is_raw } => {
             let typed = typed(&key, json)?;
-            let value = at.find(async |map: AnyMap| Ok(map.get(&typed).await?)).await?;
-            let value = value.ok_or_else(|| absent(&at.path, &key))?;
-            if is_raw {
-                exit::write(raw(&value)?)
-            } else {
-                say!("{}", shown(&value, json))
+            match at.find(async |map: AnyMap| Ok(map.get(&typed).await?)).await? {
+                Some(value) if is_raw => raw(&value).map(exit::write),
+                value => ensure(print_values(value.as_slice(), json), absent(&at.path, &key)),
             }
-            Ok(())
         }
         Map::Remove(KeyAt { at, key, json }) => {
             let typed = typed(&key, json)?;
-            let is_removed = at.find(async |map: AnyMap| {
-                let value = map.remove(&typed).await?;
-                value.iter().for_each(|value| say!("{}", shown(value, json)));
-                Ok(value.is_some())
-            });
-            is_removed.await?.then_some(()).ok_or_else(|| absent(&at.path, &key))
+            let remove = async |map: AnyMap| Ok(print_values(map.remove(&typed).await?.as_slice(), json));
+            ensure(at.find(remove).await?, absent(&at.path, &key))
         }
         Map::List { look: Look { at, json }, prefix } => {
-            at.find(async |map: AnyMap| {
-                let entries = match prefix {
-                    Some(prefix) => map.range(Prefix(&prefix)).all().await?,
-                    None => map.entries().await?,
-                };
-                let shown = |(key, value): &(Any, Any)| (shown(key, json), shown(value, json));
-                let mut lines: Vec<_> = entries.iter().map(shown).collect();
-                lines.sort();
-                lines.iter().for_each(|(key, value)| match json {
-                    true => say!("{{\"key\":{key},\"value\":{value}}}"),
-                    false => say!("{key}\t{value}"),
-                });
-                Ok(())
-            })
-            .await
+            let entries = at.find(async |map: AnyMap| match prefix {
+                Some(prefix) => Ok(map.range(Prefix(&prefix)).all().await?),
+                None => Ok(map.entries().await?),
+            });
+            let shown = |(key, value): &(Any, Any)| (shown(key, json), shown(value, json));
+            let mut lines: Vec<_> = entries.await?.iter().map(shown).collect();
+            lines.sort();
+            for (key, value) in lines {
+                if json { say!(r#"{{"key":{key},"value":{value}}}"#) } else { say!("{key}\t{value}") }
+            }
+            Ok(())
         }
         Map::Watch { look: Look { at, json }, key, current, json_key } => {
             let key = key.map(|key| typed(&key, json_key)).transpose()?;
@@ -75,18 +61,16 @@ pub(crate) async fn run(args: Map) -> Result<(), Failure> {
                 };
                 Ok(if current { changes.current_first() } else { changes })
             };
-            let next = async |changes: &mut MapStream<Any, Any>| {
-                changes.next().await.map(|change| line(&change, json))
-            };
-            at.follow(WATCH, false, open, next).await
+            let line = |change| line(&change, json);
+            at.follow(WATCH, false, open, async |changes| changes.next().await.map(line)).await
         }
     }
 }
 
-fn absent(path: &str, key: &str) -> Failure {
+fn absent(path: &str, key: &str) -> String {
     let shown: String = key.chars().take(KEY_SHOWN).collect();
     let rest = if shown.len() < key.len() { "..." } else { "" };
-    Failure::new(Exit::Refused, format!("{path} has no key `{shown}{rest}`"))
+    format!("{path} has no key `{shown}{rest}`")
 }
 
 /// Formats a change as one line: JSON, or fields with tabs between them.
@@ -105,8 +89,7 @@ fn line(change: &MapChange<Any, Any>, is_json: bool) -> String {
         let [key, old, new] = [key, old, new].map(|field| shown(field.unwrap_or(&Any::Null), true));
         return format!(r#"{{"kind":"{kind}","key":{key},"old":{old},"new":{new},"version":{version}}}"#);
     }
-    let fields =
-        [key, old, new].map(|field| field.map_or_else(String::new, |field| escape(&shown(field, false))));
+    let fields = [key, old, new].map(|value| value.map_or_else(String::new, |value| field(value, false)));
     format!("{kind}\t{}\t{version}", fields.join("\t"))
 }
 

@@ -1,24 +1,20 @@
 //! `atomix queue`, `atomix tasks`.
 
-use std::time::Duration;
-
-use atomix::collections::queue::{Outcome, QueueChange, QueueSettings, QueueStream, Returned, Taken};
+use atomix::collections::queue::{Outcome, QueueChange, QueueSettings, QueueStream, Returned};
 use atomix::collections::{DistributedQueue, DistributedTaskQueue};
 use atomix::resource::encoding::Any;
-use atomix::{Error, Index};
+use atomix::{Atomix, Index};
 
 use crate::args::{Look, Queue, TaskAt, Tasks, ValueAt};
-use crate::exit::{Exit, Failure, ensure, say};
-use crate::job::Held;
-use crate::job::holding::{self, Grant};
-use crate::session;
-use crate::text::{field, read, shown};
+use crate::exit::{Exit, Result, bail, ensure, say};
+use crate::text::{field, print_values, read, shown};
+use crate::{job, session};
 
 type AnyQueue = DistributedQueue<Any>;
 type AnyTasks = DistributedTaskQueue<Any>;
 
 /// Runs `atomix queue`.
-pub(crate) async fn run(args: Queue) -> Result<(), Failure> {
+pub(crate) async fn run(args: Queue) -> Result {
     match args {
         Queue::Push(ValueAt { at, value, json }) => {
             let item = read(value.as_deref(), None, json)?;
@@ -49,33 +45,27 @@ pub(crate) async fn run(args: Queue) -> Result<(), Failure> {
 /// Prints the item that an operation returns. Fails if there is none.
 async fn item(
     Look { at, json }: &Look,
-    operation: impl AsyncFnOnce(AnyQueue) -> Result<Option<Any>, Failure>,
-) -> Result<(), Failure> {
-    let is_any = at.find(async |queue| {
-        let item = operation(queue).await?;
-        item.iter().for_each(|item| say!("{}", shown(item, *json)));
-        Ok(item.is_some())
-    });
-    ensure(is_any.await?, || format!("{} is empty", at.path))
+    operation: impl AsyncFnOnce(AnyQueue) -> Result<Option<Any>>,
+) -> Result {
+    let is_any = at.find(async |queue| Ok(print_values(operation(queue).await?.as_slice(), *json))).await?;
+    ensure(is_any, format!("{} is empty", at.path))
 }
 
 /// Runs `atomix tasks`. Returns the exit code.
-pub(crate) async fn run_tasks(args: Tasks) -> Result<u8, Failure> {
+pub(crate) async fn run_tasks(args: Tasks) -> Result<u8> {
     match args {
         Tasks::Run { at, patience, job } => {
-            let request = async |atomix: &atomix::Atomix| {
+            let request = async |atomix: &Atomix| {
                 let queue: AnyQueue = atomix.get(&at.path).await?;
                 let taken = match patience.limit() {
                     Some(limit) => queue.take_for(limit).await?,
                     None => Some(queue.take().await?),
                 };
-                taken.ok_or_else(|| Failure::new(Exit::Refused, format!("{} has no task", at.path)))
+                let Some(task) = taken else { bail!("{} has no task", at.path) };
+                let (text, attempt) = (shown(&task, false), task.attempts().to_string());
+                Ok((task, vec![("ATOMIX_TASK", Some(text)), ("ATOMIX_TASK_ATTEMPT", Some(attempt))]))
             };
-            let environment = |task: &Taken<Any>| {
-                let attempt = task.attempts().to_string();
-                vec![("ATOMIX_TASK", Some(shown(task, false))), ("ATOMIX_TASK_ATTEMPT", Some(attempt))]
-            };
-            return holding::run(&at, &job, request, environment).await;
+            return job::run(&at, &job, request).await;
         }
         Tasks::Submit { value: ValueAt { at, value, json }, outcome, attempts, patience } => {
             let task = read(value.as_deref(), None, json)?;
@@ -97,7 +87,7 @@ pub(crate) async fn run_tasks(args: Tasks) -> Result<u8, Failure> {
                     _ => "removed",
                 };
                 say!("{text}");
-                ensure(outcome == Outcome::Done, || format!("the task was not done: it is {text}"))
+                ensure(outcome == Outcome::Done, format!("the task was not done: it is {text}"))
             })
             .await?;
         }
@@ -108,7 +98,7 @@ pub(crate) async fn run_tasks(args: Tasks) -> Result<u8, Failure> {
     Ok(Exit::Ok as u8)
 }
 
-async fn print_dead(tasks: AnyTasks, json: bool) -> Result<(), Failure> {
+async fn print_dead(tasks: AnyTasks, json: bool) -> Result {
     for dead in tasks.dead().await? {
         let reason = match dead.returned {
             Some(Returned::GivenBack) => "given back",
@@ -125,32 +115,8 @@ async fn print_dead(tasks: AnyTasks, json: bool) -> Result<(), Failure> {
 /// Changes a dead task. Fails if there is no such task.
 async fn change(
     TaskAt { at, id }: &TaskAt,
-    change: impl AsyncFnOnce(AnyTasks, Index) -> Result<bool, Failure>,
-) -> Result<(), Failure> {
+    change: impl AsyncFnOnce(AnyTasks, Index) -> Result<bool>,
+) -> Result {
     let is_there = at.find(async |tasks| change(tasks, Index(*id)).await).await?;
-    ensure(is_there, || format!("{} has no dead task {id}", at.path))
-}
-
-impl Held for Taken<Any> {
-    fn valid_for(&self) -> Duration {
-        Taken::valid_for(self)
-    }
-
-    fn lost(&self) -> impl Future<Output = ()> {
-        Taken::lost(self)
-    }
-}
-
-impl Grant for Taken<Any> {
-    async fn give_back(self, has_succeeded: bool) -> Result<(), Error> {
-        if !has_succeeded {
-            return Ok(self.fail().await?);
-        }
-        match self.done().await? {
-            true => Ok(()),
-            false => {
-                Err(Error::Refused("another worker got the task, because the command took too long".into()))
-            }
-        }
-    }
+    ensure(is_there, format!("{} has no dead task {id}", at.path))
 }

@@ -7,8 +7,8 @@ use atomix::resource::Registry;
 use atomix::{Replica, ReplicaBuilder, Storage};
 use clap::Parser;
 
-use crate::args::{Arguments, Command, Serve};
-use crate::exit::{Exit, Failure, complain};
+use crate::args::Command;
+use crate::exit::{Exit, Failure, Result, complain, failure};
 use crate::{
     cluster, coordination, demo, group, job, log, management, map, member, queue, serve, set, status, topic,
     variable,
@@ -25,9 +25,7 @@ use crate::{
 /// }
 /// ```
 pub fn run(register: impl FnOnce(Registry) -> Registry) -> ExitCode {
-    start(register, |args, register| {
-        Ok(Replica::builder(args.listen.as_str()).data_dir(&args.data_dir).registry(register))
-    })
+    start(register, |builder, data_dir| Ok(builder.data_dir(data_dir)))
 }
 
 /// Runs the binary `atomix` inside a program whose servers use another storage than data directories.
@@ -41,49 +39,42 @@ pub fn run(register: impl FnOnce(Registry) -> Registry) -> ExitCode {
 /// }
 /// ```
 pub fn run_over(open: impl FnOnce(&Path) -> Result<Box<dyn Storage>, Failure>) -> ExitCode {
-    start(
-        |registry| registry,
-        |args, _| Ok(Replica::builder(args.listen.as_str()).storage(open(&args.data_dir)?)),
-    )
+    start(|registry| registry, |builder, data_dir| Ok(builder.storage(open(data_dir)?)))
 }
 
-fn start<R: FnOnce(Registry) -> Registry>(
-    register: R,
-    builder: impl FnOnce(&Serve, R) -> Result<ReplicaBuilder, Failure>,
+/// Runs the command line. `store` gives a server its storage at the path that `--data-dir` names.
+fn start(
+    register: impl FnOnce(Registry) -> Registry,
+    store: impl FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>,
 ) -> ExitCode {
-    let Arguments { command } = Arguments::parse();
+    let command = Command::parse();
     let mut runtime = match command {
         // One thread takes a write from the socket to the log and back. Handing it to another thread would cost more than it gains.
         Command::Serve(_) | Command::Supervise { .. } => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
-    let result = match runtime.enable_all().build() {
-        Ok(runtime) => {
-            let result = runtime.block_on(execute(command, register, builder));
-            // Tasks that still run are not needed after the command.
-            runtime.shutdown_background();
-            result
-        }
-        Err(error) => Err(Failure::new(Exit::Refused, format!("can't start threads: {error}"))),
+    let runtime = match runtime.enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return complain(&failure!("can't start threads: {error}")).into(),
     };
-    match result {
-        Ok(code) => code.into(),
-        Err(failure) => {
-            complain(&failure);
-            failure.exit.into()
-        }
-    }
+    let result = runtime.block_on(execute(command, register, store));
+    // Tasks that still run are not needed after the command.
+    runtime.shutdown_background();
+    result.map_or_else(|failure| complain(&failure).into(), ExitCode::from)
 }
 
 /// Runs a command. Returns the exit code.
-async fn execute<R: FnOnce(Registry) -> Registry>(
+async fn execute(
     command: Command,
-    register: R,
-    builder: impl FnOnce(&Serve, R) -> Result<ReplicaBuilder, Failure>,
-) -> Result<u8, Failure> {
+    register: impl FnOnce(Registry) -> Registry,
+    store: impl FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>,
+) -> Result<u8> {
     match command {
         Command::Demo => demo::run().await?,
-        Command::Serve(args) => serve::run(builder(&args, register)?, args).await?,
+        Command::Serve(args) => {
+            let builder = Replica::builder(args.listen.as_str()).registry(register);
+            serve::run(store(builder, &args.data_dir)?, args).await?;
+        }
         Command::Map(args) => map::run(args).await?,
         Command::Set(args) => set::run(args).await?,
         Command::Multimap(args) => set::run_multimap(args).await?,
@@ -106,7 +97,7 @@ async fn execute<R: FnOnce(Registry) -> Registry>(
         Command::Log(args) => return log::run(&args),
         Command::Backup { file, cluster } => management::backup(&file, &cluster).await?,
         Command::Restore { source, data_dir } => management::restore(&source, &data_dir, register)?,
-        Command::Status { cluster, json } => status::run(&cluster, json).await?,
+        Command::Status(args) => status::run(&args).await?,
         Command::Member(args) => member::run(args).await?,
         Command::DemoHolder(args) => demo::holder::run(args).await?,
         Command::DemoMember(args) => demo::member::run(args).await?,

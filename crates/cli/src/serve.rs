@@ -11,14 +11,14 @@ use tracing_appender::non_blocking::WorkerGuard;
 use tracing_subscriber::EnvFilter;
 
 use crate::args::Serve;
-use crate::exit::Failure;
+use crate::exit::Result;
 use crate::signals;
 
 /// Longest time of a clean end, which needs the rest of the cluster.
 const SHUTDOWN: Duration = Duration::from_secs(5);
 
 /// Runs a server until a signal ends it, or until it can't continue. The builder has the address and the storage already.
-pub(crate) async fn run(builder: ReplicaBuilder, args: Serve) -> Result<(), Failure> {
+pub(crate) async fn run(builder: ReplicaBuilder, args: Serve) -> Result {
     let _log = log();
     allow_many_files();
     let advertised = args.advertise.as_ref().unwrap_or(&args.listen);
@@ -47,41 +47,31 @@ pub(crate) async fn run(builder: ReplicaBuilder, args: Serve) -> Result<(), Fail
     let mut end = pin!(async {
         tokio::select! {
             signal = signals::interrupted() => signal,
-            () = signals::parent_ended(args.exit_with_stdin) => Ok(()),
+            _ = signals::parent_ended(args.exit_with_stdin) => Ok(()),
         }
     });
-    let failed = tokio::select! {
-        error = replica.failed() => Some(error),
-        ended = &mut end => ended.map(|()| None)?,
+    let result = tokio::select! {
+        error = replica.failed() => Err(error),
+        ended = &mut end => Ok(ended?),
     };
-    match &failed {
+    match result {
         // The server has logged the cause, and reports it in its status until the process ends.
-        Some(Error::DiskFailed(_)) => end.await?,
-        Some(error) => {
+        Err(Error::DiskFailed(_)) => end.await?,
+        Err(error) => {
             tracing::error!("{error}");
-            return Err(error.clone().into());
+            return Err(error.into());
         }
-        None => {}
+        Ok(()) => {}
     }
     tracing::info!("stopping");
-    match tokio::time::timeout(SHUTDOWN, replica.shutdown()).await {
-        Ok(result) => result.map_err(Failure::from),
-        Err(_) => {
-            tracing::warn!(
-                "the server did not stop in {} s: it ends without a hand-over",
-                SHUTDOWN.as_secs()
-            );
-            failed.map_or(Ok(()), |error| Err(error.into()))
-        }
-    }
+    Ok(tokio::time::timeout(SHUTDOWN, replica.shutdown()).await.unwrap_or_else(|_| {
+        tracing::warn!("the server did not stop in {} s: it ends without a hand-over", SHUTDOWN.as_secs());
+        result
+    })?)
 }
 
 /// Applies a setting if the command line has it.
-fn set<T>(
-    builder: ReplicaBuilder,
-    value: Option<T>,
-    apply: impl FnOnce(ReplicaBuilder, T) -> ReplicaBuilder,
-) -> ReplicaBuilder {
+fn set<B, T>(builder: B, value: Option<T>, apply: impl FnOnce(B, T) -> B) -> B {
     match value {
         Some(value) => apply(builder, value),
         None => builder,

@@ -7,7 +7,7 @@ use atomix::resource::ResourceHandle;
 use atomix::{Atomix, SessionEnd};
 
 use crate::args::{At, Cluster};
-use crate::exit::Failure;
+use crate::exit::{Failure, Result};
 use crate::signals;
 
 /// Default session timeout. If the close of the session does not reach the cluster, the session ends after this time.
@@ -19,16 +19,16 @@ impl At {
     /// Opens the resource, and creates it if there is none. Then runs a command.
     pub(crate) async fn open<H: ResourceHandle, T>(
         &self,
-        command: impl AsyncFnOnce(H) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
-        with(&self.cluster, async |atomix| command(atomix.get(&self.path).await?).await).await
+        run: impl AsyncFnOnce(H) -> Result<T>,
+    ) -> Result<T> {
+        with(&self.cluster, async |atomix| run(atomix.get(&self.path).await?).await).await
     }
 
     /// Opens the resource, and runs a command. If there is no resource, returns the default: a command that only reads creates none.
     pub(crate) async fn find<H: ResourceHandle, T: Default>(
         &self,
-        command: impl AsyncFnOnce(H) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        command: impl AsyncFnOnce(H) -> Result<T>,
+    ) -> Result<T> {
         with(&self.cluster, async |atomix| match atomix.exists(&self.path).await? {
             Some(_) => command(atomix.get(&self.path).await?).await,
             None => Ok(T::default()),
@@ -38,34 +38,31 @@ impl At {
 }
 
 /// Connects, runs a command, and closes the session.
-pub(crate) async fn with<T>(
-    cluster: &Cluster,
-    command: impl AsyncFnOnce(&Atomix) -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    with_client(cluster, connect(cluster, TIMEOUT, false), command).await
+pub(crate) async fn with<T>(cluster: &Cluster, command: impl AsyncFnOnce(&Atomix) -> Result<T>) -> Result<T> {
+    with_client(cluster, false, command).await
 }
 
-/// As [`with`], over a client that was not connected yet.
+/// As [`with`], over a client that may recover: see [`connect`].
 pub(crate) async fn with_client<T>(
     cluster: &Cluster,
-    connecting: impl Future<Output = Result<Atomix, Failure>>,
-    command: impl AsyncFnOnce(&Atomix) -> Result<T, Failure>,
-) -> Result<T, Failure> {
+    recovers: bool,
+    command: impl AsyncFnOnce(&Atomix) -> Result<T>,
+) -> Result<T> {
     let mut parent_ended = pin!(signals::parent_ended(cluster.exit_with_stdin));
     let atomix = tokio::select! {
-        connected = connecting => connected?,
-        () = &mut parent_ended => return signals::orphaned(),
+        connected = connect(cluster, TIMEOUT, recovers) => connected?,
+        failure = &mut parent_ended => return Err(failure),
     };
     let (result, patience) = tokio::select! {
         result = command(&atomix) => (explained(&atomix, result), cluster.timeout),
-        () = &mut parent_ended => (signals::orphaned(), COURTESY),
+        failure = &mut parent_ended => (Err(failure), COURTESY),
     };
     close(&atomix, patience).await;
     result
 }
 
 /// Adds to a failure that the cluster was restored, if that ended the session.
-pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T, Failure>) -> Result<T, Failure> {
+pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
     result.map_err(|failure| match atomix.session_end() {
         Some(end @ SessionEnd::Restored) => Failure::new(failure.exit, format!("{end}; {}", failure.message)),
         _ => failure,
@@ -73,11 +70,7 @@ pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T, Failure>) -> Resul
 }
 
 /// Connects to a cluster. A client that recovers opens a new session when its session has ended.
-pub(crate) async fn connect(
-    cluster: &Cluster,
-    session_timeout: Duration,
-    recovers: bool,
-) -> Result<Atomix, Failure> {
+pub(crate) async fn connect(cluster: &Cluster, session_timeout: Duration, recovers: bool) -> Result<Atomix> {
     let builder = Atomix::builder()
         .connect_timeout(cluster.timeout)
         .operation_timeout(cluster.timeout)

@@ -4,31 +4,31 @@ use atomix::collections::{DistributedMultiMap, DistributedSet, SetChange};
 use atomix::resource::encoding::Any;
 
 use crate::args::{KeyAt, Look, MultiMap, Set, SetValue};
-use crate::exit::{Failure, ensure, say};
+use crate::exit::{Result, ensure, say};
 use crate::map;
-use crate::text::{field, shown, typed};
+use crate::text::{field, print_values, shown, typed};
 
 type AnySet = DistributedSet<Any>;
 type AnyMultiMap = DistributedMultiMap<Any, Any>;
 
 /// Runs `atomix set`.
-pub(crate) async fn run(args: Set) -> Result<(), Failure> {
+pub(crate) async fn run(args: Set) -> Result {
     match args {
         Set::Add { value: SetValue { at, value, json }, ttl } => {
             let value = typed(&value, json)?;
             let add =
                 async |set: AnySet| Ok(ttl.map_or(set.clone(), |ttl| set.with_ttl(ttl)).add(&value).await?);
-            ensure(at.open(add).await?, || format!("{} has this value already", at.path))
+            ensure(at.open(add).await?, format!("{} has this value already", at.path))
         }
         Set::Remove(SetValue { at, value, json }) => {
             let value = typed(&value, json)?;
             let is_removed = at.find(async |set: AnySet| Ok(set.remove(&value).await?)).await?;
-            ensure(is_removed, || format!("{} has no such value", at.path))
+            ensure(is_removed, format!("{} has no such value", at.path))
         }
         Set::Contains(SetValue { at, value, json }) => {
             let value = typed(&value, json)?;
             let is_there = at.find(async |set: AnySet| Ok(set.contains(&value).await?)).await?;
-            ensure(is_there, || format!("{} has no such value", at.path))
+            ensure(is_there, format!("{} has no such value", at.path))
         }
         Set::List(Look { at, json }) => {
             at.find(async |set: AnySet| {
@@ -57,14 +57,14 @@ pub(crate) async fn run(args: Set) -> Result<(), Failure> {
 }
 
 /// Runs `atomix multimap`.
-pub(crate) async fn run_multimap(args: MultiMap) -> Result<(), Failure> {
+pub(crate) async fn run_multimap(args: MultiMap) -> Result {
     match args {
         MultiMap::Put { key: KeyAt { at, key, json }, value, ttl } => {
             let (key, value) = (typed(&key, json)?, typed(&value, json)?);
             let put = async |map: AnyMultiMap| {
                 Ok(ttl.map_or(map.clone(), |ttl| map.with_ttl(ttl)).put(&key, &value).await?)
             };
-            ensure(at.open(put).await?, || format!("the key of {} has this value already", at.path))
+            ensure(at.open(put).await?, format!("the key of {} has this value already", at.path))
         }
         MultiMap::Get(key) => values(&key, async |map, key| Ok(map.get(key).await?)).await,
         MultiMap::Remove { key, value } => {
@@ -92,13 +92,9 @@ pub(crate) async fn run_multimap(args: MultiMap) -> Result<(), Failure> {
 /// Prints the values that an operation returns. Fails if there are none.
 async fn values(
     KeyAt { at, key, json }: &KeyAt,
-    operation: impl AsyncFnOnce(&AnyMultiMap, &Any) -> Result<Vec<Any>, Failure>,
-) -> Result<(), Failure> {
+    operation: impl AsyncFnOnce(&AnyMultiMap, &Any) -> Result<Vec<Any>>,
+) -> Result {
     let key = typed(key, *json)?;
-    let is_any = at.find(async |map: AnyMultiMap| {
-        let values = operation(&map, &key).await?;
-        values.iter().for_each(|value| say!("{}", shown(value, *json)));
-        Ok(!values.is_empty())
-    });
-    ensure(is_any.await?, || format!("{} has no such value", at.path))
+    let is_any = at.find(async |map| Ok(print_values(&operation(&map, &key).await?, *json))).await?;
+    ensure(is_any, format!("{} has no such value", at.path))
 }

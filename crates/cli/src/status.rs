@@ -1,6 +1,7 @@
 //! `atomix status`: the state of all servers of a cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::time::Duration;
 
 use atomix::{
@@ -10,9 +11,9 @@ use atomix::{
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::args::Cluster;
-use crate::exit::{Exit, Failure, say};
-use crate::table::Table;
+use crate::args::ClusterLook;
+use crate::exit::{Result, bail, print_report};
+use crate::table::{Table, or_dash};
 
 /// The status of a server, or the reason why there is none.
 #[derive(Clone, Debug)]
@@ -27,80 +28,60 @@ pub(crate) fn answered(answers: &[Answer]) -> impl Iterator<Item = &Status> {
 }
 
 /// Runs the command.
-pub(crate) async fn run(Cluster { cluster, timeout, .. }: &Cluster, is_json: bool) -> Result<(), Failure> {
-    let answers = query_all(cluster, *timeout).await?;
-    let notice = different_clusters(cluster, &answers).map(|different| different.to_string());
-    if is_json {
-        let servers: Vec<Value> = answers.iter().map(as_json).collect();
-        say!("{:#}", json!({ "servers": servers, "notice": notice.unwrap_or_default() }));
-    } else {
-        let notice = notice.map(|notice| format!("{notice}\n\n")).unwrap_or_default();
-        say!("{notice}{}", as_text(&answers).trim_end());
-    }
+pub(crate) async fn run(ClusterLook { cluster, json }: &ClusterLook) -> Result {
+    let answers = query_all(&cluster.cluster, cluster.timeout).await?;
+    let notice = different_clusters(&cluster.cluster, &answers).map(|different| different.to_string());
+    let text =
+        notice.as_ref().map_or_else(String::new, |notice| format!("{notice}\n\n")) + &as_text(&answers);
+    let servers: Value = answers.iter().map(as_json).collect();
+    print_report(*json, json!({ "servers": servers, "notice": notice.unwrap_or_default() }), text);
     Ok(())
 }
 
 /// Queries servers, and all members that they know. Fails if none of these servers answers.
-pub(crate) async fn query_all(servers: &[String], within: Duration) -> Result<Vec<Answer>, Failure> {
-    let servers = &read(servers)?[..];
-    let mut answers = query(servers, within).await;
-    if answered(&answers).next().is_none() {
-        let reason =
-            answers.iter().find_map(|answer| answer.status.as_ref().err()).cloned().unwrap_or_default();
-        let reason = format!("no server answered (tried {}): {reason}", servers.join(", "));
-        return Err(Failure::new(
-            Exit::Unreachable,
-            format!("{reason}; is one of them running? check --cluster"),
-        ));
+pub(crate) async fn query_all(servers: &[String], within: Duration) -> Result<Vec<Answer>> {
+    let servers: Vec<String> = parse_addresses(servers)?.iter().map(ToString::to_string).collect();
+    let mut answers = query(&servers, within).await;
+    let Some(first) = answers.first() else {
+        bail!(Usage, "--cluster names no server: name one, such as 127.0.0.1:8701")
+    };
+    if let (Err(reason), None) = (&first.status, answered(&answers).next()) {
+        let advice = "is one of them running? check --cluster";
+        bail!(Unreachable, "no server answered (tried {}): {reason}; {advice}", servers.join(", "));
     }
     let members = answered(&answers).flat_map(|status| &status.members);
-    let others: BTreeSet<String> = members
-        .filter(|member| answers.iter().all(|answer| answer.address != member.client_address.as_str()))
-        .map(|member| member.client_address.to_string())
-        .collect();
+    let mut others: BTreeSet<String> = members.map(|member| member.client_address.to_string()).collect();
+    others.retain(|address| !servers.contains(address));
     answers.extend(query(&Vec::from_iter(others), within).await);
     Ok(answers)
 }
 
-/// Returns the servers that a command line lists.
-fn read(listed: &[String]) -> Result<Vec<String>, Failure> {
-    let servers: Vec<String> = parse_addresses(listed)?.iter().map(ToString::to_string).collect();
-    if servers.is_empty() {
-        return Err(Failure::new(Exit::Usage, "--cluster names no server: name one, such as 127.0.0.1:8701"));
-    }
-    Ok(servers)
-}
-
 /// Compares the clusters of the servers that a command line lists.
 pub(crate) fn different_clusters(listed: &[String], answers: &[Answer]) -> Option<DifferentClusters> {
-    let listed = read(listed).ok()?;
-    let answers = answers.iter().filter(|answer| listed.contains(&answer.address));
-    DifferentClusters::among(answers.filter_map(|answer| {
-        let cluster = answer.status.as_ref().ok()?.cluster?;
-        Some((answer.address.as_str().into(), cluster))
-    }))
+    let listed = parse_addresses(listed).ok()?;
+    let cluster =
+        |answer: &Answer| Some((answer.address.as_str().into(), answer.status.as_ref().ok()?.cluster?));
+    DifferentClusters::among(answers.iter().filter_map(cluster).filter(|(server, _)| listed.contains(server)))
 }
 
 /// Queries all servers at once. Returns the answers in the order of the addresses.
 pub(crate) async fn query(addresses: &[String], within: Duration) -> Vec<Answer> {
     let mut queries = JoinSet::new();
     for (place, address) in addresses.iter().cloned().enumerate() {
-        queries.spawn(async move { (place, query_one(address, within).await) });
+        queries.spawn(async move { (place, Answer { status: query_one(&address, within).await, address }) });
     }
-    let mut answers = queries.join_all().await;
-    answers.sort_by_key(|(place, _)| *place);
-    answers.into_iter().map(|(_, answer)| answer).collect()
+    BTreeMap::from_iter(queries.join_all().await).into_values().collect()
 }
 
-async fn query_one(address: String, within: Duration) -> Answer {
-    let status = match tokio::time::timeout(within, cluster_status(address.as_str())).await {
+/// Returns the status of a server, or the reason why there is none.
+pub(crate) async fn query_one(address: &str, within: Duration) -> Result<Status, String> {
+    match tokio::time::timeout(within, cluster_status(address)).await {
         Ok(Ok(status)) => Ok(status),
-        // The address is in the answer already.
+        // The caller knows the address.
         Ok(Err(Error::Unreachable { reason, .. })) => Err(reason),
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err(format!("no answer within {} ms", within.as_millis())),
-    };
-    Answer { address, status }
+    }
 }
 
 /// Returns `of` divided by `per`. `None` while `per` is zero.
@@ -185,64 +166,44 @@ fn as_text(answers: &[Answer]) -> String {
         "server", "address", "role", "vote", "leader", "term", "last", "durable", "commit", "applied",
         "snapshot", "sessions",
     ]);
-    let mut counters = Table::new([
-        "server",
-        "entries/sync",
-        "entries/append",
-        "reads/round",
-        "largest in flight",
-        "from table",
-    ]);
+    let heads =
+        ["server", "entries/sync", "entries/append", "reads/round", "largest in flight", "from table"];
+    let mut counters = Table::new(heads);
     let mut notes = String::new();
-    let dash = || "-".to_owned();
     for Answer { address, status } in answers {
         let status = match status {
             Ok(status) => status,
             Err(error) => {
                 servers.row(["-", address.as_str(), "unreachable"]);
-                notes.push_str(&format!("{address}: {error}\n"));
+                notes += &format!("{address}: {error}\n");
                 continue;
             }
         };
-        let id = status.server.map_or_else(dash, |id| id.to_string());
-        let leader = status.leader.map_or_else(dash, |id| id.to_string());
-        let vote = if status.votes { "yes" } else { "no" };
-        let numbers = [
-            status.term.0,
-            status.last_index.0,
-            status.durable_index.0,
-            status.commit_index.0,
-            status.applied_index.0,
-            status.snapshot_index.0,
-            status.sessions,
-        ];
-        let words = [id.clone(), address.clone(), status.role.clone(), vote.into(), leader];
-        servers.row(words.into_iter().chain(numbers.iter().map(u64::to_string)));
-        let c = &status.counters;
-        counters.row([
-            id,
-            tenths(ratio(c.entries_synced, c.syncs)),
-            tenths(ratio(c.entries_sent, c.appends_sent)),
-            tenths(ratio(c.reads_confirmed, c.read_rounds)),
-            c.largest_in_flight.to_string(),
-            c.answered_from_table.to_string(),
+        let Status { role, term, last_index, durable_index, commit_index, applied_index, .. } = status;
+        let (id, vote) = (or_dash(status.server), if status.votes { "yes" } else { "no" });
+        let state: &[&dyn Display] = &[&id, address, role, &vote, &or_dash(status.leader), term];
+        let log: &[&dyn Display] = &[last_index, durable_index, commit_index, applied_index];
+        servers.mixed_row(&[state, log, &[&status.snapshot_index, &status.sessions]].concat());
+        let counted = &status.counters;
+        let tenths = |of, per| or_dash(ratio(of, per).map(|ratio| format!("{ratio:.1}")));
+        counters.mixed_row(&[
+            &id,
+            &tenths(counted.entries_synced, counted.syncs),
+            &tenths(counted.entries_sent, counted.appends_sent),
+            &tenths(counted.reads_confirmed, counted.read_rounds),
+            &counted.largest_in_flight,
+            &counted.answered_from_table,
         ]);
         if !status.notice.is_empty() {
-            notes.push_str(&format!("{address}: {}\n", status.notice));
+            notes += &format!("{address}: {}\n", status.notice);
         }
         let found = if is_repaired(status) { "found damaged at its start, and repaired" } else { "damaged" };
-        for damage in &status.damage {
-            notes.push_str(&format!("{address}: {found}: {damage}\n"));
-        }
+        notes.extend(status.damage.iter().map(|damage| format!("{address}: {found}: {damage}\n")));
     }
-    notes.extend(too_few_votes(answers).map(|note| format!("{note}\n")));
+    notes.extend(too_few_votes(answers));
     let cluster = answered(answers).find_map(|status| status.cluster);
     let cluster = cluster.map_or_else(|| "not formed yet".to_owned(), |cluster| cluster.to_string());
-    let mut text = format!("cluster {cluster}\n\n{servers}\n{counters}");
-    if !notes.is_empty() {
-        text.push_str(&format!("\n{notes}"));
-    }
-    text
+    format!("cluster {cluster}\n\n{servers}\n{counters}\n{notes}")
 }
 
 /// Returns whether the cluster has repaired what a server found damaged at its start. Only an active member can be repaired.
@@ -256,29 +217,18 @@ fn too_few_votes(answers: &[Answer]) -> Option<String> {
     // A joint configuration needs two majorities. It is too short-lived for a note.
     let newest =
         answered(answers).max_by_key(|status| status.configuration_index).filter(|newest| !newest.joint)?;
-    let voters: Vec<&Member> =
-        newest.members.iter().filter(|member| member.kind == MemberKind::Voter).collect();
-    let abstains = |voter: &Member| {
-        answered(answers).any(|status| status.server == Some(voter.id) && status.abstains_until.is_some())
-    };
-    let damaged: Vec<&str> =
-        voters.iter().filter(|voter| abstains(voter)).map(|voter| voter.client_address.as_str()).collect();
-    let needed = voters.len() / 2 + 1;
+    let voters = || newest.members.iter().filter(|member| member.kind == MemberKind::Voter);
+    let abstaining = || answered(answers).filter(|status| status.abstains_until.is_some());
+    let damaged = voters().filter(|voter| abstaining().any(|status| status.server == Some(voter.id)));
+    let addresses: Vec<&str> = damaged.map(|voter| voter.client_address.as_str()).collect();
+    let (damaged, voters, addresses) = (addresses.len(), voters().count(), addresses.join(", "));
+    let needed = voters / 2 + 1;
     let is_led = answered(answers).any(|status| status.role == "leader");
     // A server of a cluster that is not formed yet knows no voters.
-    if damaged.is_empty() || is_led || voters.len() - damaged.len() >= needed {
-        return None;
-    }
-    Some(format!(
-        "{} of {} voters have no vote until they are repaired ({}). Only a leader can repair them, but its election needs {needed} votes: see `atomix log verify`",
-        damaged.len(),
-        voters.len(),
-        damaged.join(", ")
+    (damaged > 0 && !is_led && voters - damaged < needed).then_some(format!(
+        "{damaged} of {voters} voters have no vote until they are repaired ({addresses}). \
+         Only a leader can repair them, but its election needs {needed} votes: see `atomix log verify`"
     ))
-}
-
-fn tenths(ratio: Option<f64>) -> String {
-    ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.1}"))
 }
 
 #[cfg(test)]

@@ -11,38 +11,37 @@ pub struct Table {
 impl Table {
     /// A table with these heads.
     pub fn new<T: Into<String>>(heads: impl IntoIterator<Item = T>) -> Self {
-        let mut table = Table::default();
-        table.row(heads);
-        table
+        Table { rows: vec![heads.into_iter().map(Into::into).collect()] }
     }
 
     /// Adds a row.
     pub fn row<T: Into<String>>(&mut self, cells: impl IntoIterator<Item = T>) {
         self.rows.push(cells.into_iter().map(Into::into).collect());
     }
+
+    /// Adds a row whose cells have different types.
+    pub(crate) fn mixed_row(&mut self, cells: &[&dyn fmt::Display]) {
+        self.row(cells.iter().map(ToString::to_string));
+    }
+}
+
+/// Returns the cell for a value that may be absent.
+pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or("-".into(), |value| value.to_string())
 }
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
-        let width = |column: usize| {
-            self.rows
-                .iter()
-                .filter_map(|row| row.get(column))
-                .map(|cell| cell.chars().count())
-                .max()
-                .unwrap_or(0)
-        };
-        let widths: Vec<usize> = (0..columns).map(width).collect();
-        for row in &self.rows {
-            // A width in a format string has 16 bits.
-            let padded = |(cell, width): (&String, &usize)| {
-                cell.clone() + &" ".repeat(width.saturating_sub(cell.chars().count()))
-            };
-            let line: Vec<String> = row.iter().zip(&widths).map(padded).collect();
-            writeln!(f, "{}", line.join("  ").trim_end())?;
+        let mut widths = vec![0; self.rows.iter().map(Vec::len).max().unwrap_or(0)];
+        for (column, cell) in self.rows.iter().flat_map(|row| row.iter().enumerate()) {
+            widths[column] = cell.chars().count().max(widths[column]);
         }
-        Ok(())
+        // A width in a format string has 16 bits.
+        let padded = |(cell, width): (&String, _)| cell.clone() + &" ".repeat(width - cell.chars().count());
+        self.rows.iter().try_for_each(|row| {
+            let line: Vec<String> = row.iter().zip(&widths).map(padded).collect();
+            writeln!(f, "{}", line.join("  ").trim_end())
+        })
     }
 }
 

@@ -7,51 +7,42 @@ use std::path::Path;
 
 use atomix::resource::encoding::Any;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::{Result, bail, failure, print};
 
 /// Argument that stands for standard input.
 const STANDARD_INPUT: &str = "-";
 
 /// Parses a key or value from the command line: text, or JSON.
-pub(crate) fn typed(text: &str, is_json: bool) -> Result<Any, Failure> {
-    let misused = |problem: String| Err(Failure::new(Exit::Usage, problem));
+pub(crate) fn typed(text: &str, is_json: bool) -> Result<Any> {
     if !is_json {
         return Ok(Any::Text(text.into()));
     }
     if let Some(integer) = too_long_integer(text) {
-        return misused(format!(
-            "the integer {integer} has more than 64 bits: use text, as in '\"{integer}\"'"
-        ));
+        bail!(Usage, "the integer {integer} has more than 64 bits: use text, as in '\"{integer}\"'");
     }
-    let value = match serde_json::from_str(text) {
-        Ok(value) => value,
-        Err(error) => {
-            return misused(format!("`{text}` is not JSON: {error}; text needs quotes, as in '\"Ada\"'"));
-        }
-    };
+    let no_json =
+        |error| failure!(Usage, "`{text}` is not JSON: {error}; text needs quotes, as in '\"Ada\"'");
+    let value = serde_json::from_str(text).map_err(no_json)?;
     match repeated_key(&value) {
-        Some(key) => misused(format!("the JSON has the key {key:?} twice: remove one")),
+        Some(key) => bail!(Usage, "the JSON has the key {key:?} twice: remove one"),
         None => Ok(value),
     }
 }
 
 /// Reads a value from the argument, a file or standard input.
-pub(crate) fn read(argument: Option<&str>, file: Option<&Path>, is_json: bool) -> Result<Any, Failure> {
+pub(crate) fn read(argument: Option<&str>, file: Option<&Path>, is_json: bool) -> Result<Any> {
     let (bytes, source) = match (argument, file) {
         (Some(text), None) if text != STANDARD_INPUT => return typed(text, is_json),
-        (None, Some(file)) if file != Path::new(STANDARD_INPUT) => {
-            (fs::read(file), file.display().to_string())
-        }
+        (None, Some(file)) if file != Path::new(STANDARD_INPUT) => (fs::read(file), file.to_string_lossy()),
         _ => {
             let mut bytes = Vec::new();
             (io::stdin().read_to_end(&mut bytes).map(|_| bytes), "standard input".into())
         }
     };
-    let bytes =
-        bytes.map_err(|error| Failure::new(Exit::Refused, format!("can't read {source}: {error}")))?;
+    let bytes = bytes.map_err(|error| failure!("can't read {source}: {error}"))?;
     match String::from_utf8(bytes) {
         Ok(text) => typed(&text, is_json),
-        Err(_) if is_json => Err(Failure::new(Exit::Usage, "the value is not JSON: it is not text")),
+        Err(_) if is_json => Err(failure!(Usage, "the value is not JSON: it is not text")),
         Err(error) => Ok(Any::Bytes(error.into_bytes().into())),
     }
 }
@@ -62,6 +53,12 @@ pub(crate) fn shown(value: &Any, is_json: bool) -> String {
         Any::Text(text) if !is_json => text.clone(),
         value => value.to_string(),
     }
+}
+
+/// Prints values, one a line. Returns whether there were any.
+pub(crate) fn print_values(values: &[Any], is_json: bool) -> bool {
+    values.iter().for_each(|value| print(shown(value, is_json)));
+    !values.is_empty()
 }
 
 /// Formats a key or value as a field of a line.
@@ -75,11 +72,11 @@ pub(crate) fn escape(text: &str) -> String {
 }
 
 /// Returns the content of a value that is text or bytes.
-pub(crate) fn raw(value: &Any) -> Result<&[u8], Failure> {
+pub(crate) fn raw(value: &Any) -> Result<&[u8]> {
     match value {
         Any::Text(text) => Ok(text.as_bytes()),
         Any::Bytes(bytes) => Ok(bytes),
-        _ => Err(Failure::new(Exit::Refused, "the value is neither text nor bytes: leave out --raw")),
+        _ => Err(failure!("the value is neither text nor bytes: leave out --raw")),
     }
 }
 
@@ -117,6 +114,7 @@ fn too_long_integer(json: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::exit::Exit;
 
     #[test]
     fn what_is_typed_is_stored_as_it_is() {

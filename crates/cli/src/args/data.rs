@@ -234,21 +234,20 @@ pub(crate) enum Long {
     /// Prints the number, which is 0 at first
     Get(At),
     /// Sets the number; prints the previous number
-    Set {
-        #[command(flatten)]
-        at: At,
-        #[arg(allow_negative_numbers = true)]
-        number: i64,
-    },
+    Set(NumberAt),
     /// Adds to the number; prints the sum
-    Add {
-        #[command(flatten)]
-        at: At,
-        #[arg(allow_negative_numbers = true)]
-        number: i64,
-    },
+    Add(NumberAt),
     /// Prints the number now and after each change, one a line
     Watch(At),
+}
+
+/// A number to set or to add.
+#[derive(Debug, Args)]
+pub(crate) struct NumberAt {
+    #[command(flatten)]
+    pub(crate) at: At,
+    #[arg(allow_negative_numbers = true)]
+    pub(crate) number: i64,
 }
 
 #[derive(Debug, Subcommand)]

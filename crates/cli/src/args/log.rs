@@ -40,7 +40,16 @@ Examples:
 A line has these fields, with tabs between them: index, term, kind, whether the record is served, cluster time in milliseconds, length of the
 payload, its first bytes, batch, file and offset. The records come in the order of the files. `replaced` marks what a later truncation removed,
 `torn` what a crash left incomplete, and `not served` what lies behind damage. A trailer ends a batch, and names its last entry.")]
-    Dump(LogDump),
+    Dump {
+        #[command(flatten)]
+        directory: LogDirectory,
+        /// First index
+        #[arg(long, value_name = "INDEX", default_value_t = 0, hide_default_value = true)]
+        from: u64,
+        /// Last index [default: all]
+        #[arg(long, value_name = "INDEX", default_value_t = u64::MAX, hide_default_value = true)]
+        to: u64,
+    },
 }
 
 /// A data directory to read.
@@ -51,17 +60,4 @@ pub(crate) struct LogDirectory {
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
-}
-
-/// Records to print.
-#[derive(Debug, Args)]
-pub(crate) struct LogDump {
-    #[command(flatten)]
-    pub(crate) directory: LogDirectory,
-    /// First index
-    #[arg(long, value_name = "INDEX", default_value_t = 0, hide_default_value = true)]
-    pub(crate) from: u64,
-    /// Last index [default: all]
-    #[arg(long, value_name = "INDEX", default_value_t = u64::MAX, hide_default_value = true)]
-    pub(crate) to: u64,
 }

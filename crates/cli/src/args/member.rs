@@ -3,8 +3,8 @@
 use atomix::MemberKind;
 use clap::{Args, Subcommand};
 
-use super::Cluster;
 use super::values::{address, kind};
+use super::{Cluster, ClusterLook};
 
 /// Kinds that have the log.
 const WITH_LOG: [MemberKind; 2] = [MemberKind::Voter, MemberKind::Learner];
@@ -32,13 +32,7 @@ Examples:
   atomix member list --json --cluster 127.0.0.1:8701
 
 `behind` is the number of entries of the leader's log that are not durable on the server.")]
-    List {
-        #[command(flatten)]
-        cluster: Cluster,
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
+    List(ClusterLook),
     /// Prints how many failures the cluster would tolerate after a change
     Plan(MemberPlan),
     /// Adds a running server, and gives it a vote once it has caught up
@@ -100,17 +94,14 @@ Without an id, the leader chooses the voter. Commands in flight wait for the new
         #[arg(value_name = "ID")]
         server: Option<u64>,
         #[command(flatten)]
-        cluster: Cluster,
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
+        look: ClusterLook,
     },
 }
 
 impl Member {
     pub(crate) fn cluster(&self) -> &Cluster {
         match self {
-            Member::List { cluster, .. } | Member::Transfer { cluster, .. } => cluster,
+            Member::List(look) | Member::Transfer { look, .. } => &look.cluster,
             Member::Plan(MemberPlan { making, .. })
             | Member::Add(MemberAdd { making, .. })
             | Member::Remove { making, .. }

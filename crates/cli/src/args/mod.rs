@@ -10,18 +10,10 @@ mod values;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser};
 
-pub(crate) use self::coordination::{
-    Barrier, Election, Group, Job, Latch, LatchAt, Lock, Patience, Semaphore,
-};
-pub(crate) use self::data::{
-    Ids, KeyAt, Long, Map, MultiMap, Queue, Set, SetValue, TaskAt, Tasks, Topic, Value, ValueAt,
-};
-pub(crate) use self::log::{Log, LogDirectory, LogDump};
-pub(crate) use self::member::{Making, Member, MemberAdd, MemberPlan};
-pub(crate) use self::serve::Serve;
 use self::values::{addresses, duration};
+pub(crate) use self::{coordination::*, data::*, log::*, member::*, serve::*};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -46,12 +38,6 @@ Exit codes:
 /// Coordination that survives the loss of any minority of its servers.
 #[derive(Debug, Parser)]
 #[command(name = "atomix", version, after_help = EXAMPLES)]
-pub(crate) struct Arguments {
-    #[command(subcommand)]
-    pub(crate) command: Command,
-}
-
-#[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Shows on this machine what a cluster survives: a killed leader, a killed cluster, stopped holders of a lock
     #[command(after_help = "\
@@ -191,13 +177,7 @@ Examples:
   atomix status --json --cluster 127.0.0.1:8701
 
 Queries the servers in --cluster and all members that they know. Exits with 3 if none answers.")]
-    Status {
-        #[command(flatten)]
-        cluster: Cluster,
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
+    Status(ClusterLook),
     /// Checks or prints the data directory of a stopped server
     #[command(subcommand)]
     Log(Log),
@@ -225,14 +205,8 @@ Queries the servers in --cluster and all members that they know. Exits with 3 if
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Cluster {
     /// Servers of the cluster; one running server is enough
-    #[arg(
-        long,
-        env = "ATOMIX_CLUSTER",
-        value_name = "HOST:PORT,...",
-        value_delimiter = ',',
-        required = true,
-        value_parser = addresses
-    )]
+    #[arg(long, env = "ATOMIX_CLUSTER", required = true)]
+    #[arg(value_name = "HOST:PORT,...", value_delimiter = ',', value_parser = addresses)]
     pub(crate) cluster: Vec<String>,
     /// Longest wait for the cluster
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
@@ -263,6 +237,16 @@ pub(crate) struct At {
 pub(crate) struct Look {
     #[command(flatten)]
     pub(crate) at: At,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// A cluster to print.
+#[derive(Debug, Args)]
+pub(crate) struct ClusterLook {
+    #[command(flatten)]
+    pub(crate) cluster: Cluster,
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
@@ -300,6 +284,6 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Arguments::command().debug_assert();
+        Command::command().debug_assert();
     }
 }

@@ -1,18 +1,25 @@
 //! The resource that a lock or an election guards. It accepts writes over a socket, and checks the fencing token of each write. It does not
 //! know the cluster.
 //!
-//! A request is a token and the number of a write. The answer is zero if the write was done. Otherwise it is the greatest token so far.
+//! A request is a [`Write`], and gets an [`Answer`]. Each is a datagram of JSON. Loopback loses none, since each holder waits for its answer.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
 
-use atomix::coordination::{Fence, FenceError, Token};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
+use atomix::coordination::{Fence, FenceError};
+use serde::{Deserialize, Serialize};
+use tokio::net::UdpSocket;
+
+use super::tasks::{Log, Tasks};
+use crate::exit::Result;
+
+/// Greatest length of a datagram.
+const DATAGRAM: usize = 128;
+
+/// Whether a write was done. A refusal has the greatest token so far.
+type Answer = Result<(), u64>;
 
 /// A write of a holder.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Write {
     /// The holder's fencing token.
     pub(super) token: u64,
@@ -20,86 +27,51 @@ pub(super) struct Write {
     pub(super) number: u64,
 }
 
-/// The fence, and the writes that were done.
-#[derive(Debug)]
-struct State {
-    fence: Fence,
-    done: Vec<Write>,
+impl Write {
+    /// Sends the write to the guarded resource at this port, and waits for the answer.
+    pub(super) async fn send(self, port: u16) -> io::Result<Answer> {
+        let (socket, mut answer) = (UdpSocket::bind("127.0.0.1:0").await?, [0; DATAGRAM]);
+        socket.connect(("127.0.0.1", port)).await?;
+        socket.send(&serde_json::to_vec(&self)?).await?;
+        let length = socket.recv(&mut answer).await?;
+        Ok(serde_json::from_slice(&answer[..length])?)
+    }
 }
 
 /// The guarded resource. It serves until this is dropped.
-#[derive(Debug)]
 pub(super) struct Guarded {
     pub(super) port: u16,
-    state: Arc<Mutex<State>>,
-    _serving: JoinSet<io::Result<()>>,
+    serving: Tasks<Write>,
 }
 
 impl Guarded {
     pub(super) async fn start() -> io::Result<Self> {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
-        let port = listener.local_addr()?.port();
-        let state = Arc::new(Mutex::new(State { fence: Fence::in_memory(), done: Vec::new() }));
-        let mut serving = JoinSet::new();
-        let shared = state.clone();
-        serving.spawn(async move {
-            let mut connections = JoinSet::new();
-            loop {
-                let (stream, _) = listener.accept().await?;
-                connections.spawn(serve(stream, shared.clone()));
-            }
-        });
-        Ok(Guarded { port, state, _serving: serving })
+        let socket = UdpSocket::bind("127.0.0.1:0").await?;
+        let (port, mut serving) = (socket.local_addr()?.port(), Tasks::new());
+        serving.running.spawn(serve(socket, serving.log.clone()));
+        Ok(Guarded { port, serving })
     }
 
     /// Takes the writes that were done since the last call.
     pub(super) fn take_done(&self) -> Vec<Write> {
-        std::mem::take(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner).done)
+        self.serving.log.send_replace(Vec::new())
     }
 }
 
-async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) -> io::Result<()> {
-    stream.set_nodelay(true)?;
+/// Does each write, unless its token is smaller than an earlier one.
+async fn serve(socket: UdpSocket, done: Log<Write>) -> Result {
+    let (mut fence, mut request) = (Fence::in_memory(), [0; DATAGRAM]);
     loop {
-        let write = Write { token: stream.read_u64().await?, number: stream.read_u64().await? };
-        let answer = state.lock().unwrap_or_else(PoisonError::into_inner).check(write);
-        stream.write_u64(answer.err().unwrap_or_default()).await?;
-    }
-}
-
-impl State {
-    /// Does a write, unless its token is smaller than an earlier one. Otherwise returns the greatest token.
-    fn check(&mut self, write: Write) -> Result<(), u64> {
-        match self.fence.check(Token::from(write.token)) {
-            Ok(()) => {
-                self.done.push(write);
-                Ok(())
-            }
-            Err(FenceError::Stale { greatest, .. }) => Err(greatest.into()),
-            Err(_) => Err(u64::MAX),
+        let (length, holder) = socket.recv_from(&mut request).await?;
+        let Ok(write) = serde_json::from_slice::<Write>(&request[..length]) else { continue };
+        let answer: Answer = fence.check(write.token.into()).map_err(|error| match error {
+            FenceError::Stale { greatest, .. } => greatest.into(),
+            _ => u64::MAX,
+        });
+        if answer.is_ok() {
+            done.send_modify(|done| done.push(write));
         }
-    }
-}
-
-/// A connection to the guarded resource.
-#[derive(Debug)]
-pub(super) struct Connection(TcpStream);
-
-impl Connection {
-    pub(super) async fn open(port: u16) -> io::Result<Self> {
-        let stream = TcpStream::connect(("127.0.0.1", port)).await?;
-        stream.set_nodelay(true)?;
-        Ok(Connection(stream))
-    }
-
-    /// Sends a write, and waits for the answer. Returns the greatest token if the write was refused.
-    pub(super) async fn write(&mut self, Write { token, number }: Write) -> io::Result<Result<(), u64>> {
-        self.0.write_u64(token).await?;
-        self.0.write_u64(number).await?;
-        Ok(match self.0.read_u64().await? {
-            0 => Ok(()),
-            greatest => Err(greatest),
-        })
+        socket.send_to(serde_json::json!(answer).to_string().as_bytes(), holder).await?;
     }
 }
 
@@ -110,9 +82,8 @@ mod tests {
     #[tokio::test]
     async fn a_smaller_token_than_one_before_is_refused() {
         let guarded = Guarded::start().await.expect("a socket");
-        let mut connection = Connection::open(guarded.port).await.expect("a connection");
         for (token, number, answer) in [(7, 1, Ok(())), (7, 2, Ok(())), (12, 1, Ok(())), (7, 3, Err(12))] {
-            assert_eq!(connection.write(Write { token, number }).await.expect("an answer"), answer);
+            assert_eq!(Write { token, number }.send(guarded.port).await.expect("an answer"), answer);
         }
         let done = guarded.take_done();
         assert_eq!(

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::guarded::{Connection, Write};
-use super::process::{report, stopped};
+use super::guarded::Write;
+use super::process::{as_child, report};
 use crate::args::DemoHolder;
-use crate::exit::Failure;
-use crate::job::Held;
-use crate::{session, signals};
+use crate::exit::Result;
+use crate::job::Grant;
 
 /// Path of the lock.
 pub(super) const LOCK: &str = "/demo/lock";
@@ -36,10 +35,8 @@ pub(super) enum Event {
 ///
 /// # Errors
 /// If the cluster or the guarded resource is not reached.
-pub(crate) async fn run(args: DemoHolder) -> Result<(), Failure> {
-    signals::die_with_parent()?;
-    let atomix = session::connect(&args.cluster, args.session_timeout, false).await?;
-    let hold = async {
+pub(crate) async fn run(args: DemoHolder) -> Result {
+    as_child(&args.cluster, args.session_timeout, async |atomix| {
         if args.election {
             let leadership = atomix.election(ELECTION).await?.on_election().await?.next().await?;
             write(&leadership, leadership.epoch().into(), args.guarded).await
@@ -47,23 +44,16 @@ pub(crate) async fn run(args: DemoHolder) -> Result<(), Failure> {
             let guard = atomix.lock(LOCK).await?.lock().await?;
             write(&guard, guard.token().into(), args.guarded).await
         }
-    };
-    tokio::select! {
-        end = hold => end?,
-        // The end of the session releases the lock.
-        stop = stopped() => stop?,
-    }
-    session::close(&atomix, args.cluster.timeout).await;
-    Ok(())
+    })
+    .await
 }
 
 /// Writes until a write is refused, and waits until the guard is lost.
-async fn write(guard: &impl Held, token: u64, port: u16) -> Result<(), Failure> {
+async fn write(guard: &impl Grant, token: u64, port: u16) -> Result {
     report(&Event::Granted(token));
-    let mut guarded = Connection::open(port).await?;
     let writing = async {
         for number in 1.. {
-            if let Err(greatest) = guarded.write(Write { token, number }).await? {
+            if let Err(greatest) = (Write { token, number }).send(port).await? {
                 report(&Event::Refused { number, greatest });
                 break;
             }

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use atomix::coordination::group::{Task, Tasks};
-use atomix::{DistributedMembershipGroup, GroupError};
+use atomix::{Atomix, DistributedMembershipGroup, GroupError};
 use serde::{Deserialize, Serialize};
 
-use super::process::{report, stopped};
+use super::process::{as_child, report};
 use crate::args::DemoMember;
-use crate::exit::Failure;
-use crate::{session, signals};
+use crate::exit::Result;
 
 /// Path of the group.
 const GROUP: &str = "/demo/workers";
@@ -48,16 +47,18 @@ pub(super) enum Event {
 ///
 /// # Errors
 /// If the cluster is not reached.
-pub(crate) async fn run(args: DemoMember) -> Result<(), Failure> {
-    signals::die_with_parent()?;
-    let atomix = session::connect(&args.cluster, SESSION, false).await?;
+pub(crate) async fn run(args: DemoMember) -> Result {
+    as_child(&args.cluster, SESSION, async |atomix| take_part(atomix, &args.id).await).await
+}
+
+async fn take_part(atomix: &Atomix, id: &String) -> Result {
     let group: DistributedMembershipGroup<String> = atomix.get(GROUP).await?;
     let tasks = Tasks::new().on(|Greet { caller, number }| async move {
         report(&Event::Ran(caller, number));
         number
     });
     let work = async {
-        group.join_with(&args.id).await?;
+        group.join_with(id).await?;
         let mut left = group.on_leave().await?;
         let leavers = async {
             while let Ok(member) = left.next().await {
@@ -65,15 +66,12 @@ pub(crate) async fn run(args: DemoMember) -> Result<(), Failure> {
             }
             Ok(())
         };
-        tokio::try_join!(call(&group, &args.id), leavers).map(|_| ())
+        tokio::try_join!(call(&group, id), leavers).map(|_| ())
     };
     tokio::select! {
-        end = group.serve(tasks) => end?,
-        end = work => end?,
-        stop = stopped() => stop?,
+        end = group.serve(tasks) => Ok(end?),
+        end = work => Ok(end?),
     }
-    session::close(&atomix, args.cluster.timeout).await;
-    Ok(())
 }
 
 /// Has all other members run a task, again and again.

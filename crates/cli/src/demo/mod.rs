@@ -18,60 +18,41 @@ pub(crate) mod holder;
 pub(crate) mod member;
 mod parts;
 mod process;
-mod report;
+mod stage;
+mod tasks;
 mod writer;
 
-use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::args;
+use self::stage::Stage;
 use crate::cluster::Cluster;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, Result, ensure, failure, say};
 use crate::signals::unless_interrupted;
-use report::Report;
 
 /// Time limit of the whole demo.
 const AT_MOST: Duration = Duration::from_secs(50);
-/// Longest wait for a single event.
-const WAIT: Duration = Duration::from_secs(15);
 /// Lines of each server's log that the demo prints after a failure.
 const LOG_LINES: usize = 15;
-
-/// What all parts of the demo use.
-struct Stage {
-    executable: PathBuf,
-    cluster: Cluster,
-    report: Report,
-}
-
-impl Stage {
-    /// Returns how clients of the demo connect.
-    fn servers(&self) -> args::Cluster {
-        args::Cluster::at(self.cluster.addresses())
-    }
-}
 
 /// Runs the command.
 ///
 /// # Errors
 /// If a check did not hold, the demo took too long, or a signal interrupted it.
-pub(crate) async fn run() -> Result<(), Failure> {
-    let executable = std::env::current_exe()?;
-    let cluster = Cluster::start(&executable, 3, &[])?;
-    let mut stage = Stage { executable, cluster, report: Report::new() };
-    let result = unless_interrupted(async {
-        let late = |_| Failure::new(Exit::Refused, "the demo took too long; is this machine overloaded?");
-        tokio::time::timeout(AT_MOST, parts::run(&mut stage)).await.map_err(late)?
-    })
-    .await;
-    let Stage { cluster, report, .. } = stage;
+pub(crate) async fn run() -> Result {
+    let mut stage = Stage::start()?;
+    let late = |_| failure!("the demo took too long; is this machine overloaded?");
+    let parts = async { tokio::time::timeout(AT_MOST, parts::run(&mut stage)).await.map_err(late)? };
+    let result = unless_interrupted(parts).await;
     let is_interrupted = matches!(&result, Err(failure) if failure.exit == Exit::Interrupted);
-    if !is_interrupted && (result.is_err() || !report.all_held()) {
-        show_logs(&cluster);
+    if !is_interrupted && (result.is_err() || !stage.all_held) {
+        show_logs(&stage.cluster);
     }
-    cluster.stop().await?;
+    stage.cluster.stop().await?;
     result?;
-    report.close()
+    say!("\n{}", stage.checks);
+    let verdict = if stage.all_held { "every check held" } else { "a check did NOT hold" };
+    say!("{verdict}; {:.1} s; no process and no file is left", stage.begin.elapsed().as_secs_f64());
+    ensure(stage.all_held, "a check of the demo did not hold")
 }
 
 fn show_logs(cluster: &Cluster) {
@@ -81,10 +62,4 @@ fn show_logs(cluster: &Cluster) {
         eprintln!("-- the last lines of server {}:", server + 1);
         lines[lines.len().saturating_sub(LOG_LINES)..].iter().for_each(|line| eprintln!("{line}"));
     }
-}
-
-/// Returns the longest time between two events, among those whose later event is in `span`. The events are in order.
-fn longest_pause(events: &[Instant], span: impl std::ops::RangeBounds<Instant>) -> Option<Duration> {
-    let within = events.windows(2).filter(|pair| span.contains(&pair[1]));
-    within.map(|pair| pair[1] - pair[0]).max()
 }

@@ -1,130 +1,111 @@
 //! Processes of the demo. Each prints its events as lines of JSON.
 
-use std::io;
-use std::path::Path;
 use std::process::Stdio;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
+use atomix::Atomix;
+use rustix::process::{Signal, kill_process, set_parent_process_death_signal};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::process::{Child, ChildStderr, ChildStdout, Command};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
-use tokio::time::timeout;
 
-use super::WAIT;
-use crate::cluster::late;
-use crate::exit::{Exit, Failure};
-use crate::signals;
-
-/// Standard input of a process that is to end cleanly. If standard input closes without it, the demo is gone.
-const STOP: &[u8] = b"stop\n";
+use super::stage::{Stage, WAIT};
+use crate::cluster::in_time;
+use crate::exit::{Failure, Result, failure};
+use crate::{args, session, signals};
 
 /// A child process that prints events. It is killed when this is dropped.
-#[derive(Debug)]
 pub(super) struct Process<E> {
     name: &'static str,
     child: Child,
-    events: mpsc::UnboundedReceiver<(Instant, E)>,
-    /// Its standard error, complete when the process has ended.
-    errors: JoinHandle<String>,
+    arriving: mpsc::UnboundedReceiver<(Instant, E)>,
+    /// The events that [`Process::next`] has returned.
+    events: Vec<E>,
 }
 
-impl<E: DeserializeOwned + Send + 'static> Process<E> {
-    pub(super) fn start(executable: &Path, name: &'static str, arguments: &[&str]) -> Result<Self, Failure> {
-        let mut child = Command::new(executable)
-            .args(arguments)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .process_group(0)
-            .kill_on_drop(true)
-            .spawn()
-            .map_err(|error| failed(name, &error))?;
-        let (stdout, stderr) = child.stdout.take().zip(child.stderr.take()).expect("both are pipes");
-        let (sender, events) = mpsc::unbounded_channel();
-        tokio::spawn(read(stdout, sender));
-        Ok(Process { name, child, events, errors: tokio::spawn(read_all(stderr)) })
+impl<E: Clone + DeserializeOwned + Send + 'static> Process<E> {
+    /// Starts a hidden command of this program as a client of the demo's cluster.
+    pub(super) fn start(stage: &Stage, name: &'static str, arguments: &[&str]) -> Result<Self> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(arguments).args(["--cluster", &stage.cluster.addresses().join(",")]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
+        let mut child = command.kill_on_drop(true).spawn().map_err(|error| failure!("{name}: {error}"))?;
+        let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
+        let (sender, arriving) = mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            while let Ok(Some(line)) = lines.next_line().await {
+                let Ok(event) = serde_json::from_str(&line) else { continue };
+                let _ = sender.send((Instant::now(), event));
+            }
+        });
+        Ok(Process { name, child, arriving, events: Vec::new() })
     }
 
     /// Waits for the next event. Returns it with the time of its arrival.
-    pub(super) async fn next(&mut self) -> Result<(Instant, E), Failure> {
-        match timeout(WAIT, self.events.recv()).await {
-            Ok(Some(event)) => Ok(event),
-            Ok(None) => {
-                let errors = (&mut self.errors).await.unwrap_or_default();
-                Err(Failure::new(Exit::Refused, format!("{} ended early: {}", self.name, errors.trim())))
-            }
-            Err(_) => Err(late(&format!("{} to report an event", self.name), WAIT)),
+    pub(super) async fn next(&mut self) -> Result<(Instant, E)> {
+        let next = in_time(&format!("{} to report an event", self.name), WAIT, self.arriving.recv()).await?;
+        let Some((at, event)) = next else { return Err(self.failure("ended early").await) };
+        self.events.push(event.clone());
+        Ok((at, event))
+    }
+
+    /// Waits for this many more events that are wanted.
+    pub(super) async fn reports(&mut self, times: u64, is_wanted: impl Fn(E) -> bool) -> Result {
+        for _ in 0..times {
+            while !is_wanted(self.next().await?.1) {}
         }
+        Ok(())
     }
 
-    /// Takes the events that have arrived already.
-    pub(super) fn arrived(&mut self) -> Vec<E> {
-        std::iter::from_fn(|| self.events.try_recv().ok()).map(|(_, event)| event).collect()
+    /// Drops the events that have arrived already.
+    pub(super) fn skip_arrived(&mut self) {
+        while self.arriving.try_recv().is_ok() {}
     }
 
-    pub(super) fn signal(&self, signal: Signal) -> Result<(), Failure> {
-        signals::send(&self.child, signal).map_err(|error| failed(self.name, &error))
+    pub(super) fn signal(&self, signal: Signal) -> Result {
+        kill_process(signals::pid(&self.child)?, signal).map_err(|error| failure!("{}: {error}", self.name))
     }
 
-    /// Has the process end cleanly, and waits for that. Returns the remaining events.
-    pub(super) async fn finish(mut self) -> Result<Vec<E>, Failure> {
-        if let Some(mut stdin) = self.child.stdin.take() {
-            // Fails if the process has ended already. Its exit status then decides.
-            let _ = stdin.write_all(STOP).await;
+    /// Has the process end cleanly, and waits for that. Returns all events that were not skipped.
+    pub(super) async fn finish(mut self) -> Result<Vec<E>> {
+        // `wait` closes the standard input of the child.
+        let status = in_time(&format!("{} to end", self.name), WAIT, self.child.wait()).await??;
+        while let Some((_, event)) = self.arriving.recv().await {
+            self.events.push(event);
         }
-        let ended = async {
-            let mut events = Vec::new();
-            while let Some((_, event)) = self.events.recv().await {
-                events.push(event);
-            }
-            let status = self.child.wait().await.map_err(|error| failed(self.name, &error))?;
-            if status.success() {
-                return Ok(events);
-            }
-            let errors = (&mut self.errors).await.unwrap_or_default();
-            Err(Failure::new(Exit::Refused, format!("{} failed: {status}: {}", self.name, errors.trim())))
-        };
-        timeout(WAIT, ended).await.unwrap_or_else(|_| Err(late(&format!("{} to end", self.name), WAIT)))
+        if status.success() { Ok(self.events) } else { Err(self.failure(&format!("failed: {status}")).await) }
+    }
+
+    /// Returns the failure of a process that has ended, with its standard error.
+    async fn failure(&mut self, what: &str) -> Failure {
+        let mut errors = String::new();
+        let _ = self.child.stderr.as_mut().expect("a pipe").read_to_string(&mut errors).await;
+        failure!("{} {what}: {}", self.name, errors.trim())
     }
 }
 
-/// Skips lines that are no event.
-async fn read<E: DeserializeOwned>(stdout: ChildStdout, events: mpsc::UnboundedSender<(Instant, E)>) {
-    let mut lines = BufReader::new(stdout).lines();
-    while let Ok(Some(text)) = lines.next_line().await {
-        if let Ok(event) = serde_json::from_str(&text)
-            && events.send((Instant::now(), event)).is_err()
-        {
-            return;
-        }
+/// Runs this process as a child of the demo, until its work ends or its standard input closes. Then closes the session.
+pub(super) async fn as_child(
+    cluster: &args::Cluster,
+    session_timeout: Duration,
+    work: impl AsyncFnOnce(&Atomix) -> Result,
+) -> Result {
+    // The kernel kills this process when the thread that started it ends, even while this process is stopped.
+    set_parent_process_death_signal(Some(Signal::KILL)).map_err(std::io::Error::from)?;
+    let atomix = session::connect(cluster, session_timeout, false).await?;
+    tokio::select! {
+        end = work(&atomix) => end?,
+        () = signals::stdin_closed() => {}
     }
-}
-
-async fn read_all(mut stderr: ChildStderr) -> String {
-    let mut text = String::new();
-    let _ = stderr.read_to_string(&mut text).await;
-    text
-}
-
-fn failed(name: &str, error: &io::Error) -> Failure {
-    Failure::new(Exit::Refused, format!("{name}: {error}"))
+    session::close(&atomix, cluster.timeout).await;
+    Ok(())
 }
 
 /// Prints an event of this process, for the demo.
 pub(super) fn report(event: &impl Serialize) {
     println!("{}", serde_json::to_string(event).expect("events are plain data"));
-}
-
-/// Resolves when the demo has this process end cleanly. Fails if the demo is gone.
-pub(super) async fn stopped() -> Result<(), Failure> {
-    match &signals::stdin_closed().await[..] {
-        STOP => Ok(()),
-        _ => signals::orphaned(),
-    }
 }
 
 #[cfg(test)]

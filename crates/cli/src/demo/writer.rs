@@ -1,19 +1,10 @@
-//! Clients of the demo that write without a pause, and record how each write ended.
+//! Clients of the demo that write without a pause while the leader is killed. They record how each write ended.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use atomix::Atomix;
-use tokio::sync::watch;
-use tokio::task::JoinSet;
-use tokio::time::timeout;
-
-use super::WAIT;
-use crate::args::Cluster;
-use crate::cluster::late;
-use crate::exit::{Exit, Failure};
-use crate::session::{self, TIMEOUT};
+use super::stage::{Stage, WAIT};
+use super::tasks::{Log, Tasks};
+use crate::exit::{Exit, Failure, Result};
 
 /// How a write ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,82 +15,62 @@ pub(super) struct Outcome<W> {
     pub(super) is_acknowledged: bool,
 }
 
-/// The outcomes of a writer's tasks, and their order to stop.
-#[derive(Debug)]
-pub(super) struct Log<W> {
-    outcomes: Mutex<Vec<Outcome<W>>>,
-    acknowledged: watch::Sender<usize>,
-    is_stopped: AtomicBool,
+/// Records how a write ended. Fails if the cluster refused the write: it has no reason to.
+pub(super) fn record<W, T>(log: &Log<Outcome<W>>, write: W, result: Result<T, impl Into<Failure>>) -> Result {
+    let is_acknowledged = match result.map_err(Into::into) {
+        Err(failure) if failure.exit != Exit::OutcomeUnknown => return Err(failure),
+        result => result.is_ok(),
+    };
+    log.send_modify(|outcomes| outcomes.push(Outcome { at: Instant::now(), write, is_acknowledged }));
+    Ok(())
 }
 
-impl<W> Log<W> {
-    /// Whether the tasks are to end after their present write.
-    pub(super) fn is_stopped(&self) -> bool {
-        self.is_stopped.load(Ordering::Relaxed)
-    }
-
-    /// Records how a write ended. Fails if the cluster refused the write: it has no reason to.
-    pub(super) fn record(&self, write: W, result: Result<(), Failure>) -> Result<(), Failure> {
-        let is_acknowledged = match result {
-            Err(failure) if failure.exit != Exit::OutcomeUnknown => return Err(failure),
-            result => result.is_ok(),
-        };
-        let mut outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
-        outcomes.push(Outcome { at: Instant::now(), write, is_acknowledged });
-        self.acknowledged.send_modify(|count| *count += usize::from(is_acknowledged));
-        Ok(())
-    }
+/// Returns the acknowledged writes, and those with an unknown outcome.
+pub(super) fn split<W>(outcomes: &[Outcome<W>]) -> [impl Iterator<Item = &W>; 2] {
+    let with = |wanted| outcomes.iter().filter(move |outcome| outcome.is_acknowledged == wanted);
+    [with(true), with(false)].map(|outcomes| outcomes.map(|outcome| &outcome.write))
 }
 
-/// A session with tasks that write. They end when this is dropped.
-#[derive(Debug)]
-pub(super) struct Writer<W> {
-    pub(super) atomix: Atomix,
-    log: Arc<Log<W>>,
-    tasks: JoinSet<Result<(), Failure>>,
+/// A kill of the leader.
+pub(super) struct Kill {
+    pub(super) at: Instant,
+    /// Time when the writer had many acknowledgements after the kill.
+    pub(super) passed: Instant,
+    /// Number of repeated commands that the next leader answered from its table of replies.
+    pub(super) from_table: u64,
 }
 
-impl<W: Send + 'static> Writer<W> {
-    pub(super) async fn connect(servers: &Cluster) -> Result<Self, Failure> {
-        let atomix = session::connect(servers, TIMEOUT, false).await?;
-        let log =
-            Log { outcomes: Mutex::default(), acknowledged: watch::channel(0).0, is_stopped: false.into() };
-        Ok(Writer { atomix, log: Arc::new(log), tasks: JoinSet::new() })
-    }
-
-    /// Starts a task that writes until the log is stopped.
-    pub(super) fn spawn<T>(&mut self, task: impl FnOnce(Arc<Log<W>>) -> T)
-    where
-        T: Future<Output = Result<(), Failure>> + Send + 'static,
-    {
-        self.tasks.spawn(task(self.log.clone()));
-    }
-
-    /// Number of acknowledged writes so far.
-    pub(super) fn acknowledged(&self) -> usize {
-        *self.log.acknowledged.borrow()
-    }
-
+impl<W> Tasks<Outcome<W>> {
     /// Waits until this many more writes are acknowledged.
-    pub(super) async fn more(&mut self, writes: usize) -> Result<(), Failure> {
-        let goal = self.acknowledged() + writes;
-        let mut acknowledged = self.log.acknowledged.subscribe();
-        tokio::select! {
-            reached = timeout(WAIT, acknowledged.wait_for(|count| *count >= goal)) => {
-                reached.map(drop).map_err(|_| late(&format!("{writes} writes to be acknowledged"), WAIT))
-            }
-            Some(Ok(Err(failure))) = self.tasks.join_next() => Err(failure),
-        }
+    pub(super) async fn more(&mut self, writes: usize) -> Result {
+        let what = format!("{writes} writes to be acknowledged");
+        self.wait_for(&what, |new| new.iter().filter(|write| write.is_acknowledged).count() >= writes).await
     }
 
-    /// Stops the tasks after their present writes. Returns the outcomes, and how many commands the client sent more than once.
-    pub(super) async fn finish(self) -> Result<(Vec<Outcome<W>>, u64), Failure> {
-        self.log.is_stopped.store(true, Ordering::Relaxed);
-        let ended = timeout(WAIT, self.tasks.join_all()).await;
-        ended.map_err(|_| late("the writer to end", WAIT))?.into_iter().collect::<Result<(), Failure>>()?;
-        let retries = self.atomix.retries();
-        session::close(&self.atomix, WAIT).await;
-        let mut outcomes = self.log.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
-        Ok((std::mem::take(&mut outcomes), retries))
+    /// Kills the leader, waits for this many more acknowledged writes, and restarts the server.
+    pub(super) async fn kill_leader(&mut self, stage: &mut Stage, writes: usize) -> Result<Kill> {
+        let victim = stage.cluster.leader(WAIT).await?;
+        let before = stage.cluster.statuses().await;
+        let at = Instant::now();
+        stage.cluster.kill(victim).await?;
+        self.more(writes).await?;
+        let passed = Instant::now();
+        let leader = stage.cluster.leader(WAIT).await?;
+        let [before, after] = [&before[leader], &stage.cluster.status(leader).await]
+            .map(|status| status.as_ref().map_or(0, |status| status.counters.answered_from_table));
+        let (old, new) = (victim + 1, leader + 1);
+        stage.step(&format!("server {old} led and was killed; server {new} leads, the writer goes on"));
+        stage.cluster.start_server(victim)?;
+        stage.cluster.caught_up(victim, WAIT).await?;
+        stage.step(&format!("server {old} was restarted and has caught up"));
+        Ok(Kill { at, passed, from_table: after.saturating_sub(before) })
     }
+}
+
+/// Returns the longest time between two events, among those whose later event is in `span`. The events are in order.
+pub(super) fn longest_pause(
+    events: &[Instant],
+    span: impl std::ops::RangeBounds<Instant>,
+) -> Option<Duration> {
+    events.windows(2).filter(|pair| span.contains(&pair[1])).map(|pair| pair[1] - pair[0]).max()
 }

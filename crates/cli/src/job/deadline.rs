@@ -10,7 +10,7 @@ const KILL_PART: u32 = 5;
 const TERM_PARTS: u32 = 3;
 
 /// When the supervisor ends the command by itself, because its parent is stopped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct Deadline {
     /// Time of SIGTERM. `None` once it was sent.
     pub(super) term: Option<Duration>,
@@ -34,6 +34,5 @@ impl Deadline {
 
 /// Returns the present time. The clock also runs while the machine is suspended, like that of sessions.
 pub(super) fn now() -> Duration {
-    let now = clock_gettime(ClockId::Boottime);
-    Duration::new(now.tv_sec.unsigned_abs(), now.tv_nsec.unsigned_abs().try_into().unwrap_or_default())
+    clock_gettime(ClockId::Boottime).try_into().expect("the time since the boot is not negative")
 }

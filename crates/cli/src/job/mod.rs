@@ -1,6 +1,6 @@
 //! A command that runs while this process holds a grant that it can lose, such as a lock.
 //!
-//! [`Job::run`] starts the command, passes signals on to it, gives it the terminal when it reads from it, and ends it with all processes
+//! [`run`] starts the command, passes signals on to it, gives it the terminal when it reads from it, and ends it with all processes
 //! that it started when the grant is lost.
 //!
 //! ```text
@@ -13,7 +13,7 @@
 //! processes that leave the process group or the session stay its descendants, and end with it.
 
 mod deadline;
-pub(crate) mod holding;
+mod grant;
 mod link;
 mod processes;
 mod supervised;
@@ -23,10 +23,15 @@ mod watch;
 
 use std::time::Duration;
 
-use crate::args;
-use crate::exit::{Exit, Failure};
-use crate::job::holding::Environment;
-use crate::signals::PassedOn;
+use atomix::Atomix;
+
+pub(crate) use self::grant::Grant;
+use self::supervised::{Environment, Job};
+use self::watch::Ended;
+use crate::args::{self, At};
+use crate::exit::{Exit, Result, bail, failure};
+use crate::session;
+use crate::signals::Listening;
 
 /// Default grace period, or this part of the session timeout if that is less.
 const GRACE: Duration = Duration::from_secs(1);
@@ -34,105 +39,71 @@ const GRACE_PART: u32 = 5;
 /// A client contacts the cluster once in each third of the session timeout. A healthy session would run into a longer grace period.
 const LONGEST_GRACE_PART: u32 = 3;
 
-/// A grant that this process holds while a command runs.
-pub(crate) trait Held {
-    /// Probable reasons of a loss, for the error message.
-    const LOSS: &'static str = "it was deleted, the cluster was out of reach, or it was restored from a copy";
-
-    /// Returns for how long no other client can have the grant. Zero if that is uncertain.
-    fn valid_for(&self) -> Duration;
-
-    /// Resolves when the grant is lost.
-    fn lost(&self) -> impl Future<Output = ()>;
+/// Waits for a grant, runs the command while this process holds it, and returns the exit code of the command. Fails if there is no grant,
+/// if the grant was lost, or if a signal ends this process.
+pub(crate) async fn run<G: Grant>(
+    at: &At,
+    args: &args::Job,
+    request: impl AsyncFnOnce(&Atomix) -> Result<(G, Environment)>,
+) -> Result<u8> {
+    run_with(&mut Listening::to_pass_on(at.cluster.exit_with_stdin)?, at, args, request).await
 }
 
-/// A command with its settings.
-#[derive(Debug)]
-pub(crate) struct Job<'a> {
-    /// Path of the grant, for messages.
-    held: &'a str,
-    args: &'a args::Job,
-    grace: Duration,
-    inherit_stdin: bool,
+/// As [`run`], with signals that the caller listens for already.
+pub(crate) async fn run_with<G: Grant>(
+    signals: &mut Listening,
+    at: &At,
+    args: &args::Job,
+    request: impl AsyncFnOnce(&Atomix) -> Result<(G, Environment)>,
+) -> Result<u8> {
+    let grace = grace(args.grace, args.session_timeout)?;
+    let atomix = signals.interrupt(session::connect(&at.cluster, args.session_timeout, G::RECOVERS)).await?;
+    let result = match signals.interrupt(request(&atomix)).await {
+        Ok((grant, environment)) => hold(grant, &Job { at, args, grace, environment }, signals).await,
+        Err(failure) => Err(failure),
+    };
+    let result = session::explained(&atomix, result);
+    let is_lost = matches!(&result, Err(failure) if failure.exit == Exit::LockLost);
+    session::close(&atomix, if is_lost { session::COURTESY } else { at.cluster.timeout }).await;
+    result
 }
 
-/// How a command ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
-    /// By itself, with this exit code.
-    Code(u8),
-    /// After a signal that this process passed on.
-    Interrupted,
-    /// Because the grant was lost or about to expire. The text names probable reasons.
-    Lost(&'static str),
-    /// By itself, but after the grant was lost.
-    TooLate,
-    /// Not at all: the grant was lost before the start.
-    NotStarted,
-}
-
-impl<'a> Job<'a> {
-    /// Fails if the grace period is too long for the session timeout.
-    pub(crate) fn new(args: &'a args::Job, held: &'a str, inherit_stdin: bool) -> Result<Self, Failure> {
-        Ok(Job { held, args, grace: grace(args.grace, args.session_timeout)?, inherit_stdin })
+/// Runs the command until it has ended with all processes that it started. With `--command-only`, those may continue. Then gives the grant
+/// back. A lost grant is only dropped: the cluster may be out of reach, and an answer could take long.
+async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Listening) -> Result<u8> {
+    let path = &job.at.path;
+    let lost = |when: &str| Err(failure!(LockLost, "{path} was lost {when}"));
+    // The grant may have expired unnoticed while this process was paused.
+    if grant.valid_for() <= job.grace {
+        return lost("before the command was started: try again");
     }
-
-    /// Runs the command until it has ended with all processes that it started. With `--command-only`, those may continue.
-    pub(crate) async fn run<H: Held>(
-        &self,
-        environment: &Environment,
-        held: &H,
-        signals: &mut PassedOn,
-    ) -> Result<Ended, Failure> {
-        // The grant may have expired unnoticed while this process was paused.
-        if held.valid_for() <= self.grace {
-            return Ok(Ended::NotStarted);
-        }
-        let ended = watch::run(self, environment, held, signals).await.map_err(|error| {
+    let result = match watch::run(job, &grant, signals).await {
+        Err(error) => {
             let advice = "is a limit of processes or open files reached?";
-            Failure::new(
-                Exit::Refused,
-                format!("can't start a process to supervise the command: {error}; {advice}"),
-            )
-        })?;
-        let is_late = !matches!(ended, Ended::Lost(_)) && held.valid_for().is_zero();
-        Ok(if is_late { Ended::TooLate } else { ended })
-    }
-}
-
-impl Ended {
-    /// Whether this process still holds the grant, and has to give it back.
-    pub(crate) fn is_held(self) -> bool {
-        matches!(self, Ended::Code(_) | Ended::Interrupted)
-    }
-
-    /// Returns the exit code of the command, or the reason why it does not count. `held` is the path of the grant.
-    pub(crate) fn code(self, held: &str) -> Result<u8, Failure> {
-        let reason = match self {
-            Ended::Code(code) => return Ok(code),
-            Ended::Interrupted => return Err(Failure::new(Exit::Interrupted, "interrupted")),
-            Ended::Lost(reasons) => format!("and the command ended: {reasons}"),
-            Ended::TooLate => "before the command ended by itself: check what it has done".into(),
-            Ended::NotStarted => "before the command was started: try again".into(),
-        };
-        Err(Failure::new(Exit::LockLost, format!("{held} was lost {reason}")))
-    }
-}
-
-fn grace(wanted: Option<Duration>, session_timeout: Duration) -> Result<Duration, Failure> {
-    let longest = session_timeout / LONGEST_GRACE_PART;
-    match wanted {
-        None => Ok(GRACE.min(session_timeout / GRACE_PART)),
-        Some(grace) if grace <= longest => Ok(grace),
-        Some(_) => {
-            let limit = longest.as_millis();
-            let advice = format!("choose at most {limit} ms, or a longer --session-timeout");
-            Err(Failure::new(
-                Exit::Usage,
-                format!("--grace is longer than a third of --session-timeout: {advice}"),
-            ))
+            bail!("can't start a process to supervise the command: {error}; {advice}")
         }
+        Ok(Ended::Lost) => return lost(&format!("and the command ended: {}", G::LOSS)),
+        Ok(_) if grant.valid_for().is_zero() => {
+            return lost("before the command ended by itself: check what it has done");
+        }
+        Ok(Ended::Interrupted) => Err(failure!(Interrupted, "interrupted")),
+        Ok(Ended::Code(code)) => Ok(code),
+    };
+    if let Err(error) = grant.give_back(result == Ok(0)).await {
+        // The exit code of the command stays.
+        eprintln!("atomix: can't give back {path}: {error}; the cluster does so when the session ends");
     }
+    result
+}
+
+/// Returns the grace period. Fails if it is too long for the session timeout.
+fn grace(wanted: Option<Duration>, session_timeout: Duration) -> Result<Duration> {
+    let longest = session_timeout / LONGEST_GRACE_PART;
+    if wanted.is_some_and(|grace| grace > longest) {
+        let advice = format!("choose at most {} ms, or a longer --session-timeout", longest.as_millis());
+        bail!(Usage, "--grace is longer than a third of --session-timeout: {advice}");
+    }
+    Ok(wanted.unwrap_or(GRACE.min(session_timeout / GRACE_PART)))
 }
 
 #[cfg(test)]

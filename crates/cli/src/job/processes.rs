@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 use std::time::Duration;
-use std::{fmt, fs, iter};
+use std::{fs, iter};
 
 use rustix::io::Errno;
 use rustix::process::{
@@ -46,10 +46,8 @@ impl Started {
     pub(super) fn by(supervisor: Pid) -> Self {
         // This process adopts the remaining processes if the supervisor is killed.
         let _ = set_child_subreaper(Some(getpid()));
-        let is_stranger = |process: &Process| {
-            process.parent == getpid().as_raw_nonzero().get() && process.pid != supervisor
-        };
-        let strangers = all().filter(is_stranger).map(|process| process.pid).collect();
+        let children = all().filter(|process| process.parent == getpid().as_raw_pid());
+        let strangers = children.map(|child| child.pid).filter(|pid| *pid != supervisor).collect();
         Started { supervisor, ancestor: supervisor, strangers }
     }
 
@@ -66,7 +64,7 @@ impl Started {
 
     /// Returns names and ids of the running processes, for messages.
     pub(super) fn names(&self) -> Vec<String> {
-        self.list().iter().map(ToString::to_string).collect()
+        self.list().iter().map(Process::label).collect()
     }
 
     /// Sends a signal to each process.
@@ -92,26 +90,21 @@ impl Started {
 
     /// Sends a signal to the processes that left the process group.
     pub(super) fn signal_leavers(&self, signal: Signal) {
-        let group = self.supervisor.as_raw_nonzero().get();
-        let processes = self.list();
-        processes.iter().filter(|process| process.group != group).for_each(|process| process.signal(signal));
+        let leavers = self.list().into_iter().filter(|process| process.group != self.supervisor.as_raw_pid());
+        leavers.for_each(|process| process.signal(signal));
     }
 
     /// Returns the running processes, parents before their children.
     fn list(&self) -> Vec<Process> {
         let mut children: HashMap<i32, Vec<Process>> = HashMap::new();
-        for process in all() {
+        for process in all().filter(|process| !self.strangers.contains(&process.pid)) {
             children.entry(process.parent).or_default().push(process);
         }
-        let mut found = Vec::new();
-        let mut parents = vec![self.ancestor.as_raw_nonzero().get()];
-        while let Some(parent) = parents.pop() {
-            for process in children.remove(&parent).unwrap_or_default() {
-                if !self.strangers.contains(&process.pid) {
-                    parents.push(process.pid.as_raw_nonzero().get());
-                    found.push(process);
-                }
-            }
+        let mut found = children.remove(&self.ancestor.as_raw_pid()).unwrap_or_default();
+        let mut visited = 0;
+        while let Some(parent) = found.get(visited) {
+            found.extend(children.remove(&parent.pid.as_raw_pid()).unwrap_or_default());
+            visited += 1;
         }
         found.retain(|process| !process.has_ended);
         found
@@ -140,23 +133,19 @@ impl Process {
 
     /// Sends a signal to the process, but never to a later process with the same id.
     fn signal(&self, signal: Signal) {
+        let started = || Self::read(&self.pid.as_raw_pid().to_string()).map(|now| now.started);
         // Fails if the process has ended, or runs as another user.
         let _ = match pidfd_open(self.pid, PidfdFlags::empty()) {
-            Ok(_) if !self.is_current() => Ok(()),
+            Ok(_) if started() != Some(self.started) => Ok(()),
             Ok(process) => pidfd_send_signal(process, signal),
             Err(Errno::SRCH) => Ok(()),
             Err(_) => kill_process(self.pid, signal),
         };
     }
 
-    fn is_current(&self) -> bool {
-        Self::read(&self.pid.as_raw_nonzero().to_string()).is_some_and(|now| now.started == self.started)
-    }
-}
-
-impl fmt::Display for Process {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", self.name, self.pid.as_raw_nonzero())
+    /// Returns name and id.
+    fn label(&self) -> String {
+        format!("{} ({})", self.name, self.pid.as_raw_pid())
     }
 }
 
@@ -176,6 +165,6 @@ mod tests {
         let process = Process::parse(line).expect("a process");
         assert_eq!((process.name.as_str(), process.parent, process.group), ("a) R 1 (b", 7, 8));
         assert_eq!((process.started, process.has_ended), (4711, false));
-        assert_eq!(process.to_string(), "a) R 1 (b (12)");
+        assert_eq!(process.label(), "a) R 1 (b (12)");
     }
 }

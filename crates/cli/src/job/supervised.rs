@@ -1,6 +1,5 @@
 //! A command with its supervisor, from the view of the parent.
 
-use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
@@ -10,57 +9,56 @@ use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 use super::deadline::Deadline;
-use super::holding::Environment;
-use super::link::{Link, Report};
+use super::link::{Link, Order, Report};
 use super::processes::{LONGEST_PAUSE, Started, pauses};
+use crate::{args, signals};
+
+/// Environment variables for the command. Variables without a value are removed.
+pub(crate) type Environment = Vec<(&'static str, Option<String>)>;
+
+/// A command with its settings.
+pub(super) struct Job<'a> {
+    /// The resource that the grant belongs to.
+    pub(super) at: &'a args::At,
+    pub(super) args: &'a args::Job,
+    pub(super) grace: Duration,
+    pub(super) environment: Environment,
+}
 
 /// A running command. When this is dropped, the supervisor kills the command and all processes that it started.
 #[derive(Debug)]
 pub(super) struct Supervised {
     supervisor: Child,
     /// The supervisor, which leads the command's process group.
-    pid: Pid,
-    link: Link,
-    started: Started,
-}
-
-/// An event of the command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Event {
-    /// All processes have ended or were released. Has the exit code of the command.
-    Ended(u8),
-    Reported(Report),
+    pub(super) pid: Pid,
+    pub(super) link: Link,
+    /// All processes that the command started.
+    pub(super) started: Started,
 }
 
 impl Supervised {
     /// Starts a command that may run until the deadline.
-    pub(super) fn start(
-        command: &[OsString],
-        environment: &Environment,
-        inherit_stdin: bool,
-        deadline: Deadline,
-    ) -> io::Result<Self> {
-        let (link, stdin) = Link::new(inherit_stdin)?;
-        link.send_order(Some(deadline));
+    pub(super) fn start(job: &Job<'_>, deadline: Deadline) -> io::Result<Self> {
+        let (mut link, stdin) = Link::new(!job.at.cluster.exit_with_stdin)?;
+        link.send(Order::Until(deadline));
         // This is the running program, even if an upgrade has replaced its file.
         let mut supervisor = Command::new("/proc/self/exe");
-        for (name, value) in environment {
+        for (name, value) in &job.environment {
             match value {
                 Some(value) => supervisor.env(name, value),
                 None => supervisor.env_remove(name),
             };
         }
-        let supervisor =
-            supervisor.args(["supervise", "--"]).args(command).stdin(stdin).process_group(0).spawn()?;
-        let pid = supervisor.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
-        let pid = pid.ok_or_else(|| io::Error::other("it has no process id"))?;
+        supervisor.args(["supervise", "--"]).args(&job.args.command);
+        let supervisor = supervisor.stdin(stdin).process_group(0).spawn()?;
+        let pid = signals::pid(&supervisor)?;
         Ok(Supervised { supervisor, pid, link, started: Started::by(pid) })
     }
 
-    /// Waits for the next event. Cancel-safe.
-    pub(super) async fn next(&mut self) -> io::Result<Event> {
-        if let Some(report) = self.link.reported().await {
-            return Ok(Event::Reported(report));
+    /// Waits for the next report. Cancel-safe.
+    pub(super) async fn next(&mut self) -> io::Result<Report> {
+        if let Some(report) = self.link.receive().await {
+            return Ok(report);
         }
         let status = self.supervisor.wait().await?;
         if status.code().is_none() {
@@ -74,40 +72,17 @@ impl Supervised {
                 sleep(pause).await;
             }
         }
-        Ok(Event::Ended(exit_code(status.code(), status.signal())))
+        Ok(Report::Ended(exit_code(status.code(), status.signal())))
     }
 
-    async fn ended(&mut self) -> io::Result<u8> {
-        loop {
-            if let Event::Ended(code) = self.next().await? {
-                return Ok(code);
-            }
-        }
-    }
-
-    /// Returns the command's process group.
-    pub(super) fn group(&self) -> Pid {
-        self.pid
+    async fn ended(&mut self) -> io::Result<()> {
+        while !matches!(self.next().await?, Report::Ended(_)) {}
+        Ok(())
     }
 
     /// Sends a signal to the command's process group, as a terminal does.
     pub(super) fn signal_group(&self, signal: Signal) {
         let _ = kill_process_group(self.pid, signal);
-    }
-
-    /// Returns all processes that the command started.
-    pub(super) fn started(&self) -> &Started {
-        &self.started
-    }
-
-    /// Lets the remaining processes continue. Call this after the command itself has ended.
-    pub(super) fn release(&self) {
-        self.link.send_order(None);
-    }
-
-    /// Sets a new deadline.
-    pub(super) fn may_run_until(&self, deadline: Deadline) {
-        self.link.send_order(Some(deadline));
     }
 
     /// Ends the command and all processes that it started: by SIGTERM, and after this time by SIGKILL.
@@ -117,7 +92,7 @@ impl Supervised {
             // A stopped process handles SIGTERM only when it continues.
             self.started.signal(Signal::CONT);
             if let Ok(ended) = timeout(politely, self.ended()).await {
-                return ended.map(drop);
+                return ended;
             }
         }
         let mut is_reported = false;
@@ -126,14 +101,13 @@ impl Supervised {
             // The supervisor may be stopped. It has to wait for its children.
             let _ = kill_process(self.pid, Signal::CONT);
             if let Ok(ended) = timeout(pause, self.ended()).await {
-                return ended.map(drop);
+                return ended;
             }
             if pause == LONGEST_PAUSE && !is_reported {
                 is_reported = true;
                 let names = self.started.names().join(", ");
-                eprintln!(
-                    "atomix: SIGKILL does not end {names}: processes of another user have to be ended by hand"
-                );
+                let advice = "processes of another user have to be ended by hand";
+                eprintln!("atomix: SIGKILL does not end {names}: {advice}");
             }
         }
         unreachable!("there is always another round")

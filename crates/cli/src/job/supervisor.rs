@@ -18,21 +18,8 @@ use super::link::{Link, Order, Report};
 use super::processes::{Started, pauses};
 use super::supervised::exit_code;
 use super::terminal;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, Failure, Result, failure};
 use crate::signals::Listening;
-
-/// Signals to the process group, which are for the command. By default they would end or stop this process.
-const FOR_THE_COMMAND: &[Signal] = &[
-    Signal::INT,
-    Signal::TERM,
-    Signal::HUP,
-    Signal::QUIT,
-    Signal::USR1,
-    Signal::USR2,
-    Signal::TSTP,
-    Signal::TTIN,
-    Signal::TTOU,
-];
 
 /// Longest time between two checks of the deadline. Timers stop while the machine is suspended, but the clock of the deadline does not.
 const LOOK: Duration = Duration::from_secs(1);
@@ -49,31 +36,32 @@ struct Supervisor {
 }
 
 /// Runs a command. Returns its exit code.
-pub(crate) async fn run(command: &[OsString]) -> Result<u8, Failure> {
-    let misused =
-        || Failure::new(Exit::Usage, "`supervise` is an internal command: use a command such as `lock run`");
+pub(crate) async fn run(command: &[OsString]) -> Result<u8> {
+    let misused = || failure!(Usage, "`supervise` is an internal command: use a command such as `lock run`");
     if getpgrp() != getpid() {
         return Err(misused());
     }
-    let (link, stdin) = Link::adopt().map_err(|_| misused())?;
+    let (mut link, stdin) = Link::adopt().map_err(|_| misused())?;
     // Name of the process in `ps`. With the name "atomix", `killall -9 atomix` would kill both processes, and the command would continue.
     let _ = fs::write("/proc/self/comm", "supervise");
-    let _caught = Listening::to(FOR_THE_COMMAND)?;
+    // Signals to the process group are for the command. By default they would end or stop this process.
+    let ending = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
+    let stopping = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
+    let _caught = (Listening::to(&ending)?, Listening::to(&stopping)?);
     // Both come before the start of the command, to notice its end and to adopt all orphans.
     let children = unix::signal(unix::SignalKind::child())?;
     let started = Started::here();
     let parent_group = getpgid(getppid()).map_err(io::Error::from)?;
     let (program, arguments) = command.split_first().expect("required by the command line");
-    let command = Command::new(program).args(arguments).stdin(stdin).spawn().map_err(|error| {
-        Failure::new(Exit::Usage, format!("can't run `{}`: {error}", program.to_string_lossy()))
-    })?;
-    let command = Pid::from_raw(command.id().cast_signed()).expect("a process id is positive");
-    link.report(Report::Started);
+    let child = Command::new(program).args(arguments).stdin(stdin).spawn();
+    let child = child.map_err(|error| failure!(Usage, "can't run `{}`: {error}", program.display()))?;
+    let command = Pid::from_child(&child);
+    link.send(Report::Started);
     Supervisor { link, children, started, command, deadline: None, code: None }.supervise(parent_group).await
 }
 
 impl Supervisor {
-    async fn supervise(mut self, parent_group: Pid) -> Result<u8, Failure> {
+    async fn supervise(mut self, parent_group: Pid) -> Result<u8> {
         let mut is_reported = false;
         loop {
             match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
@@ -82,20 +70,20 @@ impl Supervisor {
                 Ok(None) => {
                     if self.code.is_some() && !is_reported {
                         is_reported = true;
-                        self.link.report(Report::Left);
+                        self.link.send(Report::Left);
                     }
                     tokio::select! {
                         // A later deadline may have arrived while this process was stopped.
                         biased;
                         _ = self.children.recv() => {}
-                        order = self.link.order() => match (order, self.code) {
-                            (Order::Until(deadline), _) => self.deadline = Some(deadline),
-                            (Order::Release, Some(code)) => return Ok(code),
+                        order = self.link.receive() => match (order, self.code) {
+                            (Some(Order::Until(deadline)), _) => self.deadline = Some(deadline),
+                            (Some(Order::Release), Some(code)) => return Ok(code),
                             _ => return Err(self.kill("the parent of `supervise` has ended").await),
                         },
                         () = sleep(self.deadline.map_or(LOOK, Deadline::next).min(LOOK)) => {
                             if self.is_expired() {
-                                self.link.report(Report::Expired);
+                                self.link.send(Report::Expired);
                                 return Err(self.kill("the lock or other grant of the command was lost").await);
                             }
                         }
@@ -111,13 +99,10 @@ impl Supervisor {
     /// Handles that the command has ended, or was stopped.
     fn changed(&mut self, status: WaitStatus, parent_group: Pid) {
         if let Some(signal) = status.stopping_signal() {
-            if let Some(signal) = Signal::from_named_raw(signal) {
-                self.link.report(Report::Stopped(signal));
-            }
-            return;
+            return self.link.send(Report::Stopped(signal));
         }
         self.code = Some(exit_code(status.exit_status(), status.terminating_signal()));
-        terminal::give_back(parent_group);
+        terminal::hand_over(parent_group);
     }
 
     /// Returns whether the deadline has passed. Sends SIGTERM when that is due.

@@ -1,21 +1,19 @@
 //! The content of a data directory, as text and as JSON.
 
-use atomix::REACH_UNKNOWN;
-use atomix::inspect::{Finding, ManifestCopy, Place, Report, SegmentFile, SnapshotFile};
+use atomix::inspect::{Finding, ManifestCopy, Report, SegmentFile, SnapshotFile};
+use atomix::{Member, REACH_UNKNOWN};
 use serde_json::{Value, json};
 
 use crate::status::{abstention_as_json, kind_in_words, member_as_json};
-use crate::table::Table;
+use crate::table::{Table, or_dash};
 
 fn generation(copy: ManifestCopy) -> Option<u64> {
     if let ManifestCopy::Whole(generation) = copy { Some(generation) } else { None }
 }
 
 pub(super) fn as_json(report: &Report) -> Value {
-    let manifests = report
-        .manifests
-        .iter()
-        .map(|copy| json!({ "state": copy.to_string(), "generation": generation(*copy) }));
+    let manifest =
+        |copy: &ManifestCopy| json!({ "state": copy.to_string(), "generation": generation(*copy) });
     let configuration = report.configuration.as_ref().map(|configuration| {
         json!({
             "cluster": configuration.cluster.to_string(),
@@ -38,11 +36,8 @@ pub(super) fn as_json(report: &Report) -> Value {
         "abstention": abstention_as_json(report.abstention),
         "abstains": report.abstains_until.is_some(),
         "abstains_until": abstention_as_json(report.abstains_until),
-        "manifests": manifests.collect::<Vec<_>>(),
-        "log": {
-            "base": { "index": report.log_base.index.0, "term": report.log_base.term.0 },
-            "last": { "index": report.log_last.index.0, "term": report.log_last.term.0 },
-        },
+        "manifests": report.manifests.iter().map(manifest).collect::<Vec<_>>(),
+        "log": { "base": report.log_base, "last": report.log_last },
         "mark": report.mark.map(|mark| json!({
             "segment": mark.segment,
             "offset": mark.offset,
@@ -52,7 +47,7 @@ pub(super) fn as_json(report: &Report) -> Value {
         })),
         "segments": report.segments.iter().map(segment_as_json).collect::<Vec<_>>(),
         "snapshots": report.snapshots.iter().map(snapshot_as_json).collect::<Vec<_>>(),
-        "torn": report.torn.as_ref().map(place_as_json),
+        "torn": report.torn.as_ref().map(|place| json!({ "file": place.file, "offset": place.offset })),
         "findings": report.findings.iter().map(finding_as_json).collect::<Vec<_>>(),
         "notes": report.notes,
     })
@@ -60,10 +55,6 @@ pub(super) fn as_json(report: &Report) -> Value {
 
 fn finding_as_json(finding: &Finding) -> Value {
     json!({ "file": finding.file, "offset": finding.offset, "what": finding.what, "follows": finding.follows })
-}
-
-fn place_as_json(place: &Place) -> Value {
-    json!({ "file": place.file, "offset": place.offset })
 }
 
 fn segment_as_json(segment: &SegmentFile) -> Value {
@@ -81,14 +72,9 @@ fn segment_as_json(segment: &SegmentFile) -> Value {
     })
 }
 
-fn snapshot_as_json(snapshot: &SnapshotFile) -> Value {
-    json!({
-        "file": snapshot.file,
-        "index": snapshot.last.index.0,
-        "term": snapshot.last.term.0,
-        "bytes": snapshot.bytes,
-        "state": snapshot.state.to_string(),
-    })
+fn snapshot_as_json(SnapshotFile { file, last, bytes, state, .. }: &SnapshotFile) -> Value {
+    let state = state.to_string();
+    json!({ "file": file, "index": last.index, "term": last.term, "bytes": bytes, "state": state })
 }
 
 pub(super) fn as_text(report: &Report) -> String {
@@ -97,20 +83,16 @@ pub(super) fn as_text(report: &Report) -> String {
     line("row", report.row.to_owned());
     line("reason", report.reason.clone());
     line("next start", report.next_start.clone());
-    let incarnation = report.identity.map_or_else(|| "-".into(), |own| own.incarnation.to_string());
+    let incarnation = or_dash(report.identity.map(|own| own.incarnation));
     let server = report.server.map_or_else(|| "no member yet".into(), |id| format!("server {id}"));
     line("identity", format!("{incarnation}, {server}, group {}", report.group));
-    let vote =
-        report.hard_state.voted_for.map_or_else(|| "no vote".into(), |id| format!("vote for server {id}"));
+    let vote = report.hard_state.voted_for.map_or("no vote".into(), |id| format!("vote for server {id}"));
     line("term", format!("{}, {vote}", report.hard_state.term));
     if let Some(configuration) = &report.configuration {
         line("cluster", configuration.cluster.to_string());
-        let members = configuration
-            .members
-            .iter()
-            .map(|member| format!("{} {} {}", member.id, kind_in_words(member.kind), member.peer_address));
+        let member = |of: &Member| format!("{} {} {}", of.id, kind_in_words(of.kind), of.peer_address);
         let joint = if configuration.outgoing_voters.is_some() { " (a change is under way)" } else { "" };
-        let members = members.collect::<Vec<_>>().join(", ");
+        let members = configuration.members.iter().map(member).collect::<Vec<_>>().join(", ");
         line("configuration", format!("of index {}{joint}: {members}", configuration.index));
     }
     if let Some(until) = report.abstains_until {
@@ -126,39 +108,24 @@ pub(super) fn as_text(report: &Report) -> String {
         let there = format!("segment {} at {}", mark.segment, mark.offset);
         line("synced to", format!("{there}: batch {}, entry {}", mark.batch, mark.last));
     }
-    text.push_str(&format!("\n{}", files(report)));
-    if !report.findings.is_empty() || !report.notes.is_empty() {
-        text.push('\n');
-    }
-    report.findings.iter().for_each(|finding| text.push_str(&format!("wrong: {finding}\n")));
-    report.notes.iter().for_each(|note| text.push_str(&format!("not wrong: {note}\n")));
+    text += &format!("\n{}\n", files(report));
+    text.extend(report.findings.iter().map(|finding| format!("wrong: {finding}\n")));
+    text.extend(report.notes.iter().map(|note| format!("not wrong: {note}\n")));
     text
 }
 
 fn files(report: &Report) -> Table {
     let mut files = Table::new(["file", "part", "bytes", "end", "follows", "batches", "entries"]);
-    let dash = || "-".to_owned();
     for segment in &report.segments {
-        files.row([
-            segment.file.clone(),
-            segment.part.to_string(),
-            segment.bytes.to_string(),
-            segment.number.map_or_else(dash, |_| segment.end.to_string()),
-            segment.follows.map_or_else(dash, |(number, at)| format!("{number} at {at}")),
-            segment.batches.map_or_else(dash, |(first, last)| format!("{first} to {last}")),
-            segment.entries.map_or_else(dash, |(first, last)| format!("{first} to {last}")),
-        ]);
+        let end = or_dash(segment.number.map(|_| segment.end));
+        let follows = or_dash(segment.follows.map(|(number, at)| format!("{number} at {at}")));
+        let batches = or_dash(segment.batches.map(|(first, last)| format!("{first} to {last}")));
+        let entries = or_dash(segment.entries.map(|(first, last)| format!("{first} to {last}")));
+        files.mixed_row(&[&segment.file, &segment.part, &segment.bytes, &end, &follows, &batches, &entries]);
     }
-    for snapshot in &report.snapshots {
-        files.row([
-            snapshot.file.clone(),
-            format!("snapshot, {}", snapshot.state),
-            snapshot.bytes.to_string(),
-            dash(),
-            dash(),
-            dash(),
-            format!("through {}", snapshot.last),
-        ]);
+    for SnapshotFile { file, state, bytes, last, .. } in &report.snapshots {
+        let (part, entries) = (format!("snapshot, {state}"), format!("through {last}"));
+        files.mixed_row(&[file, &part, bytes, &"-", &"-", &"-", &entries]);
     }
     files
 }

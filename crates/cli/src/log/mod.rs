@@ -8,14 +8,14 @@ use atomix::inspect::{Inspection, Part, Record, Report, Verdict};
 use atomix::{DirectoryProblem, Error, Index};
 use serde_json::json;
 
-use crate::args::{Log, LogDirectory, LogDump};
-use crate::exit::{Exit, Failure, say};
+use crate::args::{Log, LogDirectory};
+use crate::exit::{Exit, Failure, Result, failure, print_report, say};
 
 /// Number of payload bytes that `atomix log dump` prints.
 const SHOWN: usize = 16;
 
 /// Runs the command. Returns the exit code.
-pub(crate) fn run(command: &Log) -> Result<u8, Failure> {
+pub(crate) fn run(command: &Log) -> Result<u8> {
     match command {
         Log::Verify(LogDirectory { directory, json }) => {
             let report = open(directory)?.report().map_err(unreadable)?;
@@ -24,21 +24,17 @@ pub(crate) fn run(command: &Log) -> Result<u8, Failure> {
         }
         Log::Inspect(LogDirectory { directory, json }) => {
             let report = open(directory)?.report().map_err(unreadable)?;
-            if *json {
-                say!("{:#}", inspect::as_json(&report));
-            } else {
-                say!("{}", inspect::as_text(&report).trim_end());
-            }
+            print_report(*json, inspect::as_json(&report), inspect::as_text(&report));
         }
-        Log::Dump(LogDump { directory: LogDirectory { directory, json }, from, to }) => {
-            let mut print = |record: Record| print_record(&record, *json);
-            open(directory)?.records(Index(*from), Index(*to), &mut print).map_err(unreadable)?;
+        Log::Dump { directory: LogDirectory { directory, json }, from, to } => {
+            let mut each = |record: Record| print_record(&record, *json);
+            open(directory)?.records(Index(*from), Index(*to), &mut each).map_err(unreadable)?;
         }
     }
     Ok(Exit::Ok as u8)
 }
 
-fn open(directory: &Path) -> Result<Inspection, Failure> {
+fn open(directory: &Path) -> Result<Inspection> {
     atomix::inspect::directory(directory).map_err(unreadable)
 }
 
@@ -51,7 +47,7 @@ fn unreadable(error: Error) -> Failure {
         Some(DirectoryProblem::Failing) => "check its disk, and the rights to its files",
         _ => "name a directory that exists and can be read",
     };
-    Failure::new(Exit::DataDirectory, format!("{error}; {advice}"))
+    failure!(DataDirectory, "{error}; {advice}")
 }
 
 fn print_findings(report: &Report, is_json: bool) {
@@ -61,8 +57,7 @@ fn print_findings(report: &Report, is_json: bool) {
         let keys =
             ["row", "verdict", "next_start", "abstains", "abstains_until", "torn", "findings", "notes"];
         keys.iter().for_each(|key| found[key] = all[key].take());
-        say!("{found:#}");
-        return;
+        return say!("{found:#}");
     }
     report.findings.iter().for_each(|finding| say!("{finding}"));
     if is_sound {
@@ -109,10 +104,6 @@ fn print_record(record: &Record, is_json: bool) {
         return say!("{record}");
     }
     let payload = payload.map_or("damaged".into(), |text| if text.is_empty() { "-".into() } else { text });
-    say!(
-        "{}\t{}\t{kind}\t{standing}\t{}\t{length}\t{payload}\t{batch}\t{file}\t{offset}",
-        id.index,
-        id.term,
-        time.0
-    );
+    let (index, term, time) = (id.index, id.term, time.0);
+    say!("{index}\t{term}\t{kind}\t{standing}\t{time}\t{length}\t{payload}\t{batch}\t{file}\t{offset}");
 }

@@ -3,11 +3,11 @@
 use atomix::admin::{Change, ChangeRefused, Configuration, NewMember};
 use atomix::{Index, Member, MemberKind, ServerId, Status};
 
-use super::operator::{Operator, Stopped, refusal};
-use super::view::{LOOK, View};
-use super::{named, print, step};
+use super::operator::{LOOK, Operator, refusal};
+use super::view::View;
+use super::{named, step};
 use crate::args::MemberAdd;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Failure, Result, bail, ensure, failure};
 use crate::status::{self, kind_in_words};
 
 /// What a server becomes by `atomix member add`.
@@ -20,9 +20,8 @@ struct Goal {
     replaces: Option<ServerId>,
 }
 
-/// Runs the command.
-pub(super) async fn run(args: MemberAdd) -> Result<(), Failure> {
-    let mut operator = Operator::new(&args.making.cluster);
+/// Runs the command. Returns the final configuration.
+pub(super) async fn run(mut operator: Operator, args: &MemberAdd) -> Result<Configuration> {
     let new = newcomer(&args.server, &operator).await?;
     let view = operator.led_view().await?;
     fits(&args.server, &new, &view)?;
@@ -32,215 +31,160 @@ pub(super) async fn run(args: MemberAdd) -> Result<(), Failure> {
         _ => MemberKind::Voter,
     };
     let goal = Goal { kind, priority: args.priority, replaces: args.replace.map(ServerId) };
-    let known = view.configuration.member_by_incarnation(new.incarnation);
-    replaceable(&operator, &args.server, &goal, known, &view).await?;
-    let configuration = match known {
-        Some(member) => {
-            step(&format!("{} is server {}, {}", args.server, member.id, named(member.kind)));
-            if args.making.expected.is_some_and(|expected| Index(expected) != view.configuration.index) {
-                return Err(refusal(&ChangeRefused::Changed(view.configuration.index)));
-            }
-            view.configuration.clone()
-        }
-        None => enter(&mut operator, &args, &goal, &new, &view).await?,
-    };
-    let id = id_of(&configuration, &new)?;
-    print(&complete(&mut operator, &goal, id, configuration).await?, args.making.json);
-    Ok(())
+    let mut configuration = view.configuration;
+    let known = configuration.member_by_incarnation(new.incarnation);
+    if let Some(other) = goal.replaces {
+        replaceable(&operator, &args.server, known, other, &configuration).await?;
+    }
+    let expected = args.making.change(&configuration).expected;
+    let is_outdated = known.is_some() && expected != configuration.index;
+    if known.is_none() {
+        let change = goal.first(expected, &configuration.members, &new);
+        change.remove.iter().for_each(|id| step(&format!("server {id} leaves for {}", args.server)));
+        configuration = enter(&mut operator, &change, &new).await?;
+    }
+    let member = configuration.member_by_incarnation(new.incarnation).ok_or_else(|| removed(&new.address))?;
+    step(&format!("{} is server {}, {}", args.server, member.id, named(member.kind)));
+    if is_outdated {
+        return Err(refusal(ChangeRefused::Changed(configuration.index)));
+    }
+    complete(operator, goal, member.id, configuration).await
 }
 
 /// Returns the status of the new server. It may have been started a moment ago, so this waits for it.
-pub(super) async fn newcomer(address: &str, operator: &Operator) -> Result<Status, Failure> {
+pub(super) async fn newcomer(address: &str, operator: &Operator) -> Result<Status> {
     loop {
-        let answer = status::query(&[address.to_owned()], LOOK).await.pop();
-        match answer.expect("one answer for each address").status {
+        match status::query_one(address, LOOK).await {
             Ok(status) => return Ok(status),
-            Err(_) if operator.has_time() => operator.pause().await,
-            Err(error) => {
-                let message = format!("{address} does not answer: {error}; start the server first");
-                return Err(Failure::new(Exit::Unreachable, message));
-            }
+            Err(_) if operator.may_retry().await => {}
+            Err(error) => bail!(Unreachable, "{address} does not answer: {error}; start the server first"),
         }
     }
 }
 
 /// Refuses a server of another cluster, and the data directory of a removed member.
-pub(super) fn fits(address: &str, new: &Status, view: &View) -> Result<(), Failure> {
+pub(super) fn fits(address: &str, new: &Status, view: &View) -> Result {
     let Some(cluster) = new.cluster else { return Ok(()) };
-    let refused = |reason: String| {
-        Err(Failure::new(Exit::Refused, format!("{address} {reason}; start it with an empty data directory")))
-    };
-    if view.status().cluster != Some(cluster) {
-        return refused(format!("belongs to cluster {cluster}"));
-    }
     // A server with a newer configuration may have become a member after the view.
     let knows_more = new.configuration_index > view.configuration.index && new.role != "removed";
-    if view.configuration.member_by_incarnation(new.incarnation).is_some() || knows_more {
-        return Ok(());
-    }
-    match new.server.or_else(|| new.members.iter().find(|m| m.incarnation == new.incarnation).map(|m| m.id)) {
-        Some(id) => refused(format!("was server {id}, which has been removed: it can't be added again")),
-        None => refused(
-            "has the data directory of a member that has been removed: it can't be added again".into(),
-        ),
-    }
+    let own = new.members.iter().find(|member| member.incarnation == new.incarnation);
+    let reason = match new.server.or(own.map(|own| own.id)) {
+        _ if view.status.cluster != Some(cluster) => format!("belongs to cluster {cluster}"),
+        _ if knows_more || view.configuration.member_by_incarnation(new.incarnation).is_some() => {
+            return Ok(());
+        }
+        Some(id) => format!("was server {id}, which has been removed: it can't be added again"),
+        None => "has the data directory of a member that has been removed: it can't be added again".into(),
+    };
+    bail!("{address} {reason}; start it with an empty data directory")
 }
 
 /// Refuses a `--replace` that names no member, or that would remove a member without need.
 async fn replaceable(
     operator: &Operator,
     address: &str,
-    goal: &Goal,
     known: Option<&Member>,
-    view: &View,
-) -> Result<(), Failure> {
-    let Some(other) = goal.replaces else { return Ok(()) };
-    let refused = |reason: String| Err(Failure::new(Exit::Refused, reason));
-    if view.configuration.member(other).is_some() {
-        return match known {
-            Some(own) if own.id == other => {
-                refused(format!("{address} is server {other} itself: a server can't replace itself"))
-            }
-            Some(own) if own.kind == MemberKind::Voter => refused(format!(
-                "server {} is a voter already, and replaces no other; use `atomix member remove {other}`",
-                own.id
-            )),
-            _ => Ok(()),
-        };
+    other: ServerId,
+    configuration: &Configuration,
+) -> Result {
+    if configuration.member(other).is_some() {
+        let Some(&Member { id, kind, .. }) = known else { return Ok(()) };
+        ensure(id != other, format!("{address} is server {other} itself: a server can't replace itself"))?;
+        let reason = format!("server {id} is a voter already, and replaces no other");
+        return ensure(kind != MemberKind::Voter, format!("{reason}; use `atomix member remove {other}`"));
     }
-    if other.0 >= operator.next_id(view.configuration.index, other).await? {
-        return refused(format!("there has been no server {other}; `atomix member list` shows the members"));
-    }
-    if known.is_none() {
-        return refused(format!(
-            "server {other} is not a member any more, so no member has to leave: add {address} without --replace"
-        ));
-    }
+    // A plan has the id of the next new member. That the leader would refuse the change does not matter.
+    let change = Change { expected: configuration.index, remove: vec![other], ..Change::default() };
+    let has_existed = other.0 < operator.plan(change).await?.configuration.next_server_id;
+    ensure(has_existed, format!("there has been no server {other}; `atomix member list` shows the members"))?;
+    let reason = format!("server {other} is not a member any more, so no member has to leave");
+    ensure(known.is_some(), format!("{reason}: add {address} without --replace"))?;
     step(&format!("server {other} has left already"));
     Ok(())
 }
 
 /// Returns a new member for a change.
 pub(super) fn new_member(new: &Status, kind: MemberKind, priority: u8) -> NewMember {
-    NewMember {
-        incarnation: new.incarnation,
-        peer_address: new.address.clone(),
-        client_address: new.client_address.clone(),
-        kind,
-        priority,
-    }
+    let Status { incarnation, address: peer_address, client_address, .. } = new.clone();
+    NewMember { incarnation, peer_address, client_address, kind, priority }
 }
 
 /// Returns the members that had the address of a new server before. Their data directories are lost.
 pub(super) fn predecessors(members: &[Member], new: &Status) -> Vec<ServerId> {
-    let at_its_address = members.iter().filter(|member| {
-        member.kind != MemberKind::Leaving
-            && member.peer_address == new.address
-            && member.incarnation != new.incarnation
-    });
-    at_its_address.map(|member| member.id).collect()
+    let at_its_address = members.iter().filter(|member| member.peer_address == new.address);
+    let others = at_its_address.filter(|member| member.incarnation != new.incarnation);
+    others.filter(|member| member.kind != MemberKind::Leaving).map(|member| member.id).collect()
 }
 
-/// Adds the server without a vote. The same change removes its predecessor, since two members can't have one address.
-async fn enter(
-    operator: &mut Operator,
-    args: &MemberAdd,
-    goal: &Goal,
-    new: &Status,
-    view: &View,
-) -> Result<Configuration, Failure> {
-    let kind = if goal.kind == MemberKind::Reserve { MemberKind::Reserve } else { MemberKind::Learner };
-    let mut remove = predecessors(&view.configuration.members, new);
-    // A member that a voter replaces leaves later, when the voter gets its vote.
-    let leaves = goal.replaces.filter(|id| goal.kind != MemberKind::Voter && !remove.contains(id));
-    remove.extend(leaves);
-    remove.iter().for_each(|id| step(&format!("server {id} leaves for {}", args.server)));
-    let change = Change {
-        expected: args.making.expected.map_or(view.configuration.index, Index),
-        add: vec![new_member(new, kind, goal.priority.unwrap_or_default())],
-        remove,
-        ..Change::default()
-    };
-    let configuration = match operator.make(&change).await {
-        Ok(configuration) => configuration,
+/// Makes the change that adds the server.
+async fn enter(operator: &mut Operator, change: &Change, new: &Status) -> Result<Configuration> {
+    match operator.make(change).await? {
         // The server may have joined by itself before this change.
-        Err(Stopped::Refused(refused @ (ChangeRefused::Changed(_) | ChangeRefused::AlreadyMember(_)))) => {
-            let view = operator.view().await?;
-            view.configuration.member_by_incarnation(new.incarnation).ok_or_else(|| refusal(&refused))?;
-            view.configuration
+        Err(refused @ (ChangeRefused::Changed(_) | ChangeRefused::AlreadyMember(_))) => {
+            let configuration = operator.view().await?.configuration;
+            configuration.member_by_incarnation(new.incarnation).ok_or_else(|| refusal(refused))?;
+            Ok(configuration)
         }
-        Err(stopped) => return Err(stopped.into()),
-    };
-    let id = id_of(&configuration, new)?;
-    let kind = configuration.member(id).map_or(kind, |member| member.kind);
-    step(&format!("{} is server {id}, {}", args.server, named(kind)));
-    Ok(configuration)
+        made => made.map_err(refusal),
+    }
 }
 
 /// Makes changes until the member has its kind and its priority. Waits until it has caught up before it gets its vote.
 async fn complete(
-    operator: &mut Operator,
-    goal: &Goal,
+    mut operator: Operator,
+    goal: Goal,
     id: ServerId,
     mut configuration: Configuration,
-) -> Result<Configuration, Failure> {
+) -> Result<Configuration> {
     let mut is_reported = false;
     while let Some(change) = goal.next(&configuration, id)? {
-        match operator.make(&change).await {
+        let kind = configuration.member(id).map(|member| named(member.kind)).unwrap_or_default();
+        match operator.make(&change).await? {
             Ok(changed) => {
                 report(&change);
                 configuration = changed;
             }
-            Err(Stopped::Refused(ChangeRefused::NotCaughtUp { behind, .. })) if operator.has_time() => {
+            Err(refused @ ChangeRefused::NotCaughtUp { behind, .. }) => {
+                let advice = format!("use `atomix member promote {id}` when it has, or a longer --timeout");
+                ensure(operator.may_retry().await, format!("{refused}; server {id} stays {kind}: {advice}"))?;
                 if !is_reported {
                     step(&format!("server {id} is {behind} entries behind: waiting until it has caught up"));
                 }
                 is_reported = true;
-                operator.pause().await;
             }
             // The leader promotes a server that joined by itself.
-            Err(Stopped::Refused(ChangeRefused::Changed(_))) if operator.has_time() => {
+            Err(ChangeRefused::Changed(_)) if operator.has_time() => {
                 configuration = operator.view().await?.configuration;
             }
-            Err(Stopped::Refused(refused)) => {
-                let stays = configuration
-                    .member(id)
-                    .map(|member| format!("; server {id} stays {}", named(member.kind)));
-                let advice = match refused {
-                    ChangeRefused::NotCaughtUp { .. } => {
-                        format!(": use `atomix member promote {id}` when it has, or a longer --timeout")
-                    }
-                    _ => String::new(),
-                };
-                let reason = format!("{refused}{}{advice}", stays.unwrap_or_default());
-                return Err(Failure::new(Exit::Refused, reason));
-            }
-            Err(stopped) => return Err(stopped.into()),
+            Err(refused) => bail!("{refused}; server {id} stays {kind}"),
         }
     }
     Ok(configuration)
 }
 
-fn report(change: &Change) {
-    change.remove.iter().for_each(|id| step(&format!("server {id} has left for it")));
-    change.set_kind.iter().for_each(|(id, kind)| step(&format!("server {id} is {}", named(*kind))));
-    let priorities = change.set_priority.iter();
-    priorities.for_each(|(id, priority)| step(&format!("server {id} has priority {priority}")));
+fn report(Change { remove, set_kind, set_priority, .. }: &Change) {
+    remove.iter().for_each(|id| step(&format!("server {id} has left for it")));
+    set_kind.iter().for_each(|(id, kind)| step(&format!("server {id} is {}", named(*kind))));
+    set_priority.iter().for_each(|(id, priority)| step(&format!("server {id} has priority {priority}")));
 }
 
-fn id_of(configuration: &Configuration, new: &Status) -> Result<ServerId, Failure> {
-    let member = configuration.member_by_incarnation(new.incarnation);
-    member.map(|member| member.id).ok_or_else(|| removed(new.address.as_str()))
-}
-
-fn removed(server: &str) -> Failure {
-    let reason = format!("{server} has been removed by another change meanwhile; see `atomix member list`");
-    Failure::new(Exit::Refused, reason)
+fn removed(server: &impl std::fmt::Display) -> Failure {
+    failure!("{server} has been removed by another change meanwhile; see `atomix member list`")
 }
 
 impl Goal {
+    /// Returns the change that adds a server without a vote. It also removes the predecessor, since two members can't have one address.
+    fn first(&self, expected: Index, members: &[Member], new: &Status) -> Change {
+        let kind = if self.kind == MemberKind::Reserve { MemberKind::Reserve } else { MemberKind::Learner };
+        let mut remove = predecessors(members, new);
+        // A member that a voter replaces leaves later, when the voter gets its vote.
+        remove.extend(self.replaces.filter(|id| self.kind != MemberKind::Voter && !remove.contains(id)));
+        let add = vec![new_member(new, kind, self.priority.unwrap_or_default())];
+        Change { expected, add, remove, ..Change::default() }
+    }
+
     /// Returns the next change for a member, or `None` if the goal is reached. The last change removes the members that it replaces.
-    fn next(&self, configuration: &Configuration, id: ServerId) -> Result<Option<Change>, Failure> {
+    fn next(&self, configuration: &Configuration, id: ServerId) -> Result<Option<Change>> {
         let own = configuration.member(id).filter(|member| member.kind != MemberKind::Leaving);
         let own = own.ok_or_else(|| removed(&format!("server {id}")))?;
         let kind = self.next_kind(own)?;
@@ -263,7 +207,7 @@ impl Goal {
     }
 
     /// Returns the next kind of a member, or `None` if it has its kind. `add` never removes a vote or a log.
-    fn next_kind(&self, own: &Member) -> Result<Option<MemberKind>, Failure> {
+    fn next_kind(&self, own: &Member) -> Result<Option<MemberKind>> {
         use MemberKind::{Learner, Reserve, Voter};
         match (own.kind, self.kind) {
             (present, wanted) if present == wanted => Ok(None),
@@ -271,8 +215,7 @@ impl Goal {
             (Reserve, Learner | Voter) => Ok(Some(Learner)),
             (present, wanted) => {
                 let (id, present, wanted) = (own.id, kind_in_words(present), kind_in_words(wanted));
-                let advice = format!("use `atomix member demote {id} --to {wanted}`");
-                Err(Failure::new(Exit::Refused, format!("server {id} is a {present} already; {advice}")))
+                bail!("server {id} is a {present} already; use `atomix member demote {id} --to {wanted}`")
             }
         }
     }
@@ -283,6 +226,7 @@ mod tests {
     use atomix::{ClusterId, Incarnation};
 
     use super::*;
+    use crate::exit::Exit;
     use crate::status::Answer;
     use MemberKind::{Learner, Reserve, Voter};
 

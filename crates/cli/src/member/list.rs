@@ -4,21 +4,8 @@ use atomix::{Member, MemberKind, Status};
 use serde_json::{Value, json};
 
 use super::view::View;
-use crate::args::Cluster;
-use crate::exit::{Failure, say};
 use crate::status::{kind_in_words, member_as_json};
-use crate::table::Table;
-
-/// Runs the command.
-pub(super) async fn run(Cluster { cluster, timeout, .. }: &Cluster, is_json: bool) -> Result<(), Failure> {
-    let view = View::of(cluster, cluster, *timeout).await?;
-    if is_json {
-        say!("{:#}", as_json(&view));
-    } else {
-        say!("{}", as_text(&view).trim_end());
-    }
-    Ok(())
-}
+use crate::table::{Table, or_dash};
 
 /// Returns how many entries of the leader's log are not durable on a member. `None` without a leader, and for reserve members.
 fn behind(view: &View, member: &Member, status: &Status) -> Option<u64> {
@@ -26,8 +13,8 @@ fn behind(view: &View, member: &Member, status: &Status) -> Option<u64> {
     Some(leader.last_index.since(status.durable_index))
 }
 
-fn as_json(view: &View) -> Value {
-    let status = view.status();
+pub(super) fn as_json(view: &View) -> Value {
+    let status = &view.status;
     let members = view.configuration.members.iter().map(|member| {
         let mut value = member_as_json(member);
         match view.of_member(member) {
@@ -49,7 +36,7 @@ fn as_json(view: &View) -> Value {
     })
 }
 
-fn as_text(view: &View) -> String {
+pub(super) fn as_text(view: &View) -> String {
     let mut table = Table::new(["server", "kind", "priority", "address", "role", "match", "behind"]);
     let mut notes = String::new();
     for member in &view.configuration.members {
@@ -60,8 +47,7 @@ fn as_text(view: &View) -> String {
         let kind = kind_in_words(member.kind).to_owned();
         let mut row = vec![member.id.to_string(), kind, member.priority.to_string(), address];
         let note = if let Some(status) = view.of_member(member) {
-            let behind =
-                behind(view, member, status).map_or_else(|| "-".to_owned(), |behind| behind.to_string());
+            let behind = or_dash(behind(view, member, status));
             row.extend([status.role.clone(), status.durable_index.to_string(), behind]);
             &status.notice
         } else {
@@ -80,24 +66,18 @@ fn as_text(view: &View) -> String {
             notes.push_str(&format!("{} is no member: {}\n", answer.address, no_member(view, status)));
         }
     }
-    let status = view.status();
+    let status = &view.status;
     let joint = if status.joint { ", joint: a change is under way" } else { "" };
     let cluster = status.cluster.map_or_else(String::new, |cluster| cluster.to_string());
-    let mut text = format!("cluster {cluster}\nconfiguration {}{joint}\n", status.configuration_index);
-    if view.leader().is_none() {
-        text.push_str("no leader has answered: the list may be out of date\n");
-    }
-    text.push_str(&format!("\n{table}"));
-    if !notes.is_empty() {
-        text.push_str(&format!("\n{notes}"));
-    }
-    text
+    let stale =
+        if view.leader().is_none() { "no leader has answered: the list may be out of date\n" } else { "" };
+    format!("cluster {cluster}\nconfiguration {}{joint}\n{stale}\n{table}\n{notes}", view.configuration.index)
 }
 
 /// Describes a server that is no member.
 fn no_member(view: &View, status: &Status) -> String {
     let notice = &status.notice;
-    match status.cluster.filter(|cluster| view.status().cluster != Some(*cluster)) {
+    match status.cluster.filter(|cluster| view.status.cluster != Some(*cluster)) {
         Some(cluster) => format!("it belongs to cluster {cluster}"),
         None if notice.is_empty() => status.role.clone(),
         // The notice contains the role already.

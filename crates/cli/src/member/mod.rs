@@ -6,94 +6,77 @@ mod operator;
 mod plan;
 mod view;
 
-use std::cmp::Ordering;
 use std::io;
 
 use atomix::admin::{Change, Configuration};
-use atomix::{MemberKind, ServerId};
+use atomix::{Index, MemberKind, ServerId};
 use serde_json::json;
 
-use self::operator::Operator;
+use self::operator::{Operator, refusal};
 use crate::args::{Making, Member};
-use crate::exit::{Exit, Failure, say};
+use crate::exit::{Result, ensure, print_report};
 use crate::signals;
 use crate::status::{kind_in_words, member_as_json};
 use crate::table::Table;
 
 /// Runs the command.
-pub(crate) async fn run(args: Member) -> Result<(), Failure> {
-    let exit_with_stdin = args.cluster().exit_with_stdin;
-    let command = async {
-        match args {
-            Member::List { cluster, json } => list::run(&cluster, json).await,
-            Member::Plan(args) => plan::run(args).await,
-            Member::Add(args) => add::run(args).await,
-            Member::Remove { servers, making } => {
-                let remove = servers.into_iter().map(ServerId).collect();
-                let mut operator = Operator::new(&making.cluster);
-                let expected =
-                    making.expected.map_or(operator.view().await?.configuration.index, atomix::Index);
-                let change = Change { expected, remove, ..Change::default() };
-                print(&operator.make(&change).await?, making.json);
-                Ok(())
-            }
-            Member::Promote { server, to, making } => set_kind(&making, server, to, "promote").await,
-            Member::Demote { server, to, making } => set_kind(&making, server, to, "demote").await,
-            Member::Transfer { server, cluster, json } => {
-                let leader = Operator::new(&cluster).transfer(server.map(ServerId)).await?;
-                if json {
-                    say!("{:#}", json!({ "leader": leader.0 }));
-                } else {
-                    say!("server {leader} leads");
-                }
-                Ok(())
-            }
-        }
-    };
+pub(crate) async fn run(args: Member) -> Result {
     tokio::select! {
-        result = command => result,
-        () = signals::parent_ended(exit_with_stdin) => signals::orphaned(),
+        result = execute(&args, Operator::new(args.cluster())) => result,
+        failure = signals::parent_ended(args.cluster().exit_with_stdin) => Err(failure),
     }
 }
 
-/// Gives a member another kind. `promote` refuses a lesser kind, and `demote` a greater one.
-async fn set_kind(making: &Making, server: u64, kind: MemberKind, command: &str) -> Result<(), Failure> {
-    let id = ServerId(server);
-    let mut operator = Operator::new(&making.cluster);
-    let configuration = operator.view().await?.configuration;
-    let refused = |reason: String| Err(Failure::new(Exit::Refused, format!("{reason}; nothing was changed")));
-    let present =
-        configuration.member(id).map(|member| member.kind).filter(|kind| *kind != MemberKind::Leaving);
-    if let Some(present) = present {
-        let (name, wanted) = (kind_in_words(present), kind_in_words(kind));
-        let (right, other) = match command {
-            "promote" => (Ordering::Less, "demote"),
-            _ => (Ordering::Greater, "promote"),
-        };
-        match rights(present).cmp(&rights(kind)) {
-            Ordering::Equal => return refused(format!("server {id} is a {name} already")),
-            order if order == right => {}
-            _ => {
-                return refused(format!(
-                    "server {id} is a {name}: use `atomix member {other} {id} --to {wanted}`"
-                ));
+async fn execute(args: &Member, mut operator: Operator) -> Result {
+    match args {
+        Member::List(look) => {
+            let view = operator.look().await?;
+            print_report(look.json, list::as_json(&view), list::as_text(&view));
+        }
+        Member::Plan(args) => plan::run(operator, args).await?,
+        Member::Add(args) => print_members(&add::run(operator, args).await?, args.making.json),
+        Member::Remove { servers, making } => {
+            let mut change = making.change(&operator.view().await?.configuration);
+            change.remove.extend(servers.iter().copied().map(ServerId));
+            print_members(&operator.make(&change).await?.map_err(refusal)?, making.json);
+        }
+        Member::Promote { server, to, making } | Member::Demote { server, to, making } => {
+            let (id, configuration) = (ServerId(*server), operator.view().await?.configuration);
+            if let Some(member) = configuration.member(id).filter(|member| member.kind != MemberKind::Leaving)
+            {
+                check_direction(member, *to, matches!(args, Member::Promote { .. }))?;
             }
+            let change = Change { set_kind: vec![(id, *to)], ..making.change(&configuration) };
+            print_members(&operator.make(&change).await?.map_err(refusal)?, making.json);
+        }
+        Member::Transfer { server, look } => {
+            let leader = operator.transfer(server.map(ServerId)).await?;
+            print_report(look.json, json!({ "leader": leader }), format!("server {leader} leads"));
         }
     }
-    let expected = making.expected.map_or(configuration.index, atomix::Index);
-    let change = Change { expected, set_kind: vec![(id, kind)], ..Change::default() };
-    print(&operator.make(&change).await?, making.json);
     Ok(())
 }
 
-/// Returns the rank of a kind. A greater kind has all that a lesser one has.
-fn rights(kind: MemberKind) -> u8 {
-    match kind {
-        MemberKind::Leaving => 0,
-        MemberKind::Reserve => 1,
-        MemberKind::Learner => 2,
-        MemberKind::Voter => 3,
+impl Making {
+    /// Returns an empty change of the configuration that `--expected` names, or else of this one.
+    fn change(&self, configuration: &Configuration) -> Change {
+        Change { expected: self.expected.map_or(configuration.index, Index), ..Change::default() }
     }
+}
+
+/// Refuses a promotion unless the new kind is greater, and a demotion unless it is lesser.
+fn check_direction(member: &atomix::Member, to: MemberKind, is_promotion: bool) -> Result {
+    let (id, present, wanted) = (member.id, kind_in_words(member.kind), kind_in_words(to));
+    ensure(member.kind != to, format!("server {id} is a {present} already; nothing was changed"))?;
+    let is_greater = rights(to) > rights(member.kind);
+    let command = if is_greater { "promote" } else { "demote" };
+    let advice = format!("use `atomix member {command} {id} --to {wanted}`");
+    ensure(is_greater == is_promotion, format!("server {id} is a {present}: {advice}; nothing was changed"))
+}
+
+/// Returns the rank of a kind. A greater kind has all that a lesser one has.
+fn rights(kind: MemberKind) -> Option<usize> {
+    [MemberKind::Reserve, MemberKind::Learner, MemberKind::Voter].iter().position(|ranked| *ranked == kind)
 }
 
 fn named(kind: MemberKind) -> String {
@@ -102,24 +85,16 @@ fn named(kind: MemberKind) -> String {
 }
 
 /// Prints the members after a change.
-fn print(Configuration { index, members, .. }: &Configuration, json: bool) {
-    if json {
-        let all: Vec<_> = members.iter().map(member_as_json).collect();
-        say!("{:#}", json!({ "configuration": index.0, "members": all }));
-    } else {
-        say!("configuration {index}\n\n{}", table(members).to_string().trim_end());
-    }
+fn print_members(Configuration { index, members, .. }: &Configuration, is_json: bool) {
+    let json =
+        json!({ "configuration": index, "members": Vec::from_iter(members.iter().map(member_as_json)) });
+    print_report(is_json, json, format!("configuration {index}\n\n{}", table(members)));
 }
 
 fn table(members: &[atomix::Member]) -> Table {
     let mut table = Table::new(["server", "kind", "priority", "address"]);
     for member in members {
-        table.row([
-            member.id.to_string(),
-            kind_in_words(member.kind).into(),
-            member.priority.to_string(),
-            member.client_address.to_string(),
-        ]);
+        table.mixed_row(&[&member.id, &kind_in_words(member.kind), &member.priority, &member.client_address]);
     }
     table
 }

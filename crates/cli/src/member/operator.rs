@@ -1,31 +1,24 @@
 //! Requests of `atomix member` to the leader.
 
-use std::fmt;
 use std::time::{Duration, Instant};
 
 use atomix::admin::{
     Change, ChangeRefused, Configuration, ManageAction, ManageOutcome, Plan, TransferRefused, manage,
 };
-use atomix::{Index, ServerId, Status, Term};
+use atomix::{Error, Index, ServerId, Status, Term};
 use tokio::time::sleep;
 
-use super::view::{LOOK, View};
+use super::view::View;
 use crate::args::Cluster;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, Failure, Result, bail, failure};
+use crate::status;
 
 /// Time before a request is repeated that was refused for a moment.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Shortest wait for the answer to a request, even if the time of the command is up.
 const LEAST: Duration = Duration::from_millis(200);
-
-/// Why a change was not made, or is not known to be made.
-#[derive(Debug)]
-pub(super) enum Stopped {
-    /// The leader refused.
-    Refused(ChangeRefused),
-    /// No leader was reached, or its answer was lost.
-    Failed(Failure),
-}
+/// Longest wait for the status of a server.
+pub(super) const LOOK: Duration = Duration::from_secs(2);
 
 /// Sends the requests of one command.
 #[derive(Debug)]
@@ -52,41 +45,48 @@ impl Operator {
         Instant::now() < self.until
     }
 
-    /// Waits before another attempt.
-    pub(super) async fn pause(&self) {
-        sleep(PAUSE).await;
+    /// Waits before another attempt. Returns false at once if there is no time for one.
+    pub(super) async fn may_retry(&self) -> bool {
+        let has_time = self.has_time();
+        if has_time {
+            sleep(PAUSE).await;
+        }
+        has_time
     }
 
     /// Returns the members as the leader knows them. Waits while a change is under way, since its end has another index.
-    pub(super) async fn view(&mut self) -> Result<View, Failure> {
+    pub(super) async fn view(&mut self) -> Result<View> {
         loop {
             let view = self.look().await;
-            let is_settled =
-                view.as_ref().is_ok_and(|view| view.leader().is_some_and(|leader| !leader.joint));
-            if !is_settled && self.has_time() {
-                self.pause().await;
-                continue;
+            let leader = view.as_ref().ok().and_then(View::leader);
+            if leader.is_some_and(|leader| !leader.joint) || !self.may_retry().await {
+                self.term = leader.map_or(self.term, |leader| leader.term.max(self.term));
+                return view;
             }
-            let view = view?;
-            self.term = view.leader().map_or(self.term, |leader| leader.term.max(self.term));
-            return Ok(view);
         }
     }
 
     /// As [`Operator::view`], but fails without a leader. The answers of other servers may be out of date.
-    pub(super) async fn led_view(&mut self) -> Result<View, Failure> {
+    pub(super) async fn led_view(&mut self) -> Result<View> {
         let view = self.view().await?;
         if view.leader().is_none() {
             let tried = self.addresses.join(", ");
-            let reason = format!("no server leads (tried {tried}): is a majority of the servers running?");
-            return Err(Failure::new(Exit::Unreachable, reason));
+            bail!(Unreachable, "no server leads (tried {tried}): is a majority of the servers running?");
         }
         Ok(view)
     }
 
     /// Returns the members as the servers know them now. Adds the members to the known addresses.
-    async fn look(&mut self) -> Result<View, Failure> {
-        let view = View::of(&self.addresses, &self.listed, self.timeout).await?;
+    /// Fails if the servers in `--cluster` belong to different clusters.
+    pub(super) async fn look(&mut self) -> Result<View> {
+        let answers = status::query_all(&self.addresses, self.timeout.min(LOOK)).await?;
+        if let Some(different) = status::different_clusters(&self.listed, &answers) {
+            return Err(Error::from(different).into());
+        }
+        let Some(view) = View::from(answers) else {
+            let (tried, advice) = (self.addresses.join(", "), "check --cluster, or form the cluster first");
+            bail!(Unreachable, "no member of a cluster answered (tried {tried}); {advice}");
+        };
         let members = view.configuration.members.iter().map(|member| member.client_address.to_string());
         let new: Vec<String> = members.filter(|address| !self.addresses.contains(address)).collect();
         self.addresses.extend(new);
@@ -94,89 +94,71 @@ impl Operator {
     }
 
     /// Makes a change. Repeats the request while the leader refuses it only for a moment, and there is time.
-    pub(super) async fn make(&mut self, change: &Change) -> Result<Configuration, Stopped> {
+    /// The inner error is the leader's refusal. The outer error means that no leader was reached, or that its answer was lost.
+    pub(super) async fn make(&mut self, change: &Change) -> Result<Result<Configuration, ChangeRefused>> {
         loop {
             match self.request(ManageAction::Change(change.clone())).await? {
-                ManageOutcome::Changed(configuration) => return Ok(configuration),
-                ManageOutcome::ChangeRefused(refused) if is_temporary(&refused) && self.has_time() => {
-                    self.pause().await;
+                ManageOutcome::Changed(configuration) => return Ok(Ok(configuration)),
+                ManageOutcome::ChangeRefused(refused) if is_temporary(&refused) && self.may_retry().await => {
                 }
-                ManageOutcome::ChangeRefused(refused) => return Err(Stopped::Refused(refused)),
-                ManageOutcome::Unknown => return self.look_for(change).await,
-                other => return Err(Stopped::Failed(unexpected(&other))),
+                ManageOutcome::ChangeRefused(refused) => return Ok(Err(refused)),
+                ManageOutcome::Unknown => return self.look_for(change).await.map(Ok),
+                other => return Err(unexpected(&other)),
             }
         }
     }
 
     /// Returns the effect of a change without making it.
-    pub(super) async fn plan(&self, change: Change) -> Result<Plan, Failure> {
+    pub(super) async fn plan(&self, change: Change) -> Result<Plan> {
         match self.request(ManageAction::Plan(change)).await? {
             ManageOutcome::Planned(plan) => Ok(*plan),
-            ManageOutcome::ChangeRefused(refused) => Err(refusal(&refused)),
+            ManageOutcome::ChangeRefused(refused) => Err(refusal(refused)),
             other => Err(unexpected(&other)),
         }
     }
 
-    /// Returns the id of the next new member. The plan for it may contain a refusal, which does not matter.
-    pub(super) async fn next_id(&self, expected: Index, id: ServerId) -> Result<u64, Failure> {
-        let change = Change { expected, remove: vec![id], ..Change::default() };
-        Ok(self.plan(change).await?.configuration.next_server_id)
-    }
-
     /// Transfers the leadership. Returns the new leader.
-    pub(super) async fn transfer(&mut self, to: Option<ServerId>) -> Result<ServerId, Failure> {
+    pub(super) async fn transfer(&mut self, to: Option<ServerId>) -> Result<ServerId> {
         // The servers in `--cluster` may not be members any more, but they know members.
         let before = self.view().await?.leader().and_then(|leader| leader.server);
-        let refused = |reason: String| Err(Failure::new(Exit::Refused, reason));
         loop {
-            match (self.request(ManageAction::Transfer(to)).await?, to) {
-                (ManageOutcome::Transferred(leader), _) => return arrived(to, leader),
-                (ManageOutcome::TransferRefused(TransferRefused::Pending | TransferRefused::Changing), _)
-                    if self.has_time() =>
-                {
-                    self.pause().await
-                }
-                (ManageOutcome::TransferRefused(TransferRefused::Nobody), Some(id)) => {
-                    return refused(format!(
-                        "server {id} does not answer the leader, which continues to lead"
-                    ));
-                }
+            let refused = match self.request(ManageAction::Transfer(to)).await? {
+                ManageOutcome::Transferred(leader) => return arrived(to, leader),
+                ManageOutcome::TransferRefused(refused) => refused,
+                ManageOutcome::Unknown => return self.look_for_leader(to, before).await,
+                other => return Err(unexpected(&other)),
+            };
+            match (refused, to) {
+                (TransferRefused::Pending | TransferRefused::Changing, _) if self.may_retry().await => {}
                 // The transfer may still happen: the wanted server may have got the order.
-                (ManageOutcome::TransferRefused(TransferRefused::TimedOut) | ManageOutcome::Unknown, _) => {
-                    let leader = self.look_for_leader(to, before).await;
-                    return leader.ok_or_else(|| unknown("the transfer", "atomix status"));
+                (TransferRefused::TimedOut, _) => return self.look_for_leader(to, before).await,
+                (TransferRefused::Nobody, Some(id)) => {
+                    bail!("server {id} does not answer the leader, which continues to lead")
                 }
-                (ManageOutcome::TransferRefused(reason), _) => {
-                    return refused(format!("{reason}; the leader continues to lead"));
-                }
-                (other, _) => return Err(unexpected(&other)),
+                (reason, _) => bail!("{reason}; the leader continues to lead"),
             }
         }
     }
 
     /// Waits a moment for the new leader after an unknown outcome.
-    async fn look_for_leader(&mut self, to: Option<ServerId>, before: Option<ServerId>) -> Option<ServerId> {
+    async fn look_for_leader(&mut self, to: Option<ServerId>, before: Option<ServerId>) -> Result<ServerId> {
         let begin = Instant::now();
         loop {
-            let view = self.look().await.ok();
-            let leader = view.as_ref().and_then(View::leader).and_then(|leader| leader.server);
-            if leader.is_some_and(|leader| to.map_or(Some(leader) != before, |to| leader == to)) {
-                return leader;
+            match self.look().await.ok().and_then(|view| view.leader()?.server) {
+                Some(leader) if to.map_or(Some(leader) != before, |to| leader == to) => return Ok(leader),
+                _ if begin.elapsed() <= LOOK && self.may_retry().await => {}
+                _ => return Err(unknown("the transfer", "atomix status")),
             }
-            if !self.has_time() || begin.elapsed() > LOOK {
-                return None;
-            }
-            self.pause().await;
         }
     }
 
-    async fn request(&self, action: ManageAction) -> Result<ManageOutcome, Failure> {
+    async fn request(&self, action: ManageAction) -> Result<ManageOutcome> {
         let left = self.until.saturating_duration_since(Instant::now()).max(LEAST);
         Ok(manage(self.addresses.iter().map(String::as_str), action, left).await?)
     }
 
     /// Finds out from the configuration whether a change was made whose answer was lost.
-    async fn look_for(&mut self, change: &Change) -> Result<Configuration, Stopped> {
+    async fn look_for(&mut self, change: &Change) -> Result<Configuration> {
         let mut successor = None;
         loop {
             if let Ok(view) = self.look().await
@@ -186,15 +168,12 @@ impl Operator {
                     return Ok(view.configuration);
                 }
                 if is_lost(leader, change, self.term, &mut successor) {
-                    let reason =
-                        "the leader failed before it had made the change: nothing was changed; try again";
-                    return Err(Stopped::Failed(Failure::new(Exit::Refused, reason)));
+                    bail!("the leader failed before it had made the change: nothing was changed; try again");
                 }
             }
-            if !self.has_time() {
-                return Err(Stopped::Failed(unknown("the change", "atomix member list")));
+            if !self.may_retry().await {
+                return Err(unknown("the change", "atomix member list"));
             }
-            self.pause().await;
         }
     }
 }
@@ -228,30 +207,20 @@ fn is_lost(leader: &Status, change: &Change, requested_in: Term, seen: &mut Opti
 }
 
 /// Checks that the wanted server leads after a transfer.
-fn arrived(to: Option<ServerId>, leader: ServerId) -> Result<ServerId, Failure> {
-    match to.filter(|to| *to != leader) {
-        Some(to) => {
-            let reason = format!("server {leader} leads now, and not server {to}; try again");
-            Err(Failure::new(Exit::Refused, reason))
-        }
-        None => Ok(leader),
-    }
+fn arrived(to: Option<ServerId>, leader: ServerId) -> Result<ServerId> {
+    let Some(to) = to.filter(|to| *to != leader) else { return Ok(leader) };
+    bail!("server {leader} leads now, and not server {to}; try again")
 }
 
 /// Returns whether the leader may accept the same change a moment later.
 fn is_temporary(refused: &ChangeRefused) -> bool {
-    matches!(
-        refused,
-        ChangeRefused::NotEstablished
-            | ChangeRefused::Pending(_)
-            | ChangeRefused::HandingOver
-            | ChangeRefused::Busy
-    )
+    use ChangeRefused::{Busy, HandingOver, NotEstablished, Pending};
+    matches!(refused, NotEstablished | Pending(_) | HandingOver | Busy)
 }
 
 /// Returns the failure of a refused change, with its remedy.
-pub(super) fn refusal(refused: &ChangeRefused) -> Failure {
-    let advice = match refused {
+pub(super) fn refusal(refused: ChangeRefused) -> Failure {
+    let advice = match &refused {
         ChangeRefused::Changed(_) => "check it with `atomix member list`, then try again",
         ChangeRefused::UnknownMember(_) => "`atomix member list` shows the members",
         ChangeRefused::AlreadyMember(_) => {
@@ -263,33 +232,17 @@ pub(super) fn refusal(refused: &ChangeRefused) -> Failure {
         refused if is_temporary(refused) => "try again",
         _ => "nothing was changed",
     };
-    Failure::new(Exit::Refused, format!("{refused}; {advice}"))
+    failure!("{refused}; {advice}")
 }
 
 fn unknown(what: &str, command: &str) -> Failure {
-    let reason =
-        format!("no answer in time: {what} may have happened, or may still happen; check with `{command}`");
-    Failure::new(Exit::OutcomeUnknown, reason)
+    let advice = format!("check with `{command}`");
+    failure!(OutcomeUnknown, "no answer in time: {what} may have happened, or may still happen; {advice}")
 }
 
-fn unexpected(outcome: &impl fmt::Debug) -> Failure {
+fn unexpected(outcome: &ManageOutcome) -> Failure {
     let reason = format!("the leader sent an unexpected answer: {outcome:?}; does it have another version?");
     Failure::new(Exit::OutcomeUnknown, reason)
-}
-
-impl From<Stopped> for Failure {
-    fn from(stopped: Stopped) -> Self {
-        match stopped {
-            Stopped::Refused(refused) => refusal(&refused),
-            Stopped::Failed(failure) => failure,
-        }
-    }
-}
-
-impl From<Failure> for Stopped {
-    fn from(failure: Failure) -> Self {
-        Stopped::Failed(failure)
-    }
 }
 
 #[cfg(test)]
@@ -386,9 +339,9 @@ mod tests {
             ChangeRefused::NotCaughtUp { server: ServerId(4), behind: 12 },
             ChangeRefused::Voters(0),
         ] {
-            let failure = refusal(&refused);
-            assert_eq!(failure.exit, Exit::Refused);
             let words = refused.to_string();
+            let failure = refusal(refused);
+            assert_eq!(failure.exit, Exit::Refused);
             assert!(failure.message.starts_with(&words) && failure.message.contains("; "), "{failure}");
             assert!(!failure.message.contains('\n'), "{failure}");
         }

@@ -1,27 +1,24 @@
 //! `atomix member plan`: how many failures the cluster would tolerate after a change.
 
-use atomix::admin::{Change, Plan, Tolerance};
-use atomix::{Index, MemberKind, ServerId};
+use atomix::admin::{Plan, Tolerance};
+use atomix::{MemberKind, ServerId};
 use serde_json::{Value, json};
 
 use super::add::{fits, new_member, newcomer, predecessors};
 use super::operator::Operator;
 use super::table;
 use crate::args::MemberPlan;
-use crate::exit::{Exit, Failure, say};
+use crate::exit::{Result, bail, print_report};
 use crate::status::member_as_json;
 use crate::table::Table;
 
 /// Runs the command.
-pub(super) async fn run(args: MemberPlan) -> Result<(), Failure> {
+pub(super) async fn run(mut operator: Operator, args: &MemberPlan) -> Result {
     if args.add.is_empty() && args.remove.is_empty() && args.promote.is_empty() && args.demote.is_empty() {
-        let reason = "the plan has no change: use --add, --remove, --promote or --demote";
-        return Err(Failure::new(Exit::Usage, reason));
+        bail!(Usage, "the plan has no change: use --add, --remove, --promote or --demote");
     }
-    let mut operator = Operator::new(&args.making.cluster);
     let view = operator.view().await?;
-    let expected = args.making.expected.map_or(view.configuration.index, Index);
-    let mut change = Change { expected, ..Change::default() };
+    let mut change = args.making.change(&view.configuration);
     let kind = if args.reserve { MemberKind::Reserve } else { MemberKind::Learner };
     for address in &args.add {
         let new = newcomer(address, &operator).await?;
@@ -33,27 +30,15 @@ pub(super) async fn run(args: MemberPlan) -> Result<(), Failure> {
     let promoted = args.promote.iter().map(|id| (ServerId(*id), MemberKind::Voter));
     change.set_kind = promoted.chain(args.demote.iter().map(|id| (ServerId(*id), args.to))).collect();
     let plan = operator.plan(change).await?;
-    if args.making.json {
-        say!("{:#}", as_json(&plan));
-    } else {
-        say!("{}", as_text(&plan).trim_end());
-    }
+    print_report(args.making.json, as_json(&plan), as_text(&plan));
     Ok(())
 }
 
 fn as_json(plan: &Plan) -> Value {
-    let tolerance = |tolerance: &Tolerance| {
-        json!({
-            "voters": tolerance.voters,
-            "quorum": tolerance.quorum,
-            "failures": tolerance.failures,
-            "answering": tolerance.answering,
-        })
-    };
     json!({
-        "before": tolerance(&plan.before),
-        "during": plan.during.as_ref().map(tolerance),
-        "after": tolerance(&plan.after),
+        "before": plan.before,
+        "during": plan.during,
+        "after": plan.after,
         "refused": plan.refused.as_ref().map(ToString::to_string),
         "members": plan.configuration.members.iter().map(member_as_json).collect::<Vec<_>>(),
     })
@@ -61,12 +46,10 @@ fn as_json(plan: &Plan) -> Value {
 
 fn as_text(plan: &Plan) -> String {
     let mut stages = Table::new(["", "voters", "needed", "may fail", "answer now"]);
-    for (name, stage) in
-        [("before", Some(&plan.before)), ("during", plan.during.as_ref()), ("after", Some(&plan.after))]
+    for (name, stage) in [("before", Some(plan.before)), ("during", plan.during), ("after", Some(plan.after))]
     {
         let Some(Tolerance { voters, quorum, failures, answering }) = stage else { continue };
-        let numbers = [voters, quorum, failures, answering].map(ToString::to_string);
-        stages.row(std::iter::once(name.to_owned()).chain(numbers));
+        stages.mixed_row(&[&name, &voters, &quorum, &failures, &answering]);
     }
     let outcome = match &plan.refused {
         Some(refused) => format!("would be refused: {refused}"),

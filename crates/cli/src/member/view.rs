@@ -1,62 +1,36 @@
 //! The members of a cluster, from the answers of its servers.
 
-use std::time::Duration;
-
 use atomix::admin::Configuration;
-use atomix::{Error, Member, Status};
+use atomix::{Member, Status};
 
-use crate::exit::{Exit, Failure};
-use crate::status::{self, Answer, answered};
-
-/// Longest wait for the answer of a server.
-pub(super) const LOOK: Duration = Duration::from_secs(2);
+use crate::status::{Answer, answered};
 
 /// The answers of the servers at one moment.
 #[derive(Clone, Debug)]
 pub(super) struct View {
     pub(super) answers: Vec<Answer>,
     /// The answer of the leader. Without a leader, the answer with the newest configuration.
-    believed: Status,
+    pub(super) status: Status,
     /// Index and members of that answer.
     pub(super) configuration: Configuration,
 }
 
 impl View {
-    /// Queries servers, and all members that they know. `listed` are the servers in `--cluster`: they must belong to one cluster.
-    pub(super) async fn of(servers: &[String], listed: &[String], within: Duration) -> Result<Self, Failure> {
-        let answers = status::query_all(servers, within.min(LOOK)).await?;
-        if let Some(different) = status::different_clusters(listed, &answers) {
-            return Err(Error::from(different).into());
-        }
-        View::from(answers).ok_or_else(|| {
-            let advice = "check --cluster, or form the cluster first";
-            let reason = format!("no member of a cluster answered (tried {}); {advice}", servers.join(", "));
-            Failure::new(Exit::Unreachable, reason)
-        })
-    }
-
+    /// Returns `None` if no member of a cluster has answered.
     pub(super) fn from(answers: Vec<Answer>) -> Option<Self> {
         let members =
             answered(&answers).filter(|status| status.cluster.is_some() && !status.members.is_empty());
         // Of two leaders, the one with the newer term is right.
         let rank = |status: &&Status| (leads(status), status.term, status.configuration_index);
-        let believed = members.max_by_key(rank)?.clone();
-        let (index, members) = (believed.configuration_index, believed.members.clone());
-        Some(View {
-            answers,
-            believed,
-            configuration: Configuration { index, members, ..Configuration::default() },
-        })
+        let status = members.max_by_key(rank)?.clone();
+        let (index, members) = (status.configuration_index, status.members.clone());
+        let configuration = Configuration { index, members, ..Configuration::default() };
+        Some(View { answers, status, configuration })
     }
 
     /// Returns the status of the leader, if it has answered.
     pub(super) fn leader(&self) -> Option<&Status> {
-        leads(&self.believed).then_some(&self.believed)
-    }
-
-    /// Returns the status that has the members.
-    pub(super) fn status(&self) -> &Status {
-        &self.believed
+        leads(&self.status).then_some(&self.status)
     }
 
     /// Returns the status of a member. A server with another data directory at its address is not that member.

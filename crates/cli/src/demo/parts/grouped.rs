@@ -4,101 +4,67 @@ use std::collections::BTreeMap;
 
 use rustix::process::Signal;
 
-use super::super::Stage;
-use super::super::member::Event;
-use super::super::process::Process;
-use crate::exit::Failure;
+use crate::demo::member::Event;
+use crate::demo::process::Process;
+use crate::demo::stage::Stage;
+use crate::exit::Result;
 
 /// Each member has this many answers of each other member before the next event.
 const ANSWERS: u64 = 20;
 /// The members.
 const IDS: [&str; 3] = ["ada", "bob", "eve"];
 
-/// A member, and its events so far.
-struct Member {
-    id: &'static str,
-    process: Process<Event>,
-    events: Vec<Event>,
-}
-
-impl Member {
-    /// Waits for this many more events that are wanted.
-    async fn reports(&mut self, times: u64, is_wanted: impl Fn(&Event) -> bool) -> Result<(), Failure> {
-        let mut count = 0;
-        while count < times {
-            let (_, event) = self.process.next().await?;
-            count += u64::from(is_wanted(&event));
-            self.events.push(event);
-        }
-        Ok(())
-    }
-
-    /// Waits for more answers of another member.
-    async fn is_answered_by(&mut self, other: &str) -> Result<(), Failure> {
-        self.reports(ANSWERS, |event| matches!(event, Event::Answered(member, _) if member == other)).await
-    }
-}
-
-pub(super) async fn run(stage: &mut Stage) -> Result<(), Failure> {
-    stage.report.part("(h) three members of a group run tasks for each other, and one is killed");
-    let servers = stage.cluster.addresses().join(",");
-    let start = |id| {
-        let arguments = ["demo-member", "--id", id, "--cluster", &servers];
-        let process = Process::start(&stage.executable, "a member", &arguments)?;
-        Ok(Member { id, process, events: Vec::new() })
-    };
-    let mut members = IDS.into_iter().map(start).collect::<Result<Vec<Member>, Failure>>()?;
-    for member in &mut members {
-        let id = member.id;
-        for other in IDS.into_iter().filter(|other| *other != id) {
-            member.is_answered_by(other).await?;
+/// Waits until each member has more answers of each other member.
+async fn all_answered(members: &mut BTreeMap<&str, Process<Event>>) -> Result {
+    let ids: Vec<&str> = members.keys().copied().collect();
+    for (id, member) in members {
+        for other in ids.iter().filter(|other| *other != id) {
+            member.reports(ANSWERS, |event| matches!(event, Event::Answered(by, _) if by == *other)).await?;
         }
     }
-    stage.report.step("each member has run tasks of both others");
-    let killed = members.remove(1);
-    killed.process.signal(Signal::KILL)?;
-    for member in &mut members {
-        member.reports(1, |event| *event == Event::Left(killed.id.into())).await?;
+    Ok(())
+}
+
+pub(super) async fn run(stage: &mut Stage) -> Result {
+    stage.part("(h) three members of a group run tasks for each other, and one is killed");
+    let start = |id| Ok((id, Process::start(stage, "a member", &["demo-member", "--id", id])?));
+    let mut members = IDS.into_iter().map(start).collect::<Result<_>>()?;
+    all_answered(&mut members).await?;
+    stage.step("each member has run tasks of both others");
+    let killed = IDS[1];
+    members.remove(killed).expect("a member").signal(Signal::KILL)?;
+    for member in members.values_mut() {
+        member.reports(1, |event| event == Event::Left(killed.into())).await?;
     }
-    stage.report.step("one was killed, and the others have noticed that it has left");
-    let [first, second] = &mut members[..] else { unreachable!("two members are left") };
-    first.is_answered_by(second.id).await?;
-    second.is_answered_by(first.id).await?;
-    stage.report.step("they go on to run tasks for each other");
+    stage.step("one was killed, and the others have noticed that it has left");
+    all_answered(&mut members).await?;
+    stage.step("they go on to run tasks for each other");
     let mut events = BTreeMap::new();
-    for member in members {
-        let rest = member.process.finish().await?;
-        events.insert(member.id, [member.events, rest].concat());
+    for (id, member) in members {
+        events.insert(id, member.finish().await?);
     }
     let (answered, wrong) = count(&events);
-    stage.report.check(
-        "each task that was answered ran once, and none ran twice",
-        format!("{answered} answered, {wrong} of them ran more or less than once"),
-        answered > 2 * ANSWERS && wrong == 0,
-    );
+    let measured = format!("{answered} answered, {wrong} of them ran more or less than once");
+    let held = answered > 2 * ANSWERS && wrong == 0;
+    stage.check("each task that was answered ran once, and none ran twice", &measured, held);
     Ok(())
 }
 
 /// Returns how many tasks these members answered each other, and how many tasks ran twice, or were answered without a run.
 fn count(events: &BTreeMap<&str, Vec<Event>>) -> (u64, u64) {
-    let all = || events.iter().flat_map(|(member, events)| events.iter().map(|event| (*member, event)));
-    let mut runs: BTreeMap<(&str, &str, u64), u64> = BTreeMap::new();
-    for (member, event) in all() {
-        if let Event::Ran(caller, number) = event {
-            *runs.entry((caller, member, *number)).or_default() += 1;
+    // A task is its caller, the member that runs it, and its number.
+    let (mut runs, mut answered) = (BTreeMap::<(&str, &str, u64), u64>::new(), Vec::new());
+    for (member, event) in events.iter().flat_map(|(id, events)| events.iter().map(|event| (*id, event))) {
+        match event {
+            Event::Ran(caller, number) => *runs.entry((caller, member, *number)).or_default() += 1,
+            Event::Answered(by, number) => answered.push((member, by.as_str(), *number)),
+            _ => {}
         }
     }
-    let mut wrong = runs.values().filter(|runs| **runs > 1).count() as u64;
-    let mut answered = 0;
-    for (caller, event) in all() {
-        if let Event::Answered(member, number) = event
-            && events.contains_key(member.as_str())
-        {
-            answered += 1;
-            wrong += u64::from(!runs.contains_key(&(caller, member.as_str(), *number)));
-        }
-    }
-    (answered, wrong)
+    answered.retain(|(_, by, _)| events.contains_key(by));
+    let twice = runs.values().filter(|runs| **runs > 1).count();
+    let never = answered.iter().filter(|task| !runs.contains_key(task)).count();
+    (answered.len() as u64, (twice + never) as u64)
 }
 
 #[cfg(test)]

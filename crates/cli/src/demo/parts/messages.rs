@@ -1,18 +1,14 @@
 //! (i) Three clients publish messages to a topic, and send requests over a message bus. The requests go on while no server runs.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use atomix::{DistributedMessageBus, DistributedTopic};
+use atomix::{Atomix, DistributedMessageBus, DistributedTopic};
 use rustix::process::Signal;
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::super::{Stage, WAIT};
-use crate::args::Cluster;
-use crate::cluster::until;
-use crate::exit::Failure;
-use crate::session::{self, TIMEOUT};
+use crate::demo::stage::Stage;
+use crate::demo::tasks::{Log, Tasks};
+use crate::exit::Result;
 
 /// The clients.
 const IDS: [&str; 3] = ["ada", "bob", "eve"];
@@ -23,90 +19,60 @@ const GREET: &str = "greet";
 /// Time between two messages, and between two requests.
 const PACE: Duration = Duration::from_millis(20);
 
-/// Everything that a client has received.
-#[derive(Default)]
+/// A message or an answer that a client has received.
 struct Received {
-    /// Messages of the topic in their order: publisher and number.
-    messages: Vec<(String, u64)>,
-    /// The client that answered, for each request. `None` if there was no answer.
-    answers: Vec<Option<String>>,
+    client: &'static str,
+    /// The client that published or answered. `None` if a request had no answer.
+    from: Option<String>,
+    /// Number of the message. `None` for an answer.
+    message: Option<u64>,
 }
 
-type Shared = Arc<Mutex<Received>>;
-
-fn lock(received: &Shared) -> MutexGuard<'_, Received> {
-    received.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Counts the messages or answers that each client has from each client.
-fn count(clients: &[Shared], of: fn(&Received, &str) -> usize) -> Vec<usize> {
-    clients.iter().flat_map(|client| IDS.map(|id| of(&lock(client), id))).collect()
-}
-
-fn messages(received: &Received, id: &str) -> usize {
-    received.messages.iter().filter(|(from, _)| from == id).count()
-}
-
-fn answers(received: &Received, id: &str) -> usize {
-    received.answers.iter().filter(|by| by.as_deref() == Some(id)).count()
-}
-
-/// Waits until each client has more messages or answers from each client.
-async fn more(
-    clients: &[Shared],
-    tasks: &mut JoinSet<Result<(), Failure>>,
-    of: fn(&Received, &str) -> usize,
-) -> Result<(), Failure> {
-    let before = count(clients, of);
-    let are_there = async || {
-        let now = count(clients, of);
-        before.iter().zip(now).all(|(before, now)| now >= before + ANSWERS).then_some(())
+/// Waits until each client has more of the wanted messages or answers from each client.
+async fn more(clients: &mut Tasks<Received>, is_wanted: fn(&&Received) -> bool) -> Result {
+    let are_enough = |new: &[Received]| {
+        let wanted = |client| new.iter().filter(is_wanted).filter(move |got| got.client == client);
+        let count = |client, from| wanted(client).filter(|got| got.from.as_deref() == Some(from)).count();
+        IDS.into_iter().all(|client| IDS.into_iter().all(|from| count(client, from) >= ANSWERS))
     };
-    tokio::select! {
-        result = until("messages and answers", WAIT, are_there) => result,
-        Some(Ok(Err(failure))) = tasks.join_next() => Err(failure),
-    }
+    clients.wait_for("messages and answers", are_enough).await
 }
 
-pub(super) async fn run(stage: &mut Stage) -> Result<(), Failure> {
-    stage
-        .report
-        .part("(i) three clients publish to a topic, and send each other requests over a message bus");
-    let (clients, mut tasks) = (IDS.map(|_| Shared::default()), JoinSet::new());
-    for (id, received) in IDS.into_iter().zip(&clients) {
-        tasks.spawn(talk(id, stage.servers(), received.clone()));
+pub(super) async fn run(stage: &mut Stage) -> Result {
+    stage.part("(i) three clients publish to a topic, and send each other requests over a message bus");
+    let mut clients = Tasks::new();
+    for id in IDS {
+        clients.running.spawn(talk(id, stage.connect().await?, clients.log.clone()));
     }
-    more(&clients, &mut tasks, answers).await?;
-    stage.report.step("each has answers from all");
-    let known = clients.each_ref().map(|client| lock(client).answers.len());
+    more(&mut clients, |got| got.message.is_none()).await?;
+    stage.step("each has answers from all");
+    let known = clients.log.borrow().len();
     signal_all(stage, Signal::STOP)?;
-    let answered = more(&clients, &mut tasks, answers).await;
+    let answered = more(&mut clients, |got| got.message.is_none()).await;
     signal_all(stage, Signal::CONT)?;
     answered?;
-    stage.report.step("all servers were frozen, and the requests went on");
-    more(&clients, &mut tasks, messages).await?;
-    let unanswered = |(client, known): (&Shared, usize)| {
-        lock(client).answers[known..].iter().filter(|answer| answer.is_none()).count()
-    };
-    let unanswered: usize = clients.iter().zip(known).map(unanswered).sum();
-    stage.report.check("each request was answered", format!("{unanswered} had no answer"), unanswered == 0);
-    let delivered = clients.each_ref().map(|client| lock(client).messages.clone());
-    let same = delivered[1..].iter().map(|other| in_common(&delivered[0], other)).min().flatten();
-    stage.report.check(
-        "all have got the same messages, in the same order",
-        same.map_or("they differ".into(), |same| format!("{same} messages")),
-        same.is_some_and(|same| same > ANSWERS),
-    );
+    stage.step("all servers were frozen, and the requests went on");
+    more(&mut clients, |got| got.message.is_some()).await?;
+    let received = clients.log.send_replace(Vec::new());
+    let unanswered = received[known..].iter().filter(|got| got.from.is_none()).count();
+    stage.check("each request was answered", &format!("{unanswered} had no answer"), unanswered == 0);
+    let [first, others @ ..] = IDS.map(|id| {
+        let own = received.iter().filter(|got| got.client == id);
+        own.filter_map(|got| Some((&got.from, got.message?))).collect::<Vec<_>>()
+    });
+    let same = others.iter().map(|other| in_common(&first, other)).min().flatten();
+    let measured = same.map_or("they differ".into(), |same| format!("{same} messages"));
+    stage.check("all have got the same messages, in the same order", &measured, same > Some(ANSWERS));
     Ok(())
 }
 
-fn signal_all(stage: &Stage, signal: Signal) -> Result<(), Failure> {
+fn signal_all(stage: &Stage, signal: Signal) -> Result {
     (0..stage.cluster.size()).try_for_each(|server| Ok(stage.cluster.signal(server, signal)?))
 }
 
 /// Publishes, receives, answers and sends requests until a call fails.
-async fn talk(id: &str, servers: Cluster, received: Shared) -> Result<(), Failure> {
-    let atomix = session::connect(&servers, TIMEOUT, false).await?;
+async fn talk(id: &'static str, atomix: Atomix, log: Log<Received>) -> Result {
+    let record = |from, message| log.send_modify(|log| log.push(Received { client: id, from, message }));
     let topic: DistributedTopic<(String, u64)> = atomix.topic("/demo/news").await?;
     let bus: DistributedMessageBus = atomix.bus("/demo/bus").await?;
     bus.open("127.0.0.1:0").await?;
@@ -121,8 +87,8 @@ async fn talk(id: &str, servers: Cluster, received: Shared) -> Result<(), Failur
     };
     let receive = async {
         loop {
-            let message = messages.next().await?;
-            lock(&received).messages.push(message);
+            let (from, number) = messages.next().await?;
+            record(Some(from), Some(number));
         }
     };
     let answer = async {
@@ -132,8 +98,7 @@ async fn talk(id: &str, servers: Cluster, received: Shared) -> Result<(), Failur
     };
     let request = async {
         loop {
-            let answer = bus.producer(GREET).send(&()).await.ok();
-            lock(&received).answers.push(answer);
+            record(bus.producer(GREET).send(&()).await.ok(), None);
             sleep(PACE).await;
         }
     };

@@ -1,20 +1,16 @@
 //! (g) A client watches a map while the leader is killed.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Instant;
 
 use atomix::{DistributedMap, MapChange, MapStream};
-use tokio::task::JoinHandle;
-use tokio::time::timeout;
 
-use super::super::report::milliseconds;
-use super::super::writer::{Log, Outcome, Writer};
-use super::super::{Stage, WAIT, longest_pause};
-use super::kill_leader;
-use crate::cluster::late;
-use crate::exit::Failure;
-use crate::session::{self, TIMEOUT};
+use crate::cluster::in_time;
+use crate::demo::stage::{Stage, WAIT, milliseconds};
+use crate::demo::tasks::{Log, Tasks};
+use crate::demo::writer::{Outcome, longest_pause, record, split};
+use crate::exit::Result;
+use crate::session;
 
 /// The map.
 const WATCHED: &str = "/demo/watched";
@@ -28,60 +24,50 @@ const BEGIN: u64 = 0;
 type Map = DistributedMap<String, u64>;
 type Change = MapChange<String, u64>;
 
-pub(super) async fn run(stage: &mut Stage) -> Result<(), Failure> {
-    stage.report.part("(g) a map is watched while the leader is killed under writes, one after another");
-    let watching = session::connect(&stage.servers(), TIMEOUT, false).await?;
+pub(super) async fn run(stage: &mut Stage) -> Result {
+    stage.part("(g) a map is watched while the leader is killed under writes, one after another");
+    let (watching, writing) = (stage.connect().await?, stage.connect().await?);
     let map: Map = watching.map(WATCHED).await?;
     map.put(KEY, &BEGIN).await?;
-    let watcher: JoinHandle<_> = tokio::spawn(watch(map.watch().await?));
-    stage.report.step("a client watches the map");
-    let mut writer = Writer::connect(&stage.servers()).await?;
-    let written: Map = writer.atomix.map(WATCHED).await?;
-    writer.spawn(|log| write(log, written));
+    let watcher = tokio::spawn(watch(map.watch().await?));
+    stage.step("a client watches the map");
+    let mut writer = Tasks::new();
+    writer.running.spawn(write(writer.log.clone(), writing.map(WATCHED).await?));
     writer.more(STRETCH).await?;
-    let kill = kill_leader(stage, &mut writer, STRETCH).await?;
+    let kill = writer.kill_leader(stage, STRETCH).await?;
     writer.more(STRETCH).await?;
-    let (writes, _) = writer.finish().await?;
+    let writes = writer.finish().await?;
+    session::close(&writing, WAIT).await;
     // The watch ends with this change, behind all others.
     map.remove(KEY).await?;
-    let seen = timeout(WAIT, watcher).await.map_err(|_| late("the last change", WAIT))?;
+    let seen = in_time("the last change", WAIT, watcher).await?;
     let (times, seen): (Vec<Instant>, Vec<Change>) = seen.expect("it does not panic")?.into_iter().unzip();
     session::close(&watching, WAIT).await;
-    let verdict = Verdict::of(&writes, &seen);
-    stage.report.step(&format!("the writer has finished: {} writes", writes.len()));
+    stage.step(&format!("the writer has finished: {} writes", writes.len()));
     let pause = longest_pause(&times, kill.at..);
-    stage.report.check(
-        "changes were seen after the kill",
-        pause.map_or_else(|| "none".to_owned(), |pause| format!("longest pause {}", milliseconds(pause))),
-        pause.is_some(),
-    );
-    let Verdict { acknowledged, unknown, missing, repeated, disordered, strange } = verdict;
-    stage.report.check(
-        "the watcher saw every acknowledged change",
-        format!("{} of {acknowledged}, {unknown} unknown, {strange} strange", acknowledged - missing),
-        missing == 0 && strange == 0 && acknowledged > 0,
-    );
-    stage.report.check(
-        "each of them exactly once, in order",
-        format!("{repeated} repeated, {disordered} out of order"),
-        repeated == 0 && disordered == 0,
-    );
+    let measured = pause.map_or("none".into(), |pause| format!("longest pause {}", milliseconds(pause)));
+    stage.check("changes were seen after the kill", &measured, pause.is_some());
+    let Verdict { acknowledged, unknown, missing, repeated, disordered, strange } =
+        Verdict::of(&writes, &seen);
+    let measured =
+        format!("{} of {acknowledged}, {unknown} unknown, {strange} strange", acknowledged - missing);
+    let held = missing == 0 && strange == 0 && acknowledged > 0;
+    stage.check("the watcher saw every acknowledged change", &measured, held);
+    let measured = format!("{repeated} repeated, {disordered} out of order");
+    stage.check("each of them exactly once, in order", &measured, repeated == 0 && disordered == 0);
     Ok(())
 }
 
 /// Writes the numbers from one, each after the previous one has ended.
-async fn write(log: Arc<Log<u64>>, map: Map) -> Result<(), Failure> {
-    for number in 1.. {
-        if log.is_stopped() {
-            break;
-        }
-        log.record(number, map.put(KEY, &number).await.map(drop).map_err(Failure::from))?;
+async fn write(log: Log<Outcome<u64>>, map: Map) -> Result {
+    for number in (1..).take_while(|_| !log.is_closed()) {
+        record(&log, number, map.put(KEY, &number).await)?;
     }
     Ok(())
 }
 
 /// Collects changes and their times until the key is removed.
-async fn watch(mut changes: MapStream<String, u64>) -> Result<Vec<(Instant, Change)>, Failure> {
+async fn watch(mut changes: MapStream<String, u64>) -> Result<Vec<(Instant, Change)>> {
     let mut seen = Vec::new();
     loop {
         match changes.next().await? {
@@ -108,11 +94,7 @@ struct Verdict {
 
 impl Verdict {
     fn of(writes: &[Outcome<u64>], seen: &[Change]) -> Self {
-        let written = |is_acknowledged: bool| -> BTreeSet<u64> {
-            let writes = writes.iter().filter(|outcome| outcome.is_acknowledged == is_acknowledged);
-            writes.map(|outcome| outcome.write).collect()
-        };
-        let (acknowledged, unknown) = (written(true), written(false));
+        let [acknowledged, unknown] = split(writes).map(|writes| BTreeSet::from_iter(writes.copied()));
         let (mut number, mut version, mut verdict) = (BEGIN, None, Verdict::default());
         let mut distinct = BTreeSet::new();
         for change in seen {
