@@ -73,6 +73,7 @@ pub(crate) fn restore(source: &Path, data_dir: &Path, register: impl FnOnce(Regi
         "{directory}: a new cluster with the state through entry {last}; what only other servers had is missing"
     );
     say!("start it with: atomix serve --listen HOST:PORT --bootstrap HOST:PORT --data-dir {directory}");
+    say!("restore on no other machine: start the other servers with empty directories and --join");
     Ok(())
 }
 

@@ -47,9 +47,7 @@ pub(crate) async fn run(args: Map) -> Result {
             let shown = |(key, value): &(Any, Any)| (shown(key, json), shown(value, json));
             let mut lines: Vec<_> = entries.await?.iter().map(shown).collect();
             lines.sort();
-            for (key, value) in lines {
-                if json { say!(r#"{{"key":{key},"value":{value}}}"#) } else { say!("{key}\t{value}") }
-            }
+            lines.iter().for_each(|(key, value)| print_pair(key, value, json));
             Ok(())
         }
         Map::Watch { look: Look { at, json }, key, current, json_key } => {
@@ -91,6 +89,11 @@ fn line(change: &MapChange<Any, Any>, is_json: bool) -> String {
     }
     let fields = [key, old, new].map(|value| value.map_or_else(String::new, |value| field(value, false)));
     format!("{kind}\t{}\t{version}", fields.join("\t"))
+}
+
+/// Prints one line of a list.
+pub(crate) fn print_pair(key: &str, value: &str, json: bool) {
+    if json { say!(r#"{{"key":{key},"value":{value}}}"#) } else { say!("{key}\t{value}") }
 }
 
 #[cfg(test)]

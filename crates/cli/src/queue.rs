@@ -5,10 +5,13 @@ use atomix::collections::{DistributedQueue, DistributedTaskQueue};
 use atomix::resource::encoding::Any;
 use atomix::{Atomix, Index};
 
-use crate::args::{Look, Queue, TaskAt, Tasks, ValueAt};
+use crate::args::{Look, Queue, TaskAt, TaskSettings, Tasks, ValueAt};
 use crate::exit::{Exit, Result, bail, ensure, say};
 use crate::text::{field, print_values, read, shown};
 use crate::{job, session};
+
+/// Longest task that a command can get. Linux limits a variable and its name to 128 KiB.
+const TASK_BYTES: usize = 131_000;
 
 type AnyQueue = DistributedQueue<Any>;
 type AnyTasks = DistributedTaskQueue<Any>;
@@ -22,8 +25,13 @@ pub(crate) async fn run(args: Queue) -> Result {
         }
         Queue::Pop(look) => item(&look, async |queue| Ok(queue.pop().await?)).await,
         Queue::Peek(look) => item(&look, async |queue| Ok(queue.peek().await?)).await,
-        Queue::Status(Look { at, .. }) => {
+        Queue::Status(Look { at, json }) => {
             match at.find(async |queue: AnyQueue| Ok(Some(queue.inspect().await?))).await? {
+                found if json => {
+                    let [ready, in_hand, dead] =
+                        found.map_or([0; 3], |found| [found.ready, found.in_hand, found.dead]);
+                    say!(r#"{{"ready":{ready},"in_hand":{in_hand},"dead":{dead}}}"#);
+                }
                 Some(found) => say!("{} ready, {} in hand, {} dead", found.ready, found.in_hand, found.dead),
                 None => say!("unused"),
             }
@@ -54,8 +62,9 @@ async fn item(
 /// Runs `atomix tasks`. Returns the exit code.
 pub(crate) async fn run_tasks(args: Tasks) -> Result<u8> {
     match args {
-        Tasks::Run { at, patience, job } => {
+        Tasks::Run { at, patience, settings, job } => {
             let request = async |atomix: &Atomix| {
+                let _configured = open(atomix, &at.path, &settings).await?;
                 let queue: AnyQueue = atomix.get(&at.path).await?;
                 let taken = match patience.limit() {
                     Some(limit) => queue.take_for(limit).await?,
@@ -63,20 +72,20 @@ pub(crate) async fn run_tasks(args: Tasks) -> Result<u8> {
                 };
                 let Some(task) = taken else { bail!("{} has no task", at.path) };
                 let (text, attempt) = (shown(&task, false), task.attempts().to_string());
+                if text.len() > TASK_BYTES || text.contains('\0') {
+                    task.fail().await?;
+                    let cause = format!("it has more than {TASK_BYTES} bytes, or a zero byte");
+                    let advice = "unless `atomix tasks dead` lists it now, remove it with `atomix queue pop`";
+                    bail!("the first task of {} does not fit into ATOMIX_TASK: {cause}; {advice}", at.path);
+                }
                 Ok((task, vec![("ATOMIX_TASK", Some(text)), ("ATOMIX_TASK_ATTEMPT", Some(attempt))]))
             };
             return job::run(&at, &job, request).await;
         }
-        Tasks::Submit { value: ValueAt { at, value, json }, outcome, attempts, patience } => {
+        Tasks::Submit { value: ValueAt { at, value, json }, outcome, settings } => {
             let task = read(value.as_deref(), None, json)?;
-            let settings = QueueSettings::default();
-            let settings = attempts.map_or(settings, |attempts| settings.attempts(attempts));
-            let settings = patience.map_or(settings, |patience| settings.patience(patience));
             session::with(&at.cluster, async |atomix| {
-                let tasks: AnyTasks = match (attempts, patience) {
-                    (None, None) => atomix.get(&at.path).await?,
-                    _ => atomix.task_queue(&at.path, settings).await?,
-                };
+                let tasks = open(atomix, &at.path, &settings).await?;
                 if !outcome {
                     return Ok(tasks.submit(&task).await?);
                 }
@@ -98,6 +107,14 @@ pub(crate) async fn run_tasks(args: Tasks) -> Result<u8> {
     Ok(Exit::Ok as u8)
 }
 
+/// Opens a task queue. Without settings, it accepts those that the queue has.
+async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> Result<AnyTasks> {
+    let none = QueueSettings::default();
+    let settings = given.attempts.map_or(none, |attempts| none.attempts(attempts));
+    let settings = given.patience.map_or(settings, |patience| settings.patience(patience));
+    Ok(if settings == none { atomix.get(path).await? } else { atomix.task_queue(path, settings).await? })
+}
+
 async fn print_dead(tasks: AnyTasks, json: bool) -> Result {
     for dead in tasks.dead().await? {
         let reason = match dead.returned {
@@ -107,7 +124,12 @@ async fn print_dead(tasks: AnyTasks, json: bool) -> Result {
             Some(Returned::TooSlow) => "too slow",
             _ => "unreadable",
         };
-        say!("{}\t{}\t{reason}\t{}", dead.id, dead.attempts, field(&dead.task?, json));
+        let (id, attempts, task) = (dead.id, dead.attempts, field(&dead.task?, json));
+        if json {
+            say!(r#"{{"id":{id},"attempts":{attempts},"reason":"{reason}","task":{task}}}"#);
+        } else {
+            say!("{id}\t{attempts}\t{reason}\t{task}");
+        }
     }
     Ok(())
 }

@@ -80,7 +80,7 @@ pub(crate) async fn run_multimap(args: MultiMap) -> Result {
                 let mut pairs = map.pairs();
                 while let Some(pair) = pairs.next().await {
                     let (key, value) = pair?;
-                    say!("{}\t{}", shown(&key, json), shown(&value, json));
+                    map::print_pair(&shown(&key, json), &shown(&value, json), json);
                 }
                 Ok(())
             })

@@ -1,5 +1,6 @@
 //! A backup, and new clusters out of what is left of old ones.
 
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -35,38 +36,41 @@ async fn a_backup_under_load_has_all_that_was_acknowledged_before() {
     let addresses = cluster.addresses();
     let client = Atomix::builder().operation_timeout(Duration::from_secs(3));
     let client = client.connect(addresses.clone()).await.expect("a session");
-    let map: DistributedMap<String, u64> = client.map("/m").await.expect("a map");
+    let map: DistributedMap<u64, u64> = client.map("/m").await.expect("a map");
+    let (progress, mut acknowledged) = tokio::sync::watch::channel(0);
     let load = tokio::spawn(async move {
         for number in 0.. {
-            if map.put(&format!("key {number}"), &number).await.is_err() {
-                return;
-            }
+            while map.put(&number, &number).await.is_err() {}
+            progress.send_replace(number);
         }
     });
-    let (place, mut lasts) = (tempfile::tempdir().expect("a directory"), Vec::new());
+    let (place, mut before) = (tempfile::tempdir().expect("a directory"), 0);
     let file = place.path().join("backup");
+    // The second backup replaces the first.
     for asked in [leader, (leader + 1) % 3] {
-        tokio::time::sleep(Duration::from_millis(300)).await;
-        run(&["map", "put", "/mark", "key", &asked.to_string(), "--cluster", &addresses[asked]])
-            .await
-            .check(0, &[]);
-        // The second one replaces the first.
+        before = *acknowledged.wait_for(|number| *number > before + 100).await.expect("writes go on");
         run(&["backup", text(&file), "--cluster", &addresses[asked]]).await.check(0, &[]);
-        lasts.push(asked);
     }
-    let last = token(&addresses.join(",")).await;
+    let mut last = token(&addresses.join(",")).await;
     load.abort();
-    cluster.kill(0).await.expect("killed");
-    cluster.kill(1).await.expect("killed");
-    cluster.kill(2).await.expect("killed");
+    for server in 0..3 {
+        cluster.kill(server).await.expect("killed");
+    }
 
-    // The new server has the address of an old one, to which the client goes back.
-    let directory = place.path().join("new");
-    run(&["restore", text(&file), "--data-dir", text(&directory)]).await.check(0, &[]);
-    let _server = serve(&addresses[0], &directory);
-    let read = run(&["map", "get", "/mark", "key", "--cluster", &addresses[0]]).await;
-    assert_eq!(read.out.trim(), lasts[1].to_string(), "{read:?}");
-    assert!(token(&addresses[0]).await > last, "the old cluster gave later tokens than the backup knows");
+    // One restore is at a new address. The next is at an old one, to which the old client returns.
+    let mut servers = Vec::new();
+    for address in [&free_addresses(1).expect("a port")[0], &addresses[0]] {
+        let directory = place.path().join(address);
+        run(&["restore", text(&file), "--data-dir", text(&directory)]).await.check(0, &[]);
+        servers.push(serve(address, &directory));
+        let next = token(address).await;
+        assert!(next > last, "an earlier cluster gave token {last}, and this one gives {next}");
+        last = next;
+        let client = Atomix::connect([address.as_str()]).await.expect("a session");
+        let map: DistributedMap<u64, u64> = client.map("/m").await.expect("a map");
+        let found = map.range(..=before).all().await.expect("entries");
+        assert_eq!(found, Vec::from_iter((0..=before).zip(0..)));
+    }
     let map = tokio::time::timeout(WAIT, client.map::<String, u64>("/m")).await.expect("an answer");
     assert!(map.is_err(), "a client of the old cluster is refused");
     cluster.stop().await.expect("stopped");
@@ -86,6 +90,8 @@ async fn others_join_what_was_restored_from_a_survivor() {
     for server in 0..3 {
         cluster.kill(server).await.expect("killed");
     }
+    // This damage loses nothing.
+    std::fs::write(Path::new(&survivor).join("manifest-0"), "damaged").expect("written");
     run(&restore).await.check(0, &[]);
     run(&restore).await.check(2, &["is there already"]);
     let addresses = free_addresses(2).expect("ports");
@@ -107,6 +113,13 @@ async fn what_is_no_whole_backup_is_refused_by_name() {
     let _server = serve(&address, &place.path().join("data"));
     run(&["map", "put", "/m", "key", "value", "--cluster", &address]).await.check(0, &[]);
     run(&["backup", text(&file), "--cluster", &address]).await.check(0, &[]);
+    assert_eq!(file.metadata().expect("a file").mode() & 0o077, 0, "only the owner reads a backup");
+    let (link, socket) = (place.path().join("link"), place.path().join("socket"));
+    symlink(&file, &link).expect("a link");
+    run(&["backup", text(&link), "--cluster", &address]).await.check(0, &[]);
+    assert!(link.is_symlink());
+    let _socket = std::os::unix::net::UnixListener::bind(&socket).expect("a socket");
+    run(&["backup", text(&socket), "--cluster", &address]).await.check(2, &["not a regular file"]);
     let whole = std::fs::read(&file).expect("a file");
     let mut flipped = whole.clone();
     *flipped.last_mut().expect("bytes") ^= 1;

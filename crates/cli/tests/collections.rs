@@ -124,3 +124,21 @@ async fn queues_and_tasks() {
     submit.ended().await.check(0, &[]);
     cluster.stop().await.expect("stopped");
 }
+
+#[tokio::test]
+async fn a_worker_sets_the_attempts_and_names_a_task_that_it_can_not_pass_on() {
+    let (cluster, all) = cluster(1).await;
+    let worker = start(&["tasks", "run", "/t", "--attempts", "1", "--cluster", &all, "--", "true"]);
+    check(&all, &[(&["tasks", "submit", "/t", r#""a\u0000""#, "--json", "--attempts", "1"], 0, "")]).await;
+    worker.ended().await.check(1, &["does not fit into ATOMIX_TASK", "atomix queue pop"]);
+    let steps: &[(&[&str], i32, &str)] = &[
+        (&["queue", "status", "/t", "--json"], 0, "{\"ready\":0,\"in_hand\":0,\"dead\":1}\n"),
+        (&["multimap", "put", "/m", "k", "v", "--ttl", "1h"], 0, ""),
+        (&["multimap", "list", "/m", "--json"], 0, "{\"key\":\"k\",\"value\":\"v\"}\n"),
+    ];
+    check(&all, steps).await;
+    let dead = run(&["tasks", "dead", "/t", "--json", "--cluster", &all]).await.out;
+    let dead: serde_json::Value = serde_json::from_str(&dead).expect("JSON");
+    assert_eq!([&dead["reason"], &dead["task"]], ["failed", "a\0"]);
+    cluster.stop().await.expect("stopped");
+}

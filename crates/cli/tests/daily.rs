@@ -69,19 +69,24 @@ async fn a_server_listens_at_one_address_and_tells_another() {
 
 #[tokio::test]
 async fn clients_take_no_descriptor_that_the_log_needs() {
-    let place = tempfile::tempdir().expect("a directory");
-    let address = free_addresses(1).expect("a port").remove(0);
-    let more = ["--listen", &address, "--segment-bytes", "4096"];
-    let _server = serve("ulimit -n 64; exec \"$0\" \"$@\" 2>/dev/null", &address, &more, place.path());
-    put(&address).await;
-    let mut idle = Vec::new();
-    for _ in 0..80 {
-        idle.extend(tokio::net::TcpStream::connect(&address).await);
-    }
-    drop(idle);
-    let value = "v".repeat(2_000);
-    for key in 0..20 {
-        let put = ["map", "put", "/m", &key.to_string(), &value, "--cluster", &address];
-        run(&put).await.check(0, &[]);
+    for (limit, connections) in [(64, 80), (128, 160)] {
+        let place = tempfile::tempdir().expect("a directory");
+        let address = free_addresses(1).expect("a port").remove(0);
+        let more = ["--listen", &address, "--segment-bytes", "4096"];
+        let shell = format!("ulimit -n {limit}; exec \"$0\" \"$@\" 2>/dev/null");
+        let _server = serve(&shell, &address, &more, place.path());
+        put(&address).await;
+        let client = atomix::Atomix::connect([address.as_str()]).await.expect("a session");
+        let map = client.map::<u8, String>("/large").await.expect("a map");
+        let mut idle = Vec::new();
+        for _ in 0..connections {
+            idle.extend(tokio::net::TcpStream::connect(&address).await);
+        }
+        // Each second write needs a new segment.
+        for key in 0..20 {
+            map.put(&key, &"v".repeat(2_000)).await.expect("done");
+        }
+        drop(idle);
+        put(&address).await;
     }
 }

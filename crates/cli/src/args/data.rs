@@ -211,7 +211,7 @@ Examples:
 pub(crate) enum Value {
     /// Prints the value; exits with 1 if there is none
     Get(Look),
-    /// Sets the value; prints the previous value, if any
+    /// Sets the value; without --ttl, prints the previous value, if any
     Set {
         #[command(flatten)]
         value: ValueAt,
@@ -282,7 +282,7 @@ pub(crate) enum Queue {
     Peek(Look),
     /// Prints the number of items
     Status(Look),
-    /// Removes all items, except those that a client has taken and not finished
+    /// Removes all items, except dead tasks and those that a client has taken and not finished
     Clear(Look),
     /// Prints every change from now on, one a line: its kind (added, removed), a tab, and the item
     Watch(Look),
@@ -297,20 +297,16 @@ Examples:
 pub(crate) enum Tasks {
     /// Adds a task
     #[command(after_help = "\
-The task is done at least once, or ends as dead. --attempts and --patience are settings of the queue: its first task sets them. Later calls
-leave them out, or repeat the same.")]
+The task is done at least once, or ends as dead. --attempts and --patience are settings of the queue. The call that creates the queue
+sets them, and an empty, unused queue is removed. So give the same ones to each `tasks submit` and `tasks run`.")]
     Submit {
         #[command(flatten)]
         value: ValueAt,
         /// Wait for the task, and print its outcome; exits with 1 if it was not done
         #[arg(long)]
         outcome: bool,
-        /// How many workers get a task before it is dead [default: any number]
-        #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
-        attempts: Option<u32>,
-        /// How long a worker may take before another worker gets the task [default: any time]
-        #[arg(long, value_name = "DURATION", value_parser = duration)]
-        patience: Option<Duration>,
+        #[command(flatten)]
+        settings: TaskSettings,
     },
     /// Waits for a task, and runs a command for it
     #[command(after_help = "\
@@ -325,6 +321,8 @@ exits with 0, the task is done. Otherwise a worker gets it again. All else is as
         #[command(flatten)]
         patience: Patience,
         #[command(flatten)]
+        settings: TaskSettings,
+        #[command(flatten)]
         job: Job,
     },
     /// Prints the dead tasks, whose attempts are used up, one a line: id, attempts, reason of the last return, task
@@ -333,6 +331,17 @@ exits with 0, the task is done. Otherwise a worker gets it again. All else is as
     Revive(TaskAt),
     /// Removes a dead task
     Discard(TaskAt),
+}
+
+/// Settings of a task queue.
+#[derive(Debug, Args)]
+pub(crate) struct TaskSettings {
+    /// How many workers get a task before it is dead [default: any number]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) attempts: Option<u32>,
+    /// How long a worker may take before another worker gets the task [default: any time]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) patience: Option<Duration>,
 }
 
 /// A dead task.

@@ -31,7 +31,7 @@ pub(super) fn addresses(text: &str) -> Result<String, String> {
     Ok(addresses.iter().map(Address::as_str).collect::<Vec<_>>().join(","))
 }
 
-/// Parses `50ms`, `5s` or `2m`.
+/// Parses `50ms`, `5s`, `2m`, `1h` or `7d`.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let number: u64 =
@@ -40,7 +40,9 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
         "ms" => 1,
         "s" => 1_000,
         "m" => 60_000,
-        _ => return Err(format!("`{text}` needs a unit: ms, s or m")),
+        "h" => 3_600_000,
+        "d" => 86_400_000,
+        _ => return Err(format!("`{text}` needs a unit: ms, s, m, h or d")),
     };
     Ok(Duration::from_millis(number.saturating_mul(milliseconds)))
 }
@@ -62,7 +64,8 @@ mod tests {
         assert_eq!(duration("50ms"), Ok(Duration::from_millis(50)));
         assert_eq!(duration("5s"), Ok(Duration::from_secs(5)));
         assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
-        for wrong in ["", "5", "ms", "-5s", "5h", "99999999999999999999s"] {
+        assert_eq!([duration("24h"), duration("1d")], [duration("1440m"), duration("86400s")]);
+        for wrong in ["", "5", "ms", "-5s", "5y", "99999999999999999999s"] {
             assert!(duration(wrong).is_err(), "{wrong}");
         }
     }

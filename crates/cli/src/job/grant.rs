@@ -53,6 +53,6 @@ async fn finish_task(task: Taken<Any>, has_succeeded: bool) -> Result<(), Error>
     if !has_succeeded {
         return Ok(task.fail().await?);
     }
-    let late = "another worker got the task, because the command took too long";
+    let late = "the queue took the task back, because the command took too long";
     if task.done().await? { Ok(()) } else { Err(Error::Refused(late.into())) }
 }
