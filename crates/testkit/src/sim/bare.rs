@@ -5,7 +5,7 @@ use atomix_protocol::change::{Change, ChangeRefused, TransferRefused};
 use atomix_protocol::peer::{PeerMessage, SnapshotMeta};
 use atomix_protocol::{Entry, EntryId, EntryKind, Index, LocalTime, ServerId};
 use atomix_raft::{Input as RaftInput, Output as RaftOutput, Raft};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::ledger::{Chain, chain};
 
@@ -25,14 +25,22 @@ pub(super) enum Emitted {
 /// Raft of one server, with its state machine.
 #[derive(Debug)]
 pub(super) struct Bare {
-    raft: Raft,
-    state: Chain,
+    pub(super) raft: Raft,
+    /// The hash of all applied entries.
+    pub(super) state: Chain,
     /// Proposals that are not committed yet. Invariant: ascending by index.
     proposed: Vec<(EntryId, u64)>,
     /// Reads that wait until their index is applied. The flag is true if only the lease confirms them.
     reads_waiting: Vec<(Vec<u64>, Index, bool)>,
     snapshot_log_bytes: u64,
     padding: usize,
+    snapshots: Snapshots,
+    emitted: Vec<Emitted>,
+}
+
+/// The snapshots that a server takes or receives.
+#[derive(Debug, Default)]
+struct Snapshots {
     last_size: u64,
     taking: Option<EntryId>,
     /// Own snapshot that is being published.
@@ -40,53 +48,24 @@ pub(super) struct Bare {
     /// Chunks that wait for that publication.
     held: Vec<Output>,
     installing: Option<SnapshotMeta>,
-    emitted: Vec<Emitted>,
 }
 
 impl Bare {
     pub(super) fn new(raft: Raft, snapshot: Option<&Bytes>, snapshot_log_bytes: u64, padding: usize) -> Self {
-        Bare {
-            raft,
-            state: snapshot.map_or(0, state_of),
-            proposed: Vec::new(),
-            reads_waiting: Vec::new(),
-            snapshot_log_bytes,
-            padding,
-            last_size: snapshot.map_or(0, |bytes| bytes.len() as u64),
-            taking: None,
-            own: None,
-            held: Vec::new(),
-            installing: None,
-            emitted: Vec::new(),
-        }
+        let (state, last_size) = snapshot.map_or((0, 0), |bytes| (state_of(bytes), bytes.len() as u64));
+        let snapshots = Snapshots { last_size, ..Snapshots::default() };
+        let (proposed, reads_waiting, emitted) = Default::default();
+        Bare { raft, state, proposed, reads_waiting, snapshot_log_bytes, padding, snapshots, emitted }
     }
 
     pub(super) fn raft(&self) -> &Raft {
         &self.raft
     }
 
-    /// The hash of all applied entries.
-    pub(super) fn state(&self) -> Chain {
-        self.state
-    }
-
-    /// Proposes a command with a payload of this size. Returns whether the server accepted it.
-    pub(super) fn propose(&mut self, now: LocalTime, proposal: u64, bytes: usize) -> bool {
-        let mut payload = BytesMut::with_capacity(8 + bytes);
-        payload.put_u64_le(proposal);
-        payload.put_bytes(0, bytes);
-        match self.raft.propose(now, EntryKind::Session, payload.freeze(), None) {
-            Ok(id) => {
-                self.proposed.push((id, proposal));
-                true
-            }
-            Err(_) => false,
-        }
-    }
-
-    /// Starts a linearizable read. Returns whether the server accepted it.
-    pub(super) fn read(&mut self, now: LocalTime, read: u64) -> bool {
-        self.raft.read(now, read).is_ok()
+    /// Proposes a command with a payload of this size.
+    pub(super) fn propose(&mut self, now: LocalTime, proposal: u64, bytes: usize) {
+        let accepted = self.raft.propose(now, EntryKind::Session, padded(proposal, bytes), None);
+        self.proposed.extend(accepted.map(|id| (id, proposal)));
     }
 
     /// Requests a configuration change.
@@ -103,68 +82,46 @@ impl Bare {
         self.raft.transfer(now, to)
     }
 
-    pub(super) fn step(&mut self, now: LocalTime, input: RaftInput) {
+    /// Handles an input that whole servers have too.
+    pub(super) fn answer(&mut self, now: LocalTime, input: Common) {
+        let input = match input {
+            Common::Tick => RaftInput::Tick,
+            Common::Written(token) => RaftInput::Written { token },
+            Common::NotWritten(token, _) => RaftInput::NotWritten { token },
+            Common::Room(room) => RaftInput::Room(room),
+            Common::Fetched { to, from, entries } => RaftInput::Fetched { to, from, entries },
+            Common::ChunkRead { to, last, offset, data } => RaftInput::ChunkRead { to, last, offset, data },
+            Common::ChunkWritten { last, outcome } => RaftInput::ChunkWritten { last, outcome },
+            Common::SnapshotTaken(meta) if self.snapshots.taking == Some(meta.last) => {
+                self.snapshots.own = Some(meta.clone());
+                return self.emit(Output::Publish(meta));
+            }
+            Common::SnapshotTaken(_) => return,
+            Common::Published(last) => return self.published(now, last),
+            Common::SnapshotLoaded(last, bytes) => return self.loaded(now, last, &bytes),
+            // A whole server hands over leadership here. This host only stops writing.
+            Common::DiskFailed(_) => return,
+            other => unreachable!("bare consensus has neither links nor resources, and got {other:?}"),
+        };
         self.raft.step(now, input);
     }
 
-    /// Handles an input that whole servers have too.
-    pub(super) fn answer(&mut self, now: LocalTime, input: Common) {
-        match input {
-            Common::Tick => self.raft.step(now, RaftInput::Tick),
-            Common::Written(token) => self.raft.step(now, RaftInput::Written { token }),
-            Common::Fetched { to, from, entries } => {
-                self.raft.step(now, RaftInput::Fetched { to, from, entries })
-            }
-            Common::ChunkRead { to, last, offset, data } => {
-                self.raft.step(now, RaftInput::ChunkRead { to, last, offset, data });
-            }
-            Common::ChunkWritten { last, outcome } => {
-                self.raft.step(now, RaftInput::ChunkWritten { last, outcome })
-            }
-            Common::SnapshotTaken(meta) => {
-                if self.taking == Some(meta.last) {
-                    self.own = Some(meta.clone());
-                    self.emit(Output::Publish(meta));
-                }
-            }
-            Common::Published(last) => self.published(now, last),
-            Common::SnapshotLoaded(last, bytes) => self.loaded(now, last, &bytes),
-            Common::NotWritten(token, _) => self.raft.step(now, RaftInput::NotWritten { token }),
-            Common::Room(room) => self.raft.step(now, RaftInput::Room(room)),
-            // A whole server hands over leadership here. This host only stops writing.
-            Common::DiskFailed(_) => {}
-            Common::Restored(..)
-            | Common::SnapshotNotTaken(_)
-            | Common::Dialed(_)
-            | Common::Accepted(_)
-            | Common::Frame(..)
-            | Common::Closed(_)
-            | Common::TooLate(_)
-            | Common::BackupRead { .. }
-            | Common::HandOver => {
-                unreachable!("bare consensus has neither links nor resources of its own")
-            }
-        }
-    }
-
     fn published(&mut self, now: LocalTime, last: EntryId) {
-        if let Some(meta) = self.installing.clone().filter(|meta| meta.last == last) {
+        if let Some(meta) = self.snapshots.installing.clone().filter(|meta| meta.last == last) {
             self.emit(Output::LoadSnapshot(meta));
-        } else if let Some(meta) = self.own.take().filter(|meta| meta.last == last) {
-            self.taking = None;
-            self.last_size = meta.size;
+        } else if let Some(meta) = self.snapshots.own.take().filter(|meta| meta.last == last) {
+            self.snapshots.taking = None;
+            self.snapshots.last_size = meta.size;
             self.raft.step(now, RaftInput::SnapshotPublished { meta });
             self.emit(Output::Compact(self.raft.compactable_index()));
-            for chunk in std::mem::take(&mut self.held) {
-                self.emit(chunk);
-            }
+            self.emitted.extend(self.snapshots.held.drain(..).map(Emitted::Common));
         }
     }
 
     fn loaded(&mut self, now: LocalTime, last: EntryId, bytes: &Bytes) {
         self.state = state_of(bytes);
-        self.last_size = bytes.len() as u64;
-        self.installing = None;
+        self.snapshots.last_size = bytes.len() as u64;
+        self.snapshots.installing = None;
         self.proposed.clear();
         self.raft.step(now, RaftInput::Installed { last });
         self.emit(Output::Compact(self.raft.compactable_index()));
@@ -176,55 +133,47 @@ impl Bare {
     }
 
     pub(super) fn drain(&mut self, now: LocalTime) -> Vec<Emitted> {
-        loop {
-            let outputs = self.raft.drain(now);
-            if outputs.is_empty() {
-                break;
-            }
-            for output in outputs {
-                self.carry_out(now, output);
-            }
+        while let outputs = self.raft.drain(now)
+            && !outputs.is_empty()
+        {
+            outputs.into_iter().for_each(|output| self.carry_out(now, output));
         }
         self.begin_snapshot();
         std::mem::take(&mut self.emitted)
     }
 
     fn carry_out(&mut self, now: LocalTime, output: RaftOutput) {
-        match output {
-            RaftOutput::Send { to, message } => self.emitted.push(Emitted::Message(to, message)),
-            RaftOutput::Write { token, batch } => self.emit(Output::Write(token, batch)),
-            RaftOutput::Committed { entries } => self.apply(now, &entries),
+        let output = match output {
+            RaftOutput::Send { to, message } => return self.emitted.push(Emitted::Message(to, message)),
+            RaftOutput::Committed { entries } => return self.apply(now, &entries),
             RaftOutput::ReadsReady { reads, index, lease } => {
                 self.reads_waiting.push((reads, index, lease));
-                self.serve_reads(now);
+                return self.serve_reads(now);
             }
+            RaftOutput::Write { token, batch } => Output::Write(token, batch),
             RaftOutput::RoleChanged { role, term, leader } => {
-                self.emit(Output::Notice(Notice::Role { role, term, leader }));
+                Output::Notice(Notice::Role { role, term, leader })
             }
-            RaftOutput::Fetch { to, from, through, bytes } => {
-                self.emit(Output::Fetch { to, from, through, bytes })
-            }
+            RaftOutput::Fetch { to, from, through, bytes } => Output::Fetch { to, from, through, bytes },
             RaftOutput::ReadChunk { to, meta, offset, bytes } => {
-                self.emit(Output::ReadChunk { to, meta, offset, bytes });
+                Output::ReadChunk { to, meta, offset, bytes }
             }
             RaftOutput::WriteChunk { meta, offset, data, done } => {
                 let chunk = Output::WriteChunk { meta, offset, data, done };
-                if self.own.is_some() {
-                    self.held.push(chunk);
-                } else {
-                    self.taking = None;
-                    self.emit(chunk);
+                if self.snapshots.own.is_some() {
+                    return self.snapshots.held.push(chunk);
                 }
+                self.snapshots.taking = None;
+                chunk
             }
-            RaftOutput::Install { meta } => {
-                self.installing = Some(meta.clone());
-                self.emit(Output::Publish(meta));
-            }
+            RaftOutput::Install { meta } => Output::Publish(self.snapshots.installing.insert(meta).clone()),
+            // Only a whole server reports these to its clients and operators.
             RaftOutput::ReadsFailed { .. }
             | RaftOutput::RoundConfirmed { .. }
             | RaftOutput::ConfigurationCommitted { .. }
-            | RaftOutput::TransferFailed { .. } => {}
-        }
+            | RaftOutput::TransferFailed { .. } => return,
+        };
+        self.emit(output);
     }
 
     fn apply(&mut self, now: LocalTime, entries: &[Entry]) {
@@ -232,11 +181,8 @@ impl Bare {
             self.state = chain(self.state, entry);
             self.raft.applied(entry.id.index);
             let through = self.proposed.iter().take_while(|(id, _)| id.index <= entry.id.index).count();
-            for (id, proposal) in self.proposed.drain(..through) {
-                if id == entry.id {
-                    self.emitted.push(Emitted::Acknowledged(proposal, id));
-                }
-            }
+            let own = self.proposed.drain(..through).filter(|(id, _)| *id == entry.id);
+            self.emitted.extend(own.map(|(id, proposal)| Emitted::Acknowledged(proposal, id)));
         }
         self.serve_reads(now);
     }
@@ -263,18 +209,21 @@ impl Bare {
     }
 
     fn begin_snapshot(&mut self) {
-        let due = self.raft.bytes_since_snapshot() > self.snapshot_log_bytes.max(self.last_size);
-        if due && self.taking.is_none() && self.installing.is_none() && self.raft.may_take_snapshot() {
+        let Snapshots { last_size, taking, installing, .. } = &self.snapshots;
+        let due = self.raft.bytes_since_snapshot() > self.snapshot_log_bytes.max(*last_size);
+        if due && taking.is_none() && installing.is_none() && self.raft.may_take_snapshot() {
             let meta = self.raft.snapshot_point();
-            let mut bytes = BytesMut::with_capacity(8 + self.padding);
-            bytes.put_u64_le(self.state);
-            bytes.put_bytes(0, self.padding);
-            self.taking = Some(meta.last);
-            self.emit(Output::TakeSnapshot(meta, Box::new(bytes.freeze())));
+            self.snapshots.taking = Some(meta.last);
+            self.emit(Output::TakeSnapshot(meta, Box::new(padded(self.state, self.padding))));
         }
     }
 }
 
 fn state_of(snapshot: &Bytes) -> Chain {
     snapshot.get(..8).and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_le_bytes)
+}
+
+/// Encodes a number, followed by zeros.
+fn padded(number: u64, zeros: usize) -> Bytes {
+    [&number.to_le_bytes()[..], &vec![0; zeros]].concat().into()
 }

@@ -4,22 +4,23 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use atomix_coordination::lock::op::Acquire;
 use atomix_protocol::client::Consistency;
-use atomix_protocol::{
-    Address, ClientId, Index, InstanceId, LocalTime, ResourceId, Sequence, SessionId, SessionKey,
-};
+use atomix_protocol::{Address, ClientId, Index, InstanceId, LocalTime, Sequence, SessionId, SessionKey};
+use atomix_resource::{Operation, Session};
 use atomix_session::core::{Core, Input, Options};
 use atomix_session::{SessionEnd, SharedCore};
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::application::{self, Application};
-use super::checker::Broken;
-use super::clock::Clock;
-use super::contender::{Contender, Guard};
-use super::coverage::Coverage;
+use super::checker::Check;
+use super::clock::{Clock, Timer};
+use super::contender::Contender;
+use super::coverage::{Coverage, Mark};
 use super::line::{Line, Shown};
-use super::model::Model;
-use super::operation::{Command, LockCommand, Place};
+use super::model::{Model, SessionRecord};
+use super::operation::{Command, Handle, Place, Purpose};
 use super::random::{Component, Random};
 use super::server::server_at;
 use super::settings::{DRIFT, Role, Settings, Time};
@@ -42,54 +43,26 @@ pub(super) struct Asked {
 #[derive(Clone, Debug)]
 pub(super) struct Submitted {
     pub(super) command: Command,
-    /// The resource that the command is for. `None` for commands that open or delete resources.
-    pub(super) to: Option<(Place, Handle)>,
     /// The last committed index when the client submitted the command.
     pub(super) committed: Index,
 }
 
-/// A resource that a client has open.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Handle {
-    pub(super) instance: InstanceId,
-    pub(super) resource: ResourceId,
-}
-
-/// One client and its users.
-#[derive(Debug)]
-pub(super) struct Client {
-    pub(super) number: usize,
-    pub(super) core: Option<Arc<SharedCore>>,
-    /// The time that the client core and the handles read.
-    pub(super) shown: Arc<Shown>,
-    /// Workloads with real handles in the same session.
-    pub(super) application: Option<Application>,
-    /// The workloads between two sessions, if they continue in the next.
-    survivor: Option<Application>,
-    pub(super) meetings: Arc<Meetings>,
+/// State of a client that ends with its session.
+#[derive(Default)]
+pub(super) struct ClientSession {
+    /// `None` until the session is open.
+    pub(super) id: Option<SessionId>,
+    pub(super) inbox: VecDeque<Input>,
+    pub(super) timer: Timer,
+    pub(super) handles: BTreeMap<Place, Handle>,
     /// The resource of each opened instance.
     pub(super) instances: BTreeMap<InstanceId, Place>,
+    pub(super) commands: BTreeMap<Sequence, Submitted>,
+    pub(super) last_submitted: Sequence,
+    pub(super) queries: BTreeMap<u64, Asked>,
     /// Completed queries.
     pub(super) answered: BTreeSet<u64>,
-    pub(super) clock: Clock,
-    pub(super) epoch: u32,
-    pub(super) paused: u32,
-    pub(super) inbox: VecDeque<Input>,
-    pub(super) timer: Option<Time>,
-    pub(super) spins: u32,
-    /// Whether the users begin new operations.
-    pub(super) active: bool,
-    /// Whether the client has left for good.
-    pub(super) retired: bool,
-    pub(super) contender: Contender,
-    pub(super) watcher: Watcher,
-    /// Writes to the guarded file that have not been sent yet.
-    pub(super) writes: Vec<Guard>,
-    pub(super) session: Option<SessionId>,
-    pub(super) handles: BTreeMap<Place, Handle>,
-    pub(super) opening: BTreeMap<Sequence, Place>,
-    pub(super) commands: BTreeMap<Sequence, Submitted>,
-    pub(super) queries: BTreeMap<u64, Asked>,
+    /// The highest index of a reply, an answer or an event.
     pub(super) observed: Index,
     /// Number of received events.
     pub(super) told: usize,
@@ -98,12 +71,45 @@ pub(super) struct Client {
     pub(super) outlived: bool,
     /// Whether the client had seen a later state than that of the backup.
     pub(super) ahead: bool,
+}
+
+impl ClientSession {
+    /// Records a command that the client core has accepted.
+    pub(super) fn submitted(&mut self, sequence: Sequence, command: Command, model: &mut Model) {
+        model.submitted.extend(self.id.map(|session| ((session, sequence), command.body.clone())));
+        self.last_submitted = self.last_submitted.max(sequence);
+        self.commands.insert(sequence, Submitted { command, committed: model.applied });
+    }
+}
+
+/// One client and its users.
+pub(super) struct Client {
+    pub(super) number: usize,
+    pub(super) core: Option<Arc<SharedCore>>,
+    pub(super) session: ClientSession,
+    pub(super) clock: Clock,
+    /// The time that the client core, the users and the handles read.
+    pub(super) shown: Arc<Shown>,
+    /// Workloads with real handles in the same session.
+    pub(super) application: Option<Application>,
+    /// The workloads between two sessions, if they continue in the next.
+    survivor: Option<Application>,
+    pub(super) epoch: u32,
+    pub(super) paused: u32,
+    /// Whether the users begin new operations.
+    pub(super) active: bool,
+    /// Whether the client has left for good.
+    pub(super) retired: bool,
+    pub(super) contender: Contender,
+    pub(super) watcher: Watcher,
     name: ClientId,
-    renames: bool,
-    reads_from: Option<usize>,
+    /// Whether the client takes a new id at each start.
+    pub(super) renames: bool,
+    /// The server that the client reads from, if it has chosen one.
+    pub(super) reads_from: Option<usize>,
     pub(super) role: Role,
-    pub(super) last_submitted: Sequence,
-    pub(super) written: u64,
+    /// Tag of the last written value.
+    pub(super) tag: u64,
     pub(super) random: Random,
 }
 
@@ -112,6 +118,7 @@ pub(super) struct Shared<'a> {
     pub(super) settings: &'a Settings,
     pub(super) model: &'a mut Model,
     pub(super) coverage: &'a mut Coverage,
+    pub(super) meetings: &'a Arc<Mutex<Meetings>>,
     /// The highest index that any client has learned.
     pub(super) completed: &'a mut Index,
     /// Whether faults still happen.
@@ -119,53 +126,40 @@ pub(super) struct Shared<'a> {
 }
 
 impl Client {
-    pub(super) fn new(
-        seed: u64,
-        number: usize,
-        clock: Clock,
-        settings: &Settings,
-        meetings: &Arc<Meetings>,
-    ) -> Self {
+    pub(super) fn new(seed: u64, number: usize, clock: Clock, settings: &Settings) -> Self {
         let mut random = Random::stream(seed, Component::Client, number as u64);
         let role = settings.demand.role(number);
         Client {
             number,
             core: None,
+            session: ClientSession::default(),
+            clock,
             shown: Arc::default(),
             application: None,
             survivor: None,
-            meetings: meetings.clone(),
-            instances: BTreeMap::new(),
-            answered: BTreeSet::new(),
-            clock,
             epoch: 0,
             paused: 0,
-            inbox: VecDeque::new(),
-            timer: None,
-            spins: 0,
             active: true,
             retired: false,
             contender: Contender::new(seed, number),
-            watcher: Watcher::new(seed, number, role),
-            writes: Vec::new(),
-            session: None,
-            handles: BTreeMap::new(),
-            opening: BTreeMap::new(),
-            commands: BTreeMap::new(),
-            queries: BTreeMap::new(),
-            observed: Index::ZERO,
-            told: 0,
-            deduplicated: 0,
-            outlived: false,
-            ahead: false,
+            watcher: Watcher::new(seed, number, role.slow),
             name: ClientId(random.token()),
             renames: random.chance(0.5),
             reads_from: None,
             role,
-            last_submitted: Sequence::ZERO,
-            written: 0,
+            tag: (number as u64) << 32,
             random,
         }
+    }
+
+    /// Reads from the client core, if the process runs.
+    pub(super) fn ask_core<T>(&self, read: impl FnOnce(&Core) -> T) -> Option<T> {
+        Some(self.core.as_ref()?.with(|core| read(core)))
+    }
+
+    /// The model's record of the client's session.
+    pub(super) fn record<'a>(&self, model: &'a Model) -> Option<&'a SessionRecord> {
+        model.sessions.get(&self.session.id?)
     }
 
     /// Starts the process, or opens its next session.
@@ -206,56 +200,41 @@ impl Client {
             core.abandon();
         }
         (self.application, self.survivor) = (None, None);
-        self.instances.clear();
-        self.answered.clear();
+        self.session = ClientSession::default();
         self.epoch += 1;
-        self.inbox.clear();
-        self.timer = None;
-        self.session = None;
-        self.handles.clear();
-        self.opening.clear();
-        self.commands.clear();
-        self.queries.clear();
         self.contender.forget();
         self.watcher.forget();
-        self.last_submitted = Sequence::ZERO;
-        self.observed = Index::ZERO;
-        self.told = 0;
-        self.deduplicated = 0;
-        (self.outlived, self.ahead) = (false, false);
     }
 
     /// The session has ended. Returns `false` if the program must drop its guards before the next session can open.
     pub(super) fn ends_session(&mut self) -> bool {
-        let expired =
-            self.core.as_ref().is_some_and(|core| core.with(|core| core.end() == Some(SessionEnd::Expired)));
-        let program = self.application.take_if(|_| expired && !self.outlived);
-        let goes_on = program.as_ref().map_or(Some(false), Application::goes_on);
-        if goes_on.is_none() {
-            self.application = program;
+        let expired = self.ask_core(Core::end).flatten() == Some(SessionEnd::Expired);
+        let recovers = expired && !self.session.outlived;
+        if recovers && self.application.as_ref().is_some_and(Application::delays_recovery) {
             return false;
         }
+        let program = self.application.take_if(|_| recovers);
         self.stop();
-        self.survivor = program.filter(|_| goes_on == Some(true));
+        self.survivor = program.filter(|program| program.sessions.is_some());
         true
     }
 
     /// All servers were restored to the state at `applied`.
     pub(super) fn outlive(&mut self, applied: Index) {
-        self.outlived = self.session.is_some() && !self.is_over();
-        self.ahead = self.outlived && applied < self.observed;
-        for submitted in self.commands.values_mut() {
+        self.session.outlived = self.session.id.is_some() && !self.is_over();
+        self.session.ahead = self.session.outlived && applied < self.session.observed;
+        for submitted in self.session.commands.values_mut() {
             submitted.committed = submitted.committed.min(applied);
         }
     }
 
     /// Whether the session is still open and has seen a later state than the servers have.
     pub(super) fn is_ahead(&self) -> bool {
-        self.ahead && !self.is_over()
+        self.session.ahead && !self.is_over()
     }
 
     pub(super) fn session(&self) -> Option<SessionId> {
-        self.session
+        self.session.id
     }
 
     /// The resources that the users want to open.
@@ -267,32 +246,17 @@ impl Client {
 
     /// Whether all these resources are open.
     pub(super) fn is_ready(&self, settings: &Settings) -> bool {
-        self.places(settings).iter().all(|place| self.handles.contains_key(place))
+        self.places(settings).iter().all(|place| self.session.handles.contains_key(place))
     }
 
     /// Whether the session has ended.
     pub(super) fn is_over(&self) -> bool {
-        self.core.as_ref().is_none_or(|core| core.with(|core| core.state().is_final()))
+        self.ask_core(Core::state).is_none_or(|state| state.is_final())
     }
 
     /// Number of operations in progress.
     pub(super) fn outstanding(&self) -> usize {
-        self.commands.len() + self.queries.len()
-    }
-
-    /// Number of watches.
-    pub(super) fn owns(&self) -> usize {
-        self.watcher.watches()
-    }
-
-    /// Whether the client keeps its id after a restart.
-    pub(super) fn comes_back(&self) -> bool {
-        !self.renames
-    }
-
-    /// The server that the client reads from, if it has chosen one.
-    pub(super) fn reads_from(&self) -> Option<usize> {
-        self.reads_from.filter(|_| self.session.is_some())
+        self.session.commands.len() + self.session.queries.len()
     }
 
     /// Draws the pause until the next operation.
@@ -300,78 +264,51 @@ impl Client {
         self.random.exponential(settings.think) + 1
     }
 
-    /// The session is open. Starts the workloads or continues them. Returns whether they continue.
-    pub(super) fn begin_application(
-        &mut self,
-        seed: u64,
-        session: SessionId,
-        settings: &Settings,
-    ) -> Result<bool, Broken> {
-        if let (Some(mut program), Some(core)) = (self.survivor.take(), &self.core) {
-            program.recover(Line::new(session, core.clone()))?;
-            self.application = Some(program);
-            return Ok(true);
+    /// The session is open. Starts the workloads or continues them.
+    pub(super) fn begin_application(&mut self, seed: u64, shared: &mut Shared<'_>) -> Check {
+        let (Some(core), Some(session)) = (&self.core, self.session.id) else { return Ok(()) };
+        let line = || Line::new(session, core.clone());
+        if let Some(program) = self.survivor.take() {
+            shared.coverage.mark(Mark::ClientRecovered, 1);
+            return self.application.insert(program).recover(line());
         }
         // Visitors get no events, because a session with too many events can be given up.
-        let runs = settings.demand.handles && !settings.demand.is_visitor(self.number);
+        let runs = shared.settings.demand.handles && !shared.settings.demand.is_visitor(self.number);
         let seed = application::seed_of(seed, self.number, session.0).filter(|_| runs);
-        if let (Some(seed), Some(core)) = (seed, &self.core) {
-            let line = Line::new(session, core.clone());
-            self.application = Some(Application::new(seed, settings, line, self.meetings.clone()));
-        }
-        Ok(false)
+        self.application = seed.map(|seed| Application::new(seed, shared.settings, line(), shared.meetings));
+        Ok(())
     }
 
-    /// Polls the workloads. Returns whether they have submitted a command.
-    pub(super) fn run_application(
-        &mut self,
-        now: LocalTime,
-        shared: &mut Shared<'_>,
-    ) -> Result<bool, Broken> {
-        self.shown.set(now);
-        let (Some(application), Some(session)) = (&mut self.application, self.session) else {
-            return Ok(false);
-        };
+    /// Polls the workloads.
+    pub(super) fn run_application(&mut self, model: &mut Model) -> Check {
+        let Some(application) = &mut self.application else { return Ok(()) };
         for (query, outcome) in application.line.take_answered() {
-            shared.model.check_answer("I9", session, &query, &outcome)?;
+            model.check_answer("I9", application.line.id(), &query, &outcome)?;
         }
-        application.rest(!self.active);
-        application.run()?;
-        Ok(self.note_submitted(shared))
-    }
-
-    /// The workloads drop all guards and requests.
-    pub(super) fn leave(&mut self, now: LocalTime) {
-        self.shown.set(now);
-        if let Some(application) = &mut self.application {
-            application.leave();
-        }
+        application.run(self.active)
     }
 
     /// Passes the commands of the workloads to the checks. Returns whether there were any.
-    pub(super) fn note_submitted(&mut self, shared: &mut Shared<'_>) -> bool {
-        let (Some(application), Some(session)) = (&mut self.application, self.session) else { return false };
-        let submitted = application.line.take_submitted();
+    pub(super) fn note_submitted(&mut self, model: &mut Model) -> bool {
+        let Some(application) = &mut self.application else { return false };
+        let submitted = std::mem::take(&mut *application.line.submitted.lock());
         let any = !submitted.is_empty();
         for (sequence, body) in submitted {
-            let command = Command::decode(&body, &self.instances);
-            if let Command::Lock(LockCommand::Acquire(_)) = command {
+            let purpose = Purpose::of_workload(&body, &self.session.instances);
+            if purpose == Purpose::WorkloadLock(Acquire::NUMBER) {
                 application.contenders.push(sequence);
             }
-            shared.model.submitted(session, sequence, body);
-            self.last_submitted = self.last_submitted.max(sequence);
-            let committed = shared.model.applied();
-            self.commands.insert(sequence, Submitted { command, to: None, committed });
+            self.session.submitted(sequence, Command { purpose, to: None, body }, model);
         }
         any
     }
 
     /// Closes the session.
-    pub(super) fn close(&mut self, now: LocalTime) {
+    pub(super) fn close(&mut self) {
         self.active = false;
         self.retired = true;
         self.contender.forget();
-        self.leave(now);
+        self.application.iter_mut().for_each(Application::leave);
         if let Some(core) = &self.core {
             core.close();
         }

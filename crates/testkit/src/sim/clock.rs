@@ -2,6 +2,7 @@
 
 use atomix_protocol::LocalTime;
 
+use super::checker::Check;
 use super::settings::Time;
 
 /// A boot clock.
@@ -36,5 +37,36 @@ impl Clock {
     /// Changes the speed of the clock.
     pub(super) fn drift(&mut self, now: Time, rate: f64) {
         *self = Clock { since: now, shown: self.shown + (now - self.since) as f64 * self.rate, rate };
+    }
+}
+
+/// Number of steps in a row after which a deadline must not be due any more.
+const SPINS: u32 = 2_000;
+
+/// Wakes a server or a client at its next deadline.
+#[derive(Default)]
+pub(super) struct Timer {
+    /// Time of the next scheduled tick.
+    due: Option<Time>,
+    /// Number of steps without progress.
+    spins: u32,
+}
+
+impl Timer {
+    /// Returns the time for which a tick must be scheduled, unless an earlier one is scheduled already.
+    pub(super) fn set(&mut self, now: Time, clock: &Clock, deadline: Option<LocalTime>) -> Option<Time> {
+        let due = clock.when(deadline?).max(now + 1);
+        self.due.is_none_or(|scheduled| scheduled > due).then(|| *self.due.insert(due))
+    }
+
+    /// Takes the tick of this time. Returns `false` if another tick has replaced it.
+    pub(super) fn fires(&mut self, now: Time) -> bool {
+        self.due.take_if(|due| *due == now).is_some()
+    }
+
+    /// A deadline that stays due would keep the processor busy.
+    pub(super) fn check_spin(&mut self, local: LocalTime, deadline: Option<LocalTime>) -> Check {
+        self.spins = if deadline.is_some_and(|deadline| deadline <= local) { self.spins + 1 } else { 0 };
+        check!("spin", self.spins < SPINS, "at {local:?} the deadline {deadline:?} stays due")
     }
 }

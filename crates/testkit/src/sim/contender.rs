@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use atomix_coordination::lock::op::{Acquired, LockEvent, Wait};
 use atomix_protocol::{Index, LocalTime, ResourceId, Sequence};
+use atomix_resource::fencing::FencingToken;
 
-use super::coverage::{Coverage, Mark};
-use super::operation::{LockCommand, Place};
+use super::client::Shared;
+use super::coverage::Mark;
+use super::operation::{Handle, LockCommand, Place};
 use super::random::{Component, Random};
 use super::settings::{MILLISECOND, Settings};
 
@@ -24,53 +26,55 @@ pub(super) struct Lock {
     pub(super) resource: ResourceId,
 }
 
-/// A lock that the user holds, with its token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Guard {
-    pub(super) lock: Lock,
-    pub(super) token: Index,
+impl Lock {
+    pub(super) fn of(handle: &Handle) -> Lock {
+        Lock { place: handle.place, resource: handle.resource }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     /// Requested. The request may wait in the queue.
     Wanted,
-    Held {
-        token: Index,
-        until: LocalTime,
-    },
+    /// Granted. The user releases the lock at `until`.
+    Held { token: Index, until: LocalTime },
     /// Cancelled. The user ignores a later grant.
     Cancelled,
 }
+
+/// A request for a lock, with the sequence number of its command.
+type Attempt = (Lock, Sequence);
 
 /// An action of the user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Command(Lock, LockCommand),
     Inspect(Lock),
-    /// Writes to the file that the lock guards.
-    Write(Guard),
-    FencedPut(Guard),
+    FencedPut(FencingToken),
 }
 
 /// The lock user of one client.
 #[derive(Debug)]
 pub(super) struct Contender {
     random: Random,
-    attempts: BTreeMap<(Lock, Sequence), Stage>,
+    attempts: BTreeMap<Attempt, Stage>,
     /// Cancels in progress, with the cancelled request.
-    cancels: BTreeMap<Sequence, (Lock, Sequence)>,
+    cancels: BTreeMap<Sequence, Attempt>,
     /// Releases and cancels that the session had no room for.
-    owed: Vec<(Lock, LockCommand)>,
+    pub(super) owed: Vec<(Lock, LockCommand)>,
+    /// Writes to the guarded file that have not been sent yet.
+    pub(super) writes: Vec<FencingToken>,
 }
 
 impl Contender {
     pub(super) fn new(seed: u64, client: usize) -> Self {
+        let random = Random::stream(seed, Component::Contender, client as u64);
         Contender {
-            random: Random::stream(seed, Component::Contender, client as u64),
+            random,
             attempts: BTreeMap::new(),
             cancels: BTreeMap::new(),
-            owed: Vec::new(),
+            owed: vec![],
+            writes: vec![],
         }
     }
 
@@ -94,35 +98,28 @@ impl Contender {
     }
 
     /// The locks that the user holds.
-    pub(super) fn guards(&self) -> impl Iterator<Item = Guard> + '_ {
+    pub(super) fn guards(&self) -> impl Iterator<Item = FencingToken> + '_ {
         self.attempts.iter().filter_map(|((lock, _), stage)| match stage {
-            Stage::Held { token, .. } => Some(Guard { lock: *lock, token: *token }),
+            Stage::Held { token, .. } => Some(FencingToken { lock: lock.resource, token: *token }),
             Stage::Wanted | Stage::Cancelled => None,
         })
     }
 
-    /// Draws the next actions. The session is certainly open until `valid_until`.
-    pub(super) fn plan(
-        &mut self,
-        now: LocalTime,
-        valid_until: LocalTime,
-        locks: &[Lock],
-        settings: &Settings,
-    ) -> Vec<Action> {
-        self.let_go(now, valid_until);
-        let mut actions: Vec<Action> =
-            self.owed.drain(..).map(|(lock, command)| Action::Command(lock, command)).collect();
+    /// Draws the next actions.
+    pub(super) fn plan(&mut self, locks: impl Iterator<Item = Lock>, settings: &Settings) -> Vec<Action> {
+        let mut actions: Vec<_> =
+            self.owed.drain(..).map(|(lock, owed)| Action::Command(lock, owed)).collect();
         for guard in self.guards().collect::<Vec<_>>() {
             match self.random.below(20) {
-                0..=7 => actions.push(Action::Write(guard)),
+                0..=7 => self.writes.push(guard),
                 8 | 9 => actions.push(Action::FencedPut(guard)),
                 _ => {}
             }
         }
         for lock in locks {
-            let under_way = self.attempts.keys().filter(|(at, _)| at == lock).count();
+            let under_way = self.attempts.keys().filter(|(at, _)| *at == lock).count();
             if self.random.chance(0.1) {
-                actions.push(Action::Inspect(*lock));
+                actions.push(Action::Inspect(lock));
             }
             let eager = if under_way == 0 { 0.6 } else { 0.1 };
             if under_way < ATTEMPTS && self.random.chance(eager) {
@@ -131,58 +128,46 @@ impl Contender {
                     2..=4 => Wait::Milliseconds(self.random.below(settings.demand.wait) / MILLISECOND),
                     _ => Wait::Forever,
                 };
-                actions.push(Action::Command(*lock, LockCommand::Acquire(wait)));
+                actions.push(Action::Command(lock, LockCommand::Acquire(wait)));
             }
         }
         actions
     }
 
     /// Cancels some waiting requests. Releases locks that were held long enough, and those that the session may have
-    /// lost.
-    fn let_go(&mut self, now: LocalTime, valid_until: LocalTime) {
-        let Contender { random, attempts, owed, .. } = self;
-        attempts.retain(|(lock, sequence), stage| match *stage {
-            Stage::Wanted if random.chance(0.08) => {
-                owed.push((*lock, LockCommand::Cancel(*sequence)));
-                *stage = Stage::Cancelled;
-                true
-            }
-            Stage::Held { token, until } if until <= now || valid_until <= now => {
+    /// lost. The session is certainly open until `valid_until`.
+    pub(super) fn let_go(&mut self, now: LocalTime, valid_until: LocalTime) {
+        for ((lock, request), stage) in self.attempts.clone() {
+            match stage {
+                Stage::Wanted if self.random.chance(0.08) => self.cancel(lock, request),
+                Stage::Held { until, .. } if now < until.min(valid_until) => {}
                 // A program that drops a request right after the grant cancels it.
-                if random.chance(0.2) {
-                    owed.push((*lock, LockCommand::Cancel(*sequence)));
-                    *stage = Stage::Cancelled;
-                    return true;
-                }
-                owed.push((*lock, LockCommand::Release(token)));
-                false
+                Stage::Held { .. } if self.random.chance(0.2) => self.cancel(lock, request),
+                Stage::Held { token, .. } => self.release(lock, token),
+                Stage::Wanted | Stage::Cancelled => {}
             }
-            Stage::Wanted | Stage::Held { .. } | Stage::Cancelled => true,
-        });
+        }
+    }
+
+    fn cancel(&mut self, lock: Lock, request: Sequence) {
+        self.attempts.insert((lock, request), Stage::Cancelled);
+        self.owed.push((lock, LockCommand::Cancel(request)));
+    }
+
+    /// Releases the lock, if the user holds it with this token.
+    fn release(&mut self, lock: Lock, held: Index) {
+        let has_token = |stage: &Stage| matches!(stage, Stage::Held { token, .. } if *token == held);
+        let released = self.attempts.extract_if(.., |(at, _), stage| *at == lock && has_token(stage));
+        self.owed.extend(released.map(|_| (lock, LockCommand::Release(held))));
     }
 
     /// A command was submitted. Some requests are dropped at once.
     pub(super) fn submitted(&mut self, lock: Lock, sequence: Sequence, command: LockCommand) {
         match command {
-            LockCommand::Acquire(_) => {
-                let dropped = self.random.chance(0.05);
-                if dropped {
-                    self.owed.push((lock, LockCommand::Cancel(sequence)));
-                }
-                let stage = if dropped { Stage::Cancelled } else { Stage::Wanted };
-                self.attempts.insert((lock, sequence), stage);
-            }
-            LockCommand::Cancel(contender) => {
-                self.cancels.insert(sequence, (lock, contender));
-            }
+            LockCommand::Acquire(_) if self.random.chance(0.05) => self.cancel(lock, sequence),
+            LockCommand::Acquire(_) => _ = self.attempts.insert((lock, sequence), Stage::Wanted),
+            LockCommand::Cancel(request) => _ = self.cancels.insert(sequence, (lock, request)),
             LockCommand::Release(_) => {}
-        }
-    }
-
-    /// The session had no room for a command.
-    pub(super) fn refused(&mut self, lock: Lock, command: LockCommand) {
-        if !matches!(command, LockCommand::Acquire(_)) {
-            self.owed.push((lock, command));
         }
     }
 
@@ -190,91 +175,53 @@ impl Contender {
     pub(super) fn acquired(
         &mut self,
         now: LocalTime,
-        attempt: (Lock, Sequence),
+        attempt: Attempt,
         reply: Option<Acquired>,
-        settings: &Settings,
-        coverage: &mut Coverage,
+        shared: &mut Shared<'_>,
     ) {
         match reply {
-            Some(Acquired::Granted { token }) => self.granted(now, attempt, token, settings, coverage),
-            Some(Acquired::Waiting) => {}
-            Some(Acquired::Held | Acquired::QueueFull | Acquired::Deleting) => {
-                self.attempts.remove(&attempt);
-            }
-            None => {
-                // The request may still be queued, so the user cancels it.
-                if let Some(stage) = self.attempts.get_mut(&attempt).filter(|stage| **stage == Stage::Wanted)
-                {
-                    *stage = Stage::Cancelled;
-                    self.owed.push((attempt.0, LockCommand::Cancel(attempt.1)));
-                }
-            }
+            Some(Acquired::Granted { token }) => self.granted(now, attempt, token, shared),
+            Some(Acquired::Held | Acquired::QueueFull | Acquired::Deleting) => self.end(attempt),
+            // The request may still be queued, so the user cancels it.
+            None if self.attempts.get(&attempt) == Some(&Stage::Wanted) => self.cancel(attempt.0, attempt.1),
+            Some(Acquired::Waiting) | None => {}
         }
     }
 
-    /// The request was certainly not executed.
-    pub(super) fn not_done(&mut self, lock: Lock, sequence: Sequence) {
-        self.attempts.remove(&(lock, sequence));
+    /// A request has certainly ended without the lock.
+    pub(super) fn end(&mut self, attempt: Attempt) {
+        self.attempts.remove(&attempt);
     }
 
-    /// A cancel was executed.
-    pub(super) fn cancelled(&mut self, sequence: Sequence) {
-        if let Some(attempt) = self.cancels.remove(&sequence) {
-            self.attempts.remove(&attempt);
+    /// A cancel was answered. Servers of an earlier version refuse it. Then the user tries again.
+    pub(super) fn cancelled(&mut self, sequence: Sequence, refused: bool) {
+        match self.cancels.remove(&sequence) {
+            Some((lock, request)) if refused => self.owed.push((lock, LockCommand::Cancel(request))),
+            Some(attempt) => self.end(attempt),
+            None => {}
         }
     }
 
-    /// Servers of an earlier version refuse to cancel. The user tries again.
-    pub(super) fn not_cancelled(&mut self, sequence: Sequence) {
-        if let Some((lock, attempt)) = self.cancels.remove(&sequence) {
-            self.owed.push((lock, LockCommand::Cancel(attempt)));
-        }
-    }
-
-    pub(super) fn told(
-        &mut self,
-        now: LocalTime,
-        lock: Lock,
-        event: LockEvent,
-        settings: &Settings,
-        coverage: &mut Coverage,
-    ) {
+    pub(super) fn told(&mut self, now: LocalTime, lock: Lock, event: LockEvent, shared: &mut Shared<'_>) {
         match event {
-            LockEvent::Granted { contender, token } => {
-                self.granted(now, (lock, contender), token, settings, coverage);
-            }
+            LockEvent::Granted { contender, token } => self.granted(now, (lock, contender), token, shared),
             LockEvent::TimedOut { contender } | LockEvent::Deleted { contender } => {
-                self.attempts.remove(&(lock, contender));
+                self.end((lock, contender))
             }
-            LockEvent::Revoked { token: revoked } => {
-                coverage.mark(Mark::LockRevoked, 1);
-                let owed = &mut self.owed;
-                self.attempts.retain(|(at, _), stage| {
-                    let is_it =
-                        *at == lock && matches!(stage, Stage::Held { token, .. } if *token == revoked);
-                    if is_it {
-                        owed.push((*at, LockCommand::Release(revoked)));
-                    }
-                    !is_it
-                });
+            LockEvent::Revoked { token } => {
+                shared.coverage.mark(Mark::LockRevoked, 1);
+                self.release(lock, token);
             }
         }
     }
 
-    fn granted(
-        &mut self,
-        now: LocalTime,
-        attempt: (Lock, Sequence),
-        token: Index,
-        settings: &Settings,
-        coverage: &mut Coverage,
-    ) {
+    fn granted(&mut self, now: LocalTime, attempt: Attempt, token: Index, shared: &mut Shared<'_>) {
         match self.attempts.get_mut(&attempt) {
             Some(stage @ Stage::Wanted) => {
-                let hold = self.random.exponential(settings.demand.hold);
+                let hold = self.random.exponential(shared.settings.demand.hold);
                 *stage = Stage::Held { token, until: now + Duration::from_micros(hold) };
             }
-            Some(Stage::Cancelled) => coverage.mark(Mark::GrantCrossedCancel, 1),
+            Some(Stage::Cancelled) => shared.coverage.mark(Mark::GrantCrossedCancel, 1),
             Some(Stage::Held { .. }) | None => {}
         }
     }

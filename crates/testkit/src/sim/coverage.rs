@@ -10,15 +10,12 @@ use super::slips::Slips;
 use super::versions::Version;
 
 /// Profiles in which a situation can occur.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
-    Both,
-    Full,
-    Core,
-}
+const BOTH: &[Profile] = &[Profile::Full, Profile::Core];
+const FULL: &[Profile] = &[Profile::Full];
+const CORE: &[Profile] = &[Profile::Core];
 
 macro_rules! marks {
-    ($($(#[$meta:meta])* $name:ident $words:literal $place:ident;)*) => {
+    ($($(#[$meta:meta])* $name:ident $words:literal $profiles:ident;)*) => {
         /// Situations that must occur at least once in a batch.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Mark {
@@ -35,15 +32,13 @@ macro_rules! marks {
             /// Description.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
-                match self {
-                    $(Mark::$name => $words,)*
-                }
+                [$($words),*][self as usize]
             }
 
-            const fn place(self) -> Place {
-                match self {
-                    $(Mark::$name => Place::$place,)*
-                }
+            /// Whether the situation can occur in a profile.
+            #[must_use]
+            pub fn is_in(self, profile: Profile) -> bool {
+                [$($profiles),*][self as usize].contains(&profile)
             }
         }
     };
@@ -51,199 +46,187 @@ macro_rules! marks {
 
 marks! {
     /// An entry of an earlier term was durable on a majority and yet uncommitted.
-    OldTermOnMajority "old-term entry on a majority uncommitted" Both;
+    OldTermOnMajority "old-term entry on a majority uncommitted" BOTH;
     /// A suffix of a log was truncated.
-    SuffixTruncated "suffix truncated" Both;
+    SuffixTruncated "suffix truncated" BOTH;
     /// A read waited for the leader's own-term entry.
-    ReadWaitedForOwnTerm "read waited for the own-term entry" Core;
+    ReadWaitedForOwnTerm "read waited for the own-term entry" CORE;
     /// A read's round had to be repeated.
-    ReadRoundRepeated "read round repeated" Both;
+    ReadRoundRepeated "read round repeated" BOTH;
     /// A leader was deposed with requests in flight.
-    DeposedWithRequests "leader deposed with requests in flight" Both;
+    DeposedWithRequests "leader deposed with requests in flight" BOTH;
     /// A retry was answered from the table by another leader than the one that applied it.
-    RetryAfterFailover "retry answered from the table after a failover" Full;
+    RetryAfterFailover "retry answered from the table after a failover" FULL;
     /// A retry was answered from the table by a server that had restarted since.
-    RetryAfterRestart "retry answered from the table after a restart" Full;
+    RetryAfterRestart "retry answered from the table after a restart" FULL;
     /// A retry was answered from a table that had come from a snapshot.
-    RetryAfterSnapshot "retry answered from the table after a snapshot" Full;
+    RetryAfterSnapshot "retry answered from the table after a snapshot" FULL;
     /// A session expired.
-    SessionExpired "session expired" Full;
+    SessionExpired "session expired" FULL;
     /// A program continued with its handles in the next session of its client.
-    ClientRecovered "client recovered" Full;
+    ClientRecovered "client recovered" FULL;
     /// A torn tail was found at a start.
-    TornTail "torn tail" Both;
+    TornTail "torn tail" BOTH;
     /// A vote that was not yet synced was lost in a crash.
-    UnsyncedVoteLost "unsynced vote lost" Both;
+    UnsyncedVoteLost "unsynced vote lost" BOTH;
     /// A server refused a pre-vote because it hears a leader.
-    PreVoteSticky "pre-vote refused by stickiness" Both;
+    PreVoteSticky "pre-vote refused by stickiness" BOTH;
     /// A leader that heard no majority stepped down.
-    CheckQuorum "check-quorum step-down" Both;
+    CheckQuorum "check-quorum step-down" BOTH;
     /// A client's window was full.
-    WindowFull "window full" Both;
+    WindowFull "window full" BOTH;
     /// A snapshot was installed.
-    SnapshotInstalled "snapshot installed" Both;
+    SnapshotInstalled "snapshot installed" BOTH;
     /// The sender of a snapshot was lost during the transfer.
-    InstallAborted "snapshot install aborted at a chunk" Both;
+    InstallAborted "snapshot install aborted at a chunk" BOTH;
     /// A leader continued an interrupted transfer of a snapshot.
-    TransferResumed "snapshot transfer resumed" Both;
+    TransferResumed "snapshot transfer resumed" BOTH;
     /// Another leader continued the transfer.
-    InstallTakenOver "snapshot transfer resumed by another leader" Both;
+    InstallTakenOver "snapshot transfer resumed by another leader" BOTH;
     /// A follower behind the newest snapshot still received entries.
-    ServedFromTail "follower served from the tail" Both;
+    ServedFromTail "follower served from the tail" BOTH;
     /// Events were sent again after a reconnection.
-    EventResent "events resent" Full;
+    EventResent "events resent" FULL;
     /// A client dropped a duplicate event.
-    EventDeduplicated "events deduplicated" Full;
+    EventDeduplicated "events deduplicated" FULL;
     /// Acknowledgements got a log entry of their own.
-    AcknowledgeFolded "Acknowledge entry folded" Full;
+    AcknowledgeFolded "Acknowledge entry folded" FULL;
     /// A stream ended because its user was slow.
-    StreamLagged "stream lagged" Full;
+    StreamLagged "stream lagged" FULL;
     /// A session was given up because its outbox was full.
-    OutboxOverflow "outbox overflow" Full;
+    OutboxOverflow "outbox overflow" FULL;
     /// A session expired while it held a lock.
-    ExpiredWhileHolding "expiry while holding" Full;
+    ExpiredWhileHolding "expiry while holding" FULL;
     /// A session expired while it waited for a lock.
-    ExpiredWhileWaiting "expiry while waiting" Full;
+    ExpiredWhileWaiting "expiry while waiting" FULL;
     /// A grant arrived after the user had cancelled the request.
-    GrantCrossedCancel "grant crossing a cancel" Full;
+    GrantCrossedCancel "grant crossing a cancel" FULL;
     /// The term changed while the next holder waited for a lock.
-    HandOverAcrossLeaders "hand-over across a leader change" Full;
+    HandOverAcrossLeaders "hand-over across a leader change" FULL;
     /// A holder was paused until its session had expired.
-    HolderOverslept "holder paused past its timeout" Full;
+    HolderOverslept "holder paused past its timeout" FULL;
     /// A client came back and took over its session, which held a lock or waited for one.
-    GhostTakenOver "take-over of a ghost" Full;
+    GhostTakenOver "take-over of a ghost" FULL;
     /// The guarded file refused a write of an earlier holder.
-    StaleWriteRefused "stale write refused by what is guarded" Full;
+    StaleWriteRefused "stale write refused by what is guarded" FULL;
     /// A lock was revoked from its holder.
-    LockRevoked "lock revoked" Full;
+    LockRevoked "lock revoked" FULL;
     /// A client had seen a later state than that of a restored backup.
-    ClientOutlivedRestore "client ahead of a restored cluster" Full;
+    ClientOutlivedRestore "client ahead of a restored cluster" FULL;
     /// A majority worked alone, while the other servers were stopped or cut off.
-    MajorityAlone "majority on its own" Both;
+    MajorityAlone "majority on its own" BOTH;
     /// A session entry was committed during a joint configuration.
-    CommitWhileJoint "commit while joint" Both;
+    CommitWhileJoint "commit while joint" BOTH;
     /// A leader completed a change that removed it from the voters.
-    LeaderRemoved "leader removed itself" Both;
+    LeaderRemoved "leader removed itself" BOTH;
     /// A server used a configuration that was never committed.
-    ConfigurationRolledBack "configuration rolled back" Both;
+    ConfigurationRolledBack "configuration rolled back" BOTH;
     /// Another leader than the first completed a change.
-    CompletedByAnother "change completed by another leader" Both;
+    CompletedByAnother "change completed by another leader" BOTH;
     /// A learner became a voter.
-    LearnerPromoted "learner promoted" Both;
+    LearnerPromoted "learner promoted" BOTH;
     /// A new member replaced a server that had lost its data.
-    WipedReplaced "wiped server replaced" Both;
+    WipedReplaced "wiped server replaced" BOTH;
     /// A leader began a change.
-    ChangeBegun "change begun" Both;
+    ChangeBegun "change begun" BOTH;
     /// A leader refused a change.
-    ChangeRefused "change refused" Both;
+    ChangeRefused "change refused" BOTH;
     /// A leader began to hand over leadership.
-    HandOverBegun "hand-over begun" Both;
+    HandOverBegun "hand-over begun" BOTH;
     /// A hand-over failed.
-    HandOverFailed "hand-over failed" Both;
+    HandOverFailed "hand-over failed" BOTH;
     /// A leader handed over to a server with a higher priority.
-    PriorityHandOver "hand-over for priority" Both;
+    PriorityHandOver "hand-over for priority" BOTH;
     /// A leader answered a read by its lease.
-    ReadByLease "read by lease" Both;
+    ReadByLease "read by lease" BOTH;
     /// A follower gave no vote because of its promise to the leader.
-    PromiseKept "promise kept" Both;
+    PromiseKept "promise kept" BOTH;
     /// Servers ignored a removed server.
-    RemovedIgnored "removed server ignored" Core;
+    RemovedIgnored "removed server ignored" CORE;
     /// A server refused the handshake of a removed server.
-    RemovedRefused "removed server refused" Full;
+    RemovedRefused "removed server refused" FULL;
     /// A server handed over leadership before its shutdown.
-    HandedOverAtShutdown "hand-over at shutdown" Full;
+    HandedOverAtShutdown "hand-over at shutdown" FULL;
     /// A leader refused a change, because it had committed nothing in its term.
-    RefusedEarly "change refused right after an election" Core;
+    RefusedEarly "change refused right after an election" CORE;
     /// A leader refused a change, because a learner had not caught up.
-    RefusedBehind "change refused, learner behind" Both;
+    RefusedBehind "change refused, learner behind" BOTH;
     /// A leader refused a change, because another one was in progress.
-    RefusedPending "change refused, another under way" Both;
+    RefusedPending "change refused, another under way" BOTH;
     /// A leader refused a change, because too few of the new voters answered.
-    RefusedNoQuorum "change refused, no quorum" Both;
+    RefusedNoQuorum "change refused, no quorum" BOTH;
     /// A transfer that an operator requested has completed.
-    Transferred "leadership transferred" Full;
+    Transferred "leadership transferred" FULL;
     /// A server that was not a founder joined the cluster.
-    Joined "server joined by itself" Full;
+    Joined "server joined by itself" FULL;
     /// A server of another cluster was refused.
-    ForeignRefused "foreign cluster refused" Full;
+    ForeignRefused "foreign cluster refused" FULL;
     /// A process was refused because another process has the same identity.
-    DuplicateRefused "duplicate identity refused" Full;
+    DuplicateRefused "duplicate identity refused" FULL;
     /// A damaged frame was refused.
-    DamageRefused "damaged frame refused" Both;
+    DamageRefused "damaged frame refused" BOTH;
     /// An entry was committed while servers had different versions.
-    TwoVersions "commit with two versions" Full;
+    TwoVersions "commit with two versions" FULL;
     /// Servers agreed on more operations of a kind after an upgrade.
-    LevelRaised "level raised after an upgrade" Full;
+    LevelRaised "level raised after an upgrade" FULL;
     /// Servers refused an operation that not all of them support.
-    LevelRefused "operation refused for its level" Full;
+    LevelRefused "operation refused for its level" FULL;
     /// A server stopped because its version lacked an operation that the others have.
-    LevelStopped "replica stopped by a level beyond its binary" Full;
+    LevelStopped "replica stopped by a level beyond its binary" FULL;
     /// A message that no correct server sends was ignored.
-    HostileRefused "hostile message refused" Both;
+    HostileRefused "hostile message refused" BOTH;
     /// A start detected damage.
-    DamageFound "damage found at a start" Both;
+    DamageFound "damage found at a start" BOTH;
     /// A start detected damage that had caused no loss.
-    DamageCovered "damage that lost nothing" Both;
+    DamageCovered "damage that lost nothing" BOTH;
     /// A start detected a missing segment of the log.
-    SegmentMissed "lost segment noticed" Both;
+    SegmentMissed "lost segment noticed" BOTH;
     /// A server used an older snapshot, because the newest was damaged or missing.
-    FellBack "fallback to the older snapshot" Both;
+    FellBack "fallback to the older snapshot" BOTH;
     /// A server restored a damaged or missing copy of the manifest.
-    ManifestMended "manifest copy repaired" Both;
+    ManifestMended "manifest copy repaired" BOTH;
     /// Both copies of the manifest were damaged. The server joined again as a new one.
-    IdentityLost "identity lost, directory emptied" Both;
+    IdentityLost "identity lost, directory emptied" BOTH;
     /// A running server read damaged data and stopped.
-    ReadRefused "damage met by a running server" Both;
+    ReadRefused "damage met by a running server" BOTH;
     /// A server lost data and began to abstain from votes.
-    AbstentionBegun "abstention begun" Both;
+    AbstentionBegun "abstention begun" BOTH;
     /// A server still abstained from votes after a restart.
-    AbstentionKept "abstention kept over a start" Both;
+    AbstentionKept "abstention kept over a start" BOTH;
     /// The power failed while a server abstained from votes.
-    CutInRepair "power cut during a repair" Both;
+    CutInRepair "power cut during a repair" BOTH;
     /// More data was damaged while a server abstained from votes.
-    RotAgain "damage during a repair" Both;
+    RotAgain "damage during a repair" BOTH;
     /// A server had recovered all lost data.
-    AbstentionEnded "abstention ended" Both;
+    AbstentionEnded "abstention ended" BOTH;
     /// It recovered the data with log entries.
-    RepairedByEntries "repaired by entries" Both;
+    RepairedByEntries "repaired by entries" BOTH;
     /// It recovered the data with a snapshot.
-    RepairedBySnapshot "repaired by a snapshot" Both;
+    RepairedBySnapshot "repaired by a snapshot" BOTH;
     /// A server reported a full disk.
-    DiskFull "disk full" Both;
+    DiskFull "disk full" BOTH;
     /// A full disk refused a write. The server repeated it later.
-    WriteRefused "write given back for want of room" Both;
+    WriteRefused "write given back for want of room" BOTH;
     /// A server reported that its disk has room again.
-    RoomAgain "room again" Both;
+    RoomAgain "room again" BOTH;
     /// A server was started on a full disk.
-    StartedFull "started on a full disk" Both;
+    StartedFull "started on a full disk" BOTH;
     /// The only voter lost data and stopped.
-    BeyondRepair "only voter damaged, and stopped" Full;
+    BeyondRepair "only voter damaged, and stopped" FULL;
     /// A leader with a full disk handed over to another server.
-    FullHandOver "hand-over for a full disk" Both;
+    FullHandOver "hand-over for a full disk" BOTH;
     /// A command was refused because disks are full.
-    FullRefused "command refused, disk full" Full;
+    FullRefused "command refused, disk full" FULL;
     /// A leader whose disk had failed handed over leadership before it stopped.
-    LastWord "leadership given away by a failed server" Full;
+    LastWord "leadership given away by a failed server" FULL;
     /// A server that abstains gave no vote.
-    VoteAbstained "vote not given for want of a log" Both;
+    VoteAbstained "vote not given for want of a log" BOTH;
     /// A follower lacked entries that it had acknowledged.
-    MatchWentBack "follower that lost what it acknowledged" Both;
+    MatchWentBack "follower that lost what it acknowledged" BOTH;
     /// A server stopped because its data directory belongs to another cluster.
-    StrangerStopped "directory of another cluster refused" Full;
+    StrangerStopped "directory of another cluster refused" FULL;
     /// A program with real handles dropped all guards, and no lock was left behind.
-    HandlesLeft "program with handles gone, nothing left" Full;
-}
-
-impl Mark {
-    /// Whether the situation can occur in a profile.
-    #[must_use]
-    pub fn is_in(self, profile: Profile) -> bool {
-        match self.place() {
-            Place::Both => true,
-            Place::Full => profile == Profile::Full,
-            Place::Core => profile == Profile::Core,
-        }
-    }
+    HandlesLeft "program with handles gone, nothing left" FULL;
 }
 
 /// An operation or an event of a kind of resource.
@@ -350,12 +333,8 @@ impl Coverage {
 
     /// Adds the counters of another run.
     pub fn add(&mut self, other: &Coverage) {
-        for (class, n) in &other.faults {
-            *self.faults.entry(*class).or_default() += n;
-        }
-        for (mark, n) in &other.marks {
-            *self.marks.entry(*mark).or_default() += n;
-        }
+        other.faults.iter().for_each(|(class, times)| self.faults_of(*class, *times));
+        other.marks.iter().for_each(|(mark, times)| self.mark(*mark, *times));
         for (one, n) in &other.uses {
             *self.uses.entry(one.clone()).or_default() += n;
         }

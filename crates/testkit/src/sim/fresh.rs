@@ -6,11 +6,11 @@ use atomix_engine::Input as EngineInput;
 use atomix_protocol::client::{ClientRequest, ClientResponse, Consistency};
 use atomix_protocol::codec::{self, Frame};
 use atomix_protocol::peer::PeerMessage;
-use atomix_protocol::{Index, LinkId, LocalTime, Term};
+use atomix_protocol::{Index, LinkId, LocalTime};
 use atomix_raft::Role;
 use bytes::Bytes;
 
-use super::checker::{Check, hold, id_of};
+use super::checker::Check;
 use super::faults::Class;
 use super::network::Node;
 use super::server::Input;
@@ -29,18 +29,14 @@ const HEARTBEAT_BYTES: usize = 128;
 
 /// The last contact of a server with its leader.
 #[derive(Debug, Default, Clone, Copy)]
-struct Heard {
+pub(super) struct Heard {
     at: Option<LocalTime>,
     /// Commit index of the last heartbeat.
     commit: Index,
 }
 
-/// A query for a follower, with the follower's last contact at that time.
-#[derive(Debug)]
-pub(super) struct Asked {
-    query: (LinkId, u64),
-    heard: Heard,
-}
+/// A query for a follower, by connection and ticket, with the follower's last contact at that time.
+type Asked = ((LinkId, u64), Heard);
 
 /// Contacts of a server with its leader, and the queries that it must not answer.
 #[derive(Debug, Default)]
@@ -71,8 +67,7 @@ impl World {
                     at.hearing.last.at = Some(local);
                     // Messages of a leader with an earlier term don't count.
                     let header = frame.slice(HEADER.min(frame.len())..);
-                    let sent_in = codec::take_from_bytes::<Term>(&header).ok();
-                    term = term.max(sent_in.map_or(term, |(sent_in, _)| sent_in));
+                    term = codec::take_from_bytes(&header).map_or(term, |(sent_in, _)| term.max(sent_in));
                     if frame.len() <= HEARTBEAT_BYTES
                         && let Ok(Frame::Peer(PeerMessage::AppendEntries(heartbeat))) = Frame::decode(frame)
                         && heartbeat.term >= term
@@ -86,7 +81,7 @@ impl World {
                     if let Ok(Frame::Request(ClientRequest::Query(header, _))) = Frame::decode(frame)
                         && header.consistency != Consistency::Linearizable
                     {
-                        asked.push(Asked { query: (*link, header.ticket), heard: at.hearing.last });
+                        asked.push(((*link, header.ticket), at.hearing.last));
                     }
                 }
                 _ => {}
@@ -97,21 +92,13 @@ impl World {
 
     /// Records which of the queries the server must not answer.
     pub(super) fn note_stale(&mut self, server: Node, asked: Vec<Asked>) {
-        if asked.is_empty() {
-            return;
-        }
-        let led = self.checker.seen_role(server) == Some(Role::Leader);
         let at = &mut self.servers[server];
-        let local = at.clock.read(self.now);
-        let age = self.settings.heartbeat * HEARTBEATS;
-        let Some((leads, applied)) =
-            at.raft().map(|raft| (raft.role() == Role::Leader, raft.applied_index()))
-        else {
-            return;
-        };
-        for Asked { query, heard } in asked {
+        let Some((role, applied)) = at.raft().map(|raft| (raft.role(), raft.applied_index())) else { return };
+        let is_leader = role == Role::Leader || self.checker.seen[server].role == Some(Role::Leader);
+        let (local, age) = (at.clock.read(self.now), self.settings.heartbeat * HEARTBEATS);
+        for (query, heard) in asked {
             let hears = heard.at.is_some_and(|heard| local.since(heard) <= age);
-            if led || leads || hears && applied >= heard.commit {
+            if is_leader || hears && applied >= heard.commit {
                 at.hearing.stale.remove(&query);
             } else {
                 at.hearing.stale.insert(query);
@@ -121,21 +108,13 @@ impl World {
 
     /// Checks a frame from a server to a client.
     pub(super) fn check_fresh(&self, server: Node, link: LinkId, frame: &Bytes) -> Check {
-        let hearing = &self.servers[server].hearing;
-        if frame.first() != Some(&ANSWER) || hearing.stale.is_empty() {
-            return Ok(());
+        let Hearing { last, stale } = &self.servers[server].hearing;
+        if frame.first() == Some(&ANSWER)
+            && !stale.is_empty()
+            && let Ok(Frame::Response(ClientResponse::Answer(answer, _))) = Frame::decode(frame)
+        {
+            check!("I23", !stale.contains(&(link, answer.ticket)), "sends {answer:?} after {last:?}")?;
         }
-        let Ok(Frame::Response(ClientResponse::Answer(answer, _))) = Frame::decode(frame) else {
-            return Ok(());
-        };
-        hold("I23", !hearing.stale.contains(&(link, answer.ticket)), || {
-            format!(
-                "server {} answers query {} from {}, and last heard {:?}",
-                id_of(server),
-                answer.ticket,
-                answer.index,
-                hearing.last
-            )
-        })
+        Ok(())
     }
 }

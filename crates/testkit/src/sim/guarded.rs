@@ -8,10 +8,10 @@ use std::io;
 
 use atomix_coordination::fence_file::{self, FILE_BYTES, Step};
 use atomix_protocol::{Index, ResourceId};
+use atomix_resource::fencing::FencingToken;
 use atomix_storage_file::Disk;
 
-use super::checker::{Broken, Check, hold};
-use super::contender::Guard;
+use super::checker::{Broken, Check};
 use super::coverage::{Coverage, Mark};
 use super::disk::SimDisk;
 use super::loss::{Loss, Wear};
@@ -34,44 +34,31 @@ pub(super) struct Guarded {
 
 impl Guarded {
     pub(super) fn new(seed: u64) -> Self {
-        Guarded {
-            accepted: BTreeMap::new(),
-            remembered: BTreeMap::new(),
-            disk: SimDisk::default(),
-            random: Random::stream(seed, Component::Fence, 0),
-        }
+        let random = Random::stream(seed, Component::Fence, 0);
+        Guarded { accepted: BTreeMap::new(), remembered: BTreeMap::new(), disk: SimDisk::default(), random }
     }
 
     /// Copies the file and its disk.
     pub(super) fn copy(&self, seed: u64) -> Self {
-        Guarded {
-            accepted: self.accepted.clone(),
-            remembered: self.remembered.clone(),
-            disk: self.disk.copy(),
-            random: Random::stream(seed, Component::Fence, 1),
-        }
+        let (disk, random) = (self.disk.copy(), Random::stream(seed, Component::Fence, 1));
+        Guarded { accepted: self.accepted.clone(), remembered: self.remembered.clone(), disk, random }
     }
 
     /// A write arrives. Accepted tokens ascend, and each was really granted.
-    pub(super) fn write(&mut self, guard: Guard, model: &Model, coverage: &mut Coverage) -> Check {
-        let Guard { lock, token } = guard;
-        let remembered = self.remembered.get(&lock.resource).copied().unwrap_or_default();
+    pub(super) fn write(&mut self, guard: FencingToken, model: &Model, coverage: &mut Coverage) -> Check {
+        let FencingToken { lock, token } = guard;
+        let remembered = self.remembered.get(&lock).copied().unwrap_or_default();
         if token < remembered {
             coverage.mark(Mark::StaleWriteRefused, 1);
             return Ok(());
         }
-        if token > remembered && !self.remember(lock.resource, token)? {
+        if token > remembered && !self.remember(lock, token)? {
             return Ok(());
         }
-        let last = self.accepted.get(&lock.resource).copied().unwrap_or_default();
-        hold("I12", token >= last && model.grants.get(lock.resource, token).is_some(), || {
-            format!("a write with {token} of {lock:?} is accepted after {last}; or that is no grant")
-        })?;
-        self.accepted.insert(lock.resource, token);
-        if self.random.chance(POWER_CUT) {
-            self.lose_power()?;
-        }
-        Ok(())
+        let last = self.accepted.insert(lock, token).unwrap_or_default();
+        check!("I12", token >= last, "a write with {guard:?} is accepted after {last}")?;
+        check!("I12", model.grants.contains_key(&(lock, token)), "{guard:?} was never granted")?;
+        if self.random.chance(POWER_CUT) { self.lose_power() } else { Ok(()) }
     }
 
     /// Stores a token. Returns `false` if the power failed before the token was durable.
@@ -84,7 +71,7 @@ impl Guarded {
                 return Ok(false);
             }
             let done = carry_out(&mut self.disk, &name_of(lock), step);
-            hold("I12", done.is_ok(), || format!("a fence can't be written: {done:?}"))?;
+            check!("I12", done.is_ok(), "a fence can't be written: {done:?}")?;
         }
         self.remembered.insert(lock, token);
         Ok(true)
@@ -100,7 +87,7 @@ impl Guarded {
             let mut bytes = [0; FILE_BYTES + 1];
             let Ok(length) = self.disk.read_at(&name_of(lock), 0, &mut bytes) else { continue };
             let token = fence_file::decode(&bytes[..length]);
-            hold("I12", token.is_some(), || format!("a power cut damaged the fence of lock {}", lock.0))?;
+            check!("I12", token.is_some(), "a power cut damaged the fence of lock {}", lock.0)?;
             self.remembered.extend(token.map(|token| (lock, Index(token))));
         }
         Ok(())

@@ -53,8 +53,7 @@ fn images<T: serde::de::DeserializeOwned>(machine: &dyn StateMachine, kind: &str
 /// Path, kind and state of each resource in a snapshot.
 fn resources(machine: &dyn StateMachine) -> Vec<(String, String, Bytes)> {
     let mut bytes = Vec::new();
-    let written = machine.snapshot().write_to(&mut bytes);
-    assert!(written.is_ok(), "memory can always be written");
+    machine.snapshot().write_to(&mut bytes).expect("memory can always be written");
     let (mut rest, mut resources) = (Bytes::from(bytes), Vec::new());
     while let Ok(part) = codec::take_part(&mut rest) {
         if let Ok(((name, _), body)) = codec::take_from_bytes::<(String, u16)>(&part)

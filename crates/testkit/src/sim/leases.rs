@@ -5,20 +5,14 @@ use atomix_protocol::LocalTime;
 use atomix_raft::Raft;
 
 use super::bare::Emitted;
-use super::checker::{Check, hold, id_of};
+use super::checker::{Check, id_of};
 use super::network::Node;
+use super::server::Machine;
 use super::settings::MILLISECOND;
 use super::world::{Event, World};
 
 /// Probability that a machine pauses after a read by lease.
 const STANDSTILL: f64 = 0.02;
-
-/// An answer is sent before the lease ends that confirms it.
-pub(super) fn in_time(server: Node, local: LocalTime, not_after: LocalTime) -> Check {
-    hold("I24", local <= not_after, || {
-        format!("server {} answers at {local:?} by a lease that ended at {not_after:?}", id_of(server))
-    })
-}
 
 impl World {
     /// Whether the machine pauses between the read of the state and the next look at the clock. Only reads by lease
@@ -36,11 +30,9 @@ impl World {
     pub(super) fn stand_still(&mut self, server: Node, emitted: Vec<Emitted>) -> Check {
         let longest = 4 * self.settings.longest_election();
         let wait = self.randoms.lease.range(MILLISECOND, longest);
-        let at = &mut self.servers[server];
-        at.paused += 1;
-        let epoch = at.epoch;
+        self.servers[server].paused += 1;
         self.trace.change(self.now, || format!("server {} stands still behind a read", id_of(server)));
-        self.after(wait, Event::Resume { server, epoch, emitted });
+        self.after(wait, Event::Resume { server, epoch: self.servers[server].epoch, emitted });
         Ok(())
     }
 
@@ -63,31 +55,30 @@ impl World {
     /// No server is elected while the last leader may still answer by its lease.
     pub(super) fn check_leases(&self, elected: Node) -> Check {
         let Some(term) = self.servers[elected].raft().map(Raft::term) else { return Ok(()) };
-        for other in self.servers.iter().filter(|other| other.number != elected) {
-            let local = other.clock.read(self.now);
-            let until = other
-                .raft()
-                .filter(|raft| raft.term() < term)
-                .and_then(Raft::lease_until)
-                .filter(|until| local <= *until);
-            hold("I24", until.is_none(), || {
-                format!(
-                    "server {} was elected, and at {local:?} server {} may answer by lease until {until:?}",
-                    id_of(elected),
-                    id_of(other.number)
-                )
-            })?;
-        }
-        Ok(())
+        self.servers.iter().try_for_each(|other| {
+            let (id, local) = (id_of(other.number), other.clock.read(self.now));
+            let until = other.raft().filter(|raft| raft.term() < term).and_then(Raft::lease_until);
+            check!("I24", until < Some(local), "elected, and at {local:?} {id} has a lease until {until:?}")
+        })
+    }
+
+    /// An answer is sent before the lease ends that confirms it.
+    pub(super) fn answer_by_lease(&mut self, server: Node, answer: Output, end: LocalTime) -> Check {
+        let local = self.servers[server].clock.read(self.now);
+        let Some(Machine::Full(engine)) = self.servers[server].machine_mut() else { return Ok(()) };
+        let Some(output) = engine.in_time(answer, &|| local) else {
+            self.late(server);
+            return Ok(());
+        };
+        check!("I24", local <= end, "answers at {local:?} by a lease that ended at {end:?}")?;
+        self.carry_out_common(server, output)
     }
 
     /// The lease ended before the answer was sent. The server handles the consequences at once.
     pub(super) fn late(&mut self, server: Node) {
-        let at = &mut self.servers[server];
-        let epoch = at.epoch;
-        if let Some(process) = at.process.as_mut().filter(|process| !process.wake) {
+        if let Some(process) = self.servers[server].process.as_mut().filter(|process| !process.wake) {
             process.wake = true;
-            self.after(1, Event::Wake { server, epoch });
+            self.after(1, Event::Wake { server, epoch: self.servers[server].epoch });
         }
     }
 }

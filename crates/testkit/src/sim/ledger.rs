@@ -1,9 +1,10 @@
 //! Everything known about logs: all entries, the content of each disk, and the committed log.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use atomix_protocol::{Configuration, Entry, EntryId, HardState, Identity, Index, Term, WriteBatch};
 
+use super::checker::Broken;
 use super::random::mix;
 
 /// Hash of an entry and all entries before it.
@@ -33,10 +34,8 @@ impl LogImage {
     }
 
     pub(super) fn last(&self) -> EntryId {
-        match self.entries.last() {
-            Some((term, _)) => EntryId::new(*term, self.base.index.plus(self.entries.len() as u64)),
-            None => self.base,
-        }
+        let index = self.base.index.plus(self.entries.len() as u64);
+        self.entries.last().map_or(self.base, |(term, _)| EntryId::new(*term, index))
     }
 
     /// Term and hash at an index.
@@ -87,43 +86,29 @@ impl Write {
         if let (true, Some((id, base_chain))) = (truncate, self.truncate_after) {
             log.truncate_after(id, base_chain);
         }
-        for (term, chain) in self.entries.iter().take(entries) {
-            log.push(*term, *chain);
-        }
+        log.entries.extend(self.entries.iter().take(entries));
     }
 }
 
 /// Every entry that any server has written.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Known {
-    by_index: Vec<Vec<(Chain, Entry)>>,
-}
+pub(super) struct Known(BTreeMap<EntryId, (Chain, Entry)>);
 
 impl Known {
     /// Adds an entry. `before` is the hash of the log before it.
     ///
     /// # Errors
     /// If another entry has the same index and term, or the logs before them differ.
-    pub(super) fn add(&mut self, before: Chain, entry: &Entry) -> Result<Chain, String> {
+    pub(super) fn add(&mut self, before: Chain, entry: &Entry) -> Result<Chain, Broken> {
         let chain = chain(before, entry);
-        let at = entry.id.index.0 as usize;
-        if self.by_index.len() <= at {
-            self.by_index.resize_with(at + 1, Vec::new);
-        }
-        match self.by_index[at].iter().find(|(_, known)| known.id.term == entry.id.term) {
-            None => self.by_index[at].push((chain, entry.clone())),
-            Some((known, _)) if *known == chain => {}
-            Some((_, known)) => {
-                let same = if known == entry { "what comes before it differs" } else { "it differs itself" };
-                return Err(format!("two logs hold {} with another past: {same}", entry.id));
-            }
-        }
+        let (other, known) = self.0.entry(entry.id).or_insert_with(|| (chain, entry.clone()));
+        check!("I2", *other == chain, "two logs differ at or before {known:?} and {entry:?}")?;
         Ok(chain)
     }
 
     /// Returns the entry with this id.
     pub(super) fn find(&self, id: EntryId) -> Option<&(Chain, Entry)> {
-        self.by_index.get(id.index.0 as usize)?.iter().find(|(_, entry)| entry.id.term == id.term)
+        self.0.get(&id)
     }
 }
 
@@ -153,6 +138,10 @@ impl Ledger {
 
     pub(super) fn at(&self, index: Index) -> Option<&Committed> {
         self.entries.get(usize::try_from(index.0.checked_sub(1)?).ok()?)
+    }
+
+    pub(super) fn id_at(&self, index: Index) -> Option<EntryId> {
+        self.at(index).map(|committed| committed.entry.id)
     }
 
     pub(super) fn chain_at(&self, index: Index) -> Option<Chain> {
@@ -213,35 +202,22 @@ impl Shadow {
         batch: &WriteBatch,
         known: &mut Known,
         ledger: &Ledger,
-    ) -> Result<usize, String> {
-        let mut cut = 0;
-        let mut truncate_after = None;
-        if let Some(id) = batch.truncate_after {
-            let base_chain = ledger.chain_at(id.index).unwrap_or(0);
-            cut = self.issued.truncate_after(id, base_chain);
-            truncate_after = Some((id, base_chain));
-        }
+    ) -> Result<usize, Broken> {
+        let truncate_after = batch.truncate_after.map(|id| (id, ledger.chain_at(id.index).unwrap_or(0)));
+        let cut = truncate_after.map_or(0, |(id, base_chain)| self.issued.truncate_after(id, base_chain));
         let mut entries = Vec::with_capacity(batch.entries.len());
         for entry in &batch.entries {
             let last = self.issued.last();
-            if entry.id.index != last.index.next() || entry.id.term < last.term {
-                return Err(format!("{} does not follow {last}", entry.id));
-            }
+            let follows = entry.id.index == last.index.next() && entry.id.term >= last.term;
+            check!("I2", follows, "{} does not follow {last}", entry.id)?;
             let chain = known.add(self.issued.last_chain(), entry)?;
             self.ends.insert(chain);
             self.issued.push(entry.id.term, chain);
             entries.push((entry.id.term, chain));
         }
         let WriteBatch { identity, configuration, abstention, hard_state, .. } = batch.clone();
-        self.in_flight.push(Write {
-            token,
-            identity,
-            configuration,
-            abstention,
-            hard_state,
-            truncate_after,
-            entries,
-        });
+        let write = Write { token, identity, configuration, abstention, hard_state, truncate_after, entries };
+        self.in_flight.push(write);
         Ok(cut)
     }
 

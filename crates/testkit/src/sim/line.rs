@@ -1,6 +1,6 @@
 //! The session of a client's real handles. It records their commands and answers for the checks.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,8 +42,8 @@ impl Clock for Shown {
 #[derive(Debug)]
 pub(super) struct Line {
     session: CoreSession,
-    shared: Arc<SharedCore>,
-    submitted: Mutex<Vec<(Sequence, Bytes)>>,
+    /// Commands that the checks have not taken yet.
+    pub(super) submitted: Mutex<Vec<(Sequence, Bytes)>>,
     asked: Mutex<Vec<Asked>>,
 }
 
@@ -57,8 +57,8 @@ struct Asked {
 
 impl Line {
     pub(super) fn new(id: SessionId, shared: Arc<SharedCore>) -> Arc<Self> {
-        let session = CoreSession::new(id, shared.clone());
-        Arc::new(Line { session, shared, submitted: Mutex::default(), asked: Mutex::default() })
+        let session = CoreSession::new(id, shared);
+        Arc::new(Line { session, submitted: Mutex::default(), asked: Mutex::default() })
     }
 
     /// Gives the answers to the handles. Returns each query with its answer.
@@ -75,11 +75,6 @@ impl Line {
             let _ = asked.handle.send(result);
         }
         answered
-    }
-
-    /// Commands submitted since the last call.
-    pub(super) fn take_submitted(&self) -> Vec<(Sequence, Bytes)> {
-        std::mem::take(&mut *self.submitted.lock())
     }
 }
 
@@ -100,7 +95,7 @@ impl Session for Line {
     fn submit_detached(&self, command: Bytes) {
         let (now, body) = (self.now(), command.clone());
         // `CoreSession` does the same, but does not return the sequence number.
-        if let Ok(sequence) = self.shared.with(|core| core.submit_detached(now, command)) {
+        if let Ok(sequence) = self.session.shared().with(|core| core.submit_detached(now, command)) {
             self.submitted.lock().push((sequence, body));
         }
     }

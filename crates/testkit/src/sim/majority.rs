@@ -2,18 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use atomix_protocol::{Configuration, Index, Member, MemberKind, ServerId};
-use atomix_raft::{Raft, Role};
+use atomix_engine::Engine;
+use atomix_protocol::{Configuration, Member, MemberKind, ServerId};
+use atomix_raft::Raft;
 
 use super::Profile;
 use super::checker::Check;
 use super::coverage::Mark;
 use super::inject::Ending;
 use super::loss::Loss;
-use super::membership::{has_quorum, holds_log};
+use super::membership::{has_quorum, holds_log, is_joint};
 use super::network::Node;
 use super::random::{Component, Random};
-use super::server::{Machine, Server};
+use super::server::Server;
 use super::versions::KINDS;
 use super::world::World;
 
@@ -26,29 +27,30 @@ impl World {
             self.coverage.without_majority += 1;
             return Ok(());
         };
-        let others: Vec<Node> = (0..self.servers.len()).filter(|server| !majority.contains(server)).collect();
+
         self.trace.change(self.now, || format!("servers {majority:?} (from 0) are on their own"));
         self.coverage.mark(Mark::MajorityAlone, 1);
-        for server in others {
+        for server in (0..self.servers.len()).filter(|server| !majority.contains(server)) {
             self.leave_out(server, &mut random);
         }
-        let led = |world: &World| world.leads_one_of(&majority);
-        self.expect("L1", self.leader_deadline(), led, |_| format!("no leader of {majority:?} (from 0)"))?;
+        let led = |world: &World| majority.iter().any(|server| world.servers[*server].is_established());
+        self.expect("L1", self.leader_deadline(), &format!("no leader of {majority:?} (from 0)"), led)?;
         self.expect_progress(visitor)?;
         let through = self.checker.ledger.last();
-        let caught_up = |world: &World| world.has_all(&majority, through);
-        self.expect("L3", self.progress_deadline(), caught_up, |_| {
-            format!("not all of {majority:?} (from 0) get through {through}")
-        })
+        let has_all = |raft: &Raft| raft.applied_index() >= through && !is_joint(raft);
+        let caught_up = |world: &World| {
+            // Removed servers don't catch up.
+            let mut members = world.replicas().filter(|server| majority.contains(&server.number));
+            members.all(|server| server.raft().is_some_and(has_all))
+        };
+        let problem = format!("not all of {majority:?} (from 0) get through {through}");
+        self.expect("L3", self.progress_deadline(), &problem, caught_up)
     }
 
     /// Whether all members have reported their operations at some time, so that resources can be created.
     pub(super) fn has_levels(&self) -> bool {
-        let levels = |server: &Server| match &server.process.as_ref()?.machine {
-            Machine::Full(engine) => Some(KINDS.into_iter().all(|kind| engine.table().levels().of(kind) > 0)),
-            Machine::Core(_) => Some(true),
-        };
-        self.servers.iter().filter_map(levels).any(|has| has)
+        let has_all = |engine: &Engine| KINDS.into_iter().all(|kind| engine.table().levels().of(kind) > 0);
+        self.servers.iter().any(|server| server.process.is_some() && server.engine().is_none_or(has_all))
     }
 
     /// Whether clients can be served. Before the first resource, all members must report their operations. A member
@@ -57,19 +59,6 @@ impl World {
         let Some(configuration) = self.checker.membership.latest() else { return false };
         let mut members = configuration.members.iter().filter(|member| holds_log(member));
         self.has_levels() || members.all(|member| self.is_whole(member))
-    }
-
-    fn leads_one_of(&self, majority: &BTreeSet<Node>) -> bool {
-        let leads = |raft: &Raft| raft.role() == Role::Leader && raft.is_established();
-        majority.iter().any(|server| self.servers[*server].raft().is_some_and(leads))
-    }
-
-    fn has_all(&self, majority: &BTreeSet<Node>, through: Index) -> bool {
-        let has =
-            |raft: &Raft| raft.applied_index() >= through && raft.configuration().outgoing_voters.is_none();
-        // Removed servers don't catch up.
-        let mut members = majority.iter().filter(|server| self.belongs(**server));
-        members.all(|server| self.servers[*server].raft().is_some_and(has))
     }
 
     /// Selects some of the servers that have a quorum in each configuration in use.
@@ -86,15 +75,11 @@ impl World {
     }
 
     fn decides(&self, kept: &[Node]) -> bool {
-        let sound = kept.iter().filter(|server| self.checker.is_sound(**server));
-        let ids: BTreeSet<ServerId> =
-            sound.filter_map(|server| self.servers[*server].raft()).map(Raft::server).collect();
+        let ids: BTreeSet<ServerId> = self.sound_rafts(kept).map(Raft::server).collect();
         // A server that is left out may already have sent its last configuration.
-        let decided =
-            |configuration: &Configuration| has_quorum(configuration, |member| ids.contains(&member.id));
+        let decided = |used: &Configuration| has_quorum(used, |member| ids.contains(&member.id));
         // A learner may be promoted before the others notice that it is cut off.
-        let promoted =
-            |configuration: &Configuration| promoted(configuration, |member| !ids.contains(&member.id));
+        let promoted = |used: &Configuration| promoted(used, |member| !ids.contains(&member.id));
         let committed = self.checker.ledger.last();
         let used = self.servers.iter().filter_map(Server::configuration);
         let left_behind = self.servers.iter().filter_map(|server| server.left_behind.as_ref());
@@ -115,8 +100,7 @@ impl World {
     /// log, which is no voter in its own configuration. Then the loss of another voter prevents the election, although
     /// a majority is left.
     pub(super) fn can_elect(&self, kept: &[Node]) -> bool {
-        let sound = || kept.iter().filter(|server| self.checker.is_sound(**server));
-        let rafts = || sound().filter_map(|server| self.servers[*server].raft());
+        let rafts = || self.sound_rafts(kept);
         let counts = |raft: &Raft| {
             let votes = |configuration: &Configuration| {
                 let outgoing = configuration.outgoing_voters.iter().flatten();
@@ -130,13 +114,17 @@ impl World {
         rafts().any(|raft| counts(raft) && has_quorum(raft.configuration(), |member| grants(raft, member)))
     }
 
+    /// Raft of those of these servers that run and have lost no data.
+    fn sound_rafts(&self, servers: &[Node]) -> impl Iterator<Item = &Raft> {
+        servers.iter().filter(|at| self.checker.is_sound(**at)).filter_map(|at| self.servers[*at].raft())
+    }
+
     /// Stops a server or cuts its links, in both directions or one.
     fn leave_out(&mut self, server: Node, random: &mut Random) {
         let (hears, speaks) = match random.below(4) {
             0 => {
                 let loss = if random.chance(0.5) { Loss::Power } else { Loss::Process };
-                let silent = random.chance(0.5);
-                self.crash(server, loss, silent, random);
+                self.crash(server, loss, random.chance(0.5), random);
                 self.left_out.insert(server);
                 return;
             }
@@ -146,7 +134,7 @@ impl World {
         };
         let mut pairs = Vec::new();
         // Without whole servers, there are no clients with links.
-        let nodes = if self.profile == Profile::Core { self.servers.len() } else { self.network.nodes() };
+        let nodes = if self.profile == Profile::Core { self.servers.len() } else { self.network.nodes };
         for other in (0..nodes).filter(|other| *other != server) {
             pairs.extend((!hears).then_some((other, server)));
             pairs.extend((!speaks).then_some((server, other)));

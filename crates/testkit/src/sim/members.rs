@@ -9,7 +9,8 @@ use super::loss::Loss;
 use super::membership::{has_quorum, holds_log};
 use super::network::Node;
 use super::random::Random;
-use super::server::server_at;
+use super::server::{Server, server_at};
+use super::settings::Time;
 use super::world::{Event, World};
 
 impl World {
@@ -33,6 +34,11 @@ impl World {
     /// Whether a server must finally have the same log as the others.
     pub(super) fn belongs(&self, server: Node) -> bool {
         self.member(server).is_some_and(holds_log)
+    }
+
+    /// The servers that must finally have the same log.
+    pub(super) fn replicas(&self) -> impl Iterator<Item = &Server> {
+        self.servers.iter().filter(|server| self.belongs(server.number))
     }
 
     /// Whether a member still has its data directory.
@@ -66,16 +72,18 @@ impl World {
         for member in &configuration.members {
             let Some(node) = server_at(&member.peer_address) else { continue };
             let server = &self.servers[node];
-            if server.incarnation != member.incarnation || server.given.is_some() {
-                continue;
+            if server.incarnation == member.incarnation && server.given.is_none() {
+                let wait = self.network.delay() + self.draw_absence().unwrap_or(0);
+                self.after(wait, Event::Form(node, Box::new(configuration.clone())));
             }
-            let mut wait = self.network.delay();
-            if self.swarm.has(Class::M8) && self.faults_on && self.randoms.operator.chance(0.3) {
-                self.coverage.fault(Class::M8);
-                wait += self.randoms.operator.range(2, 8) * self.settings.longest_election();
-            }
-            self.after(wait, Event::Form(node, Box::new(configuration.clone())));
         }
+    }
+
+    /// Draws whether a new member is absent at first, and for how long.
+    fn draw_absence(&mut self) -> Option<Time> {
+        let is_absent = self.faults_on && self.swarm.has(Class::M8) && self.randoms.operator.chance(0.3);
+        self.coverage.faults_of(Class::M8, u64::from(is_absent));
+        is_absent.then(|| self.randoms.operator.range(2, 8) * self.settings.longest_election())
     }
 
     /// A new member crashes before it catches up.
@@ -85,10 +93,7 @@ impl World {
         };
         let node = configuration.members.iter().find(new).and_then(|member| server_at(&member.peer_address));
         let Some(node) = node.filter(|node| self.servers[*node].id.is_none()) else { return };
-        if self.faults_on && self.swarm.has(Class::M8) && self.randoms.operator.chance(0.3) {
-            self.coverage.fault(Class::M8);
-            let election = self.settings.longest_election();
-            let down = self.randoms.operator.range(2, 8) * election;
+        if let Some(down) = self.draw_absence() {
             let mut random = Random::of(self.randoms.operator.next());
             self.crash(node, Loss::Process, false, &mut random);
             self.after(down, Event::Boot(node));

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use atomix_protocol::{
     Configuration, Entry, EntryKind, Incarnation, Index, Member, MemberKind, ServerId, codec,
 };
+use atomix_raft::Raft;
 
-use super::checker::{Check, hold};
+use super::checker::Check;
 use super::coverage::Mark;
 use crate::succession::follows;
 pub(super) use crate::succession::has_quorum;
@@ -23,17 +24,18 @@ pub(super) struct Membership {
     /// Number of each data directory.
     directories: BTreeMap<Incarnation, usize>,
     /// Incarnations whose directories were emptied.
-    wiped: Vec<Incarnation>,
+    pub(super) wiped: Vec<Incarnation>,
 }
 
 /// Returns the configuration of an entry.
 pub(super) fn configuration_in(entry: &Entry) -> Option<Configuration> {
-    if entry.kind != EntryKind::Configuration {
-        return None;
-    }
-    let mut configuration: Configuration = codec::from_bytes(&entry.payload).ok()?;
-    configuration.index = entry.id.index;
-    Some(configuration)
+    let payload = (entry.kind == EntryKind::Configuration).then_some(&entry.payload)?;
+    Some(Configuration { index: entry.id.index, ..codec::from_bytes(payload).ok()? })
+}
+
+/// Whether a server uses a joint configuration.
+pub(super) fn is_joint(raft: &Raft) -> bool {
+    raft.configuration().outgoing_voters.is_some()
 }
 
 /// Whether a member has a log.
@@ -59,10 +61,6 @@ impl Membership {
         // A restarted server may have drawn another incarnation, if the first one was not durable.
         let names = self.directories.iter().filter(|(_, at)| **at == directory);
         self.wiped.extend(names.map(|(incarnation, _)| *incarnation));
-    }
-
-    pub(super) fn is_wiped(&self, incarnation: Incarnation) -> bool {
-        self.wiped.contains(&incarnation)
     }
 
     /// The latest committed configuration.
@@ -94,41 +92,29 @@ impl Membership {
     }
 
     /// A server stores only the initial configuration or committed ones.
-    pub(super) fn kept(&mut self, configuration: &Configuration, through: Index) -> Check {
-        if configuration.index > through {
-            return hold("I13", false, || {
-                format!("a server keeps {configuration:?}, committed is everything through {through}")
-            });
-        }
-        let known = self.committed.iter().any(|committed| committed == configuration);
-        hold("I13", known, || {
-            let committed = self.at(configuration.index);
-            format!("a server keeps {configuration:?}, which was never committed: {committed:?} was")
-        })
+    pub(super) fn kept(&self, stored: &Configuration, through: Index) -> Check {
+        check!("I13", stored.index <= through, "stores {stored:?}, and only {through} is committed")?;
+        check!("I13", self.committed.contains(stored), "stores {stored:?}, not {:?}", self.at(stored.index))
     }
 
     /// Adds a committed configuration and counts the situations.
     pub(super) fn commit(&mut self, entry: &Entry, by: ServerId, marks: &mut Vec<Mark>) -> Check {
         let Some(next) = configuration_in(entry) else {
-            return hold("I13", false, || format!("{} carries no configuration", entry.id));
+            return fail!("I13", "{entry:?} is no configuration");
         };
         if let Some(before) = self.committed.last() {
-            follows(before, &next).map_err(|why| super::checker::Broken {
-                name: "I13",
-                detail: format!("{why}: {before:?} was followed by {next:?}"),
-            })?;
+            let allowed = follows(before, &next);
+            check!("I13", allowed.is_ok(), "{next:?} follows {before:?}: {allowed:?}")?;
             let was_joint = before.outgoing_voters.is_some();
             let mut mark = |mark, is: bool| marks.extend(is.then_some(mark));
             mark(Mark::CompletedByAnother, was_joint && self.last_term != entry.id.term.0);
             mark(Mark::LeaderRemoved, was_joint && !next.is_voter(by));
-            let promoted = next
-                .voters()
-                .any(|id| before.member(id).is_some_and(|member| member.kind == MemberKind::Learner));
-            mark(Mark::LearnerPromoted, promoted);
-            let gone = |member: &&Member| next.member(member.id).is_none();
+            let promoted =
+                |old: &Member| old.kind == MemberKind::Learner && next.voters().any(|id| id == old.id);
+            mark(Mark::LearnerPromoted, before.members.iter().any(promoted));
             let replaced =
-                before.members.iter().filter(gone).any(|member| self.wiped.contains(&member.incarnation));
-            mark(Mark::WipedReplaced, replaced);
+                |old: &Member| next.member(old.id).is_none() && self.wiped.contains(&old.incarnation);
+            mark(Mark::WipedReplaced, before.members.iter().any(replaced));
         }
         self.last_term = entry.id.term.0;
         self.proposed.retain(|configuration| configuration.index > next.index);

@@ -2,10 +2,10 @@
 
 use atomix_protocol::codec::Frame;
 use atomix_protocol::peer::PeerMessage;
-use atomix_protocol::{GroupId, Member, MemberKind, ServerId};
+use atomix_protocol::{Entry, GroupId, Member, MemberKind, ServerId};
 use atomix_raft::Input as RaftInput;
 
-use super::checker::{Broken, Check};
+use super::checker::Check;
 use super::faults::Class;
 use super::frames::Parcel;
 use super::network::Node;
@@ -17,12 +17,10 @@ use super::world::{Event, World};
 impl World {
     pub(super) fn send_message(&mut self, from: Node, to: ServerId, message: PeerMessage) -> Check {
         self.checker.sent(from, Some(to), &message)?;
-        self.check_message_bounds(from, &message)?;
+        self.check_size(&message)?;
         let (Some(sender), Some(node)) = (self.servers[from].id, self.node_of(to)) else { return Ok(()) };
-        if self.network.is_blocked(from, node)
-            || !self.is_expected(from, node)
-            || !self.is_expected(node, from)
-        {
+        let are_linked = self.is_expected(from, node) && self.is_expected(node, from);
+        if self.network.is_blocked(from, node) || !are_linked {
             return Ok(());
         }
         let delay = self.network.delay() + self.network.extra(from, node);
@@ -35,13 +33,24 @@ impl World {
         let random = &mut self.randoms.message;
         if self.swarm.loss > 0.0 && random.chance(self.swarm.loss) && self.faults_on {
             self.coverage.fault(Class::N1);
-            return Ok(());
+        } else if !self.is_only_late(&message) {
+            self.after(delay, Event::Message(Box::new(parcel)));
         }
-        if self.is_only_late(&message) {
-            return Ok(());
-        }
-        self.after(delay, Event::Message(Box::new(parcel)));
         Ok(())
+    }
+
+    /// Messages stay within their limits. A single entry may exceed the limit.
+    fn check_size(&self, message: &PeerMessage) -> Check {
+        let (bytes, limit) = match message {
+            PeerMessage::AppendEntries(append) if append.entries.len() > 1 => {
+                (append.entries.iter().map(Entry::weight).sum(), self.settings.append_bytes)
+            }
+            PeerMessage::InstallSnapshot(chunk) => {
+                (chunk.data.len() as u64, self.settings.snapshot_chunk_bytes as u64)
+            }
+            _ => return Ok(()),
+        };
+        check!("I17", bytes <= limit, "sends {bytes} bytes in {message:?}")
     }
 
     /// Whether a server accepts another one under its id. Two leaders may give the same id to different servers. The
@@ -93,10 +102,7 @@ impl World {
 
     /// Returns the running server with this id.
     pub(super) fn node_of(&self, id: ServerId) -> Option<Node> {
-        self.servers
-            .iter()
-            .find(|server| server.raft().is_some_and(|raft| raft.server() == id))
-            .map(|s| s.number)
+        self.servers.iter().position(|server| server.raft().is_some_and(|raft| raft.server() == id))
     }
 
     pub(super) fn on_message(&mut self, parcel: Parcel) -> Check {
@@ -107,22 +113,16 @@ impl World {
             return Ok(());
         }
         // The handshake refuses a server whose id has changed.
-        if self.servers[to].raft().is_none_or(|raft| raft.server() != receiver) {
-            return Ok(());
-        }
+        let is_refused = self.servers[to].raft().is_none_or(|raft| raft.server() != receiver);
         // An abstaining server relies on a leader's knowledge of its log. Messages to an earlier process don't count,
         // because its links have closed.
-        if self.checker.abstains(to) && self.servers[to].epoch != parcel.epoch {
-            return Ok(());
-        }
-        if self.is_damaged(&parcel)? {
+        let is_outdated = self.checker.abstains(to) && self.servers[to].epoch != parcel.epoch;
+        if is_refused || is_outdated || self.is_damaged(&parcel)? {
             return Ok(());
         }
         let message = match Frame::decode(&parcel.bytes) {
             Ok(Frame::Peer(message)) => message,
-            other => {
-                return Err(Broken { name: "X2", detail: format!("a sound frame is read as {other:?}") });
-            }
+            other => return fail!("X2", "a sound frame is read as {other:?}"),
         };
         self.note(from as u64);
         self.give(to, Input::Raft(RaftInput::Received { from: sender, message }))
@@ -155,19 +155,9 @@ impl World {
             return Ok(());
         }
         let local = self.servers[server].clock.read(self.now);
+        let Some(Machine::Core(bare)) = self.servers[server].machine_mut() else { return Ok(()) };
         for _ in 0..count {
-            let number = self.proposals.number();
-            let bytes = self.proposals.random.below(self.settings.value_bytes) as usize;
-            let is_read = self.proposals.random.chance(0.3);
-            let Some(process) = self.servers[server].process.as_mut() else { return Ok(()) };
-            let Machine::Core(bare) = &mut process.machine else { return Ok(()) };
-            if is_read {
-                if bare.read(local, number) {
-                    self.proposals.asked(number);
-                }
-            } else {
-                bare.propose(local, number, bytes);
-            }
+            self.proposals.begin(local, bare, &self.settings);
         }
         self.step(server)
     }

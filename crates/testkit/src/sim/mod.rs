@@ -12,7 +12,7 @@
 //! | `world` `phases` `majority` | time and events, and the phases of a run |
 //! | `server` `bare` `steps` `states` `messages` | servers, their steps and states |
 //! | `client` `users` `requests` `answers` | clients, their steps and requests, and checks of the answers |
-//! | `operation` `map_operation` `contender` `watcher` | users of maps and locks |
+//! | `operation` `contender` `watcher` | users of maps and locks |
 //! | `application` `workload` `line` `raw` `program` `slips` | programs with real handles, and resources of other programs |
 //! | `network` `clock` `disk` `file` `loss` `decay` `strays` `storage` `room` | simulated devices and their faults |
 //! | `faults` `plan` `numbers` `shrink` | what goes wrong and when, as a plan that can be written and reduced |
@@ -20,17 +20,19 @@
 //! | `recoverability` | which data may be lost without loss of service |
 //! | `operator` `operator_requests` `members` `console` `asked` | operators, and checks of the outcomes |
 //! | `hostile` `impostor` `rivals` `frames` | invalid messages, false identities and damaged frames |
-//! | `checker` `ledger` `recoveries` `contents` `membership` `configurations` `bounds` `fresh` | invariants of servers |
-//! | `model` `grants` `reference` `inspect` `promises` `guarded` | invariants of sessions and resources |
+//! | `checker` `ledger` `recoveries` `contents` `membership` `configurations` `fresh` | invariants of servers |
+//! | `model` `reference` `inspect` `promises` `guarded` | invariants of sessions and resources |
 //! | `versions` `restored` `aged` | upgrades, restores from a backup, and a scenario of one disk |
-//! | `coverage` `marks` `trace` `random` `settings` | counters, trace, random streams and settings |
+//! | `check` `coverage` `marks` `trace` `random` `settings` | violations, counters, trace, random streams and settings |
+
+#[macro_use]
+mod check;
 
 mod aged;
 mod answers;
 mod application;
 mod asked;
 mod bare;
-mod bounds;
 mod checker;
 mod client;
 mod clock;
@@ -50,7 +52,6 @@ mod flood;
 mod foreign;
 mod frames;
 mod fresh;
-mod grants;
 mod guarded;
 mod hostile;
 mod impostor;
@@ -62,7 +63,6 @@ mod line;
 mod loss;
 mod lost_leader;
 mod majority;
-mod map_operation;
 mod marks;
 mod members;
 mod membership;
@@ -224,11 +224,8 @@ impl fmt::Display for Violation {
 /// Runs a plan.
 #[must_use]
 pub fn run_plan(plan: &Plan, trace: Verbosity) -> Report {
-    let (profile, events) = (plan.profile, plan.events);
-    run(
-        plan.seed,
-        &Options { profile, events, trace, without: Vec::new(), plan: Some(plan.clone()), program: None },
-    )
+    let usual = Options::new(plan.profile);
+    run(plan.seed, &Options { events: plan.events, trace, plan: Some(plan.clone()), ..usual })
 }
 
 /// Runs one seed.
@@ -236,39 +233,29 @@ pub fn run_plan(plan: &Plan, trace: Verbosity) -> Report {
 pub fn run(seed: u64, options: &Options) -> Report {
     let mut world = World::new(seed, options);
     let ended = catch_unwind(AssertUnwindSafe(|| world.run_phases(options)));
-    let broken = match ended {
-        Ok(result) => result.err(),
-        Err(panic) => Some(Broken { name: "assert", detail: said(panic.as_ref()) }),
+    let ended = ended.unwrap_or_else(|panic| fail!("assert", "{}", said(panic.as_ref())));
+    let (profile, at) = (options.profile, Duration::from_micros(world.now));
+    let replay = match (&options.plan, &options.program) {
+        (_, Some(program)) if program.slips => format!("check_slips({seed}..{})", seed + 1),
+        (_, Some(_)) => format!("check_resource({seed}..{}, …)", seed + 1),
+        (Some(_), None) => "cargo xtask sim --plan FILE --trace".into(),
+        (None, None) => format!("cargo xtask sim --profile {} --seed {seed} --trace", profile.as_str()),
     };
-    let violation = broken.map(|Broken { name, detail }| Violation {
-        name,
-        detail,
-        seed,
-        profile: options.profile,
-        at: world.elapsed(),
-        replay: match (&options.plan, &options.program) {
-            (_, Some(program)) if program.slips => format!("check_slips({seed}..{})", seed + 1),
-            (_, Some(_)) => format!("check_resource({seed}..{}, …)", seed + 1),
-            (Some(_), None) => "cargo xtask sim --plan FILE --trace".into(),
-            (None, None) => {
-                format!("cargo xtask sim --profile {} --seed {seed} --trace", options.profile.as_str())
-            }
-        },
-    });
-    let plan = world.plan(options.events);
-    world.coverage.uses = world.model.reference.uses().map(|one| (one.clone(), 1)).collect();
+    let violation = |Broken { name, detail }| Violation { name, detail, seed, profile, at, replay };
+    world.coverage.uses = world.model.reference.uses.iter().map(|one| (one.clone(), 1)).collect();
     world.coverage.faults_of(Class::N1, world.network.delayed);
+    let counted = world.events ^ world.coverage.operations << 20 ^ world.checker.ledger.last_chain();
     Report {
         seed,
-        profile: options.profile,
+        profile,
         events: world.events,
-        elapsed: world.elapsed(),
-        coverage: world.coverage.clone(),
+        elapsed: at,
         few_kinds: world.swarm.classes.len() < 2,
-        hash: world.fingerprint(),
-        plan,
-        trace: world.trace.into_lines(),
-        violation,
+        hash: random::mix(world.hash, counted),
+        plan: world.plan(options.events),
+        coverage: world.coverage,
+        trace: world.trace.lines,
+        violation: ended.err().map(violation),
     }
 }
 

@@ -30,10 +30,8 @@ pub(super) enum Signal {
     Arrive(usize),
     /// The frames for this end have waited too long.
     Stalled(usize),
-    /// This end notices that the connection is broken.
+    /// This end notices that the connection is broken, or that its dial has failed.
     Broken(usize),
-    /// The dial has taken too long.
-    DialTimeout,
 }
 
 /// An event for a node.
@@ -62,7 +60,7 @@ enum Item {
     Fin,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct End {
     node: Node,
     link: Option<LinkId>,
@@ -85,7 +83,7 @@ struct Connection {
 /// The network.
 #[derive(Debug)]
 pub(super) struct Network {
-    nodes: usize,
+    pub(super) nodes: usize,
     blocked: Vec<u32>,
     connections: BTreeMap<ConnectionId, Connection>,
     links: Vec<BTreeMap<LinkId, (ConnectionId, usize)>>,
@@ -95,8 +93,9 @@ pub(super) struct Network {
     /// Probability that a packet is lost and sent again much later.
     loss: f64,
     /// Additional delay of slow nodes.
-    slow: BTreeMap<Node, Time>,
-    later: Vec<(Time, ConnectionId, Signal)>,
+    slow: Vec<Time>,
+    /// Events that are not scheduled yet.
+    pub(super) later: Vec<(Time, ConnectionId, Signal)>,
     pub(super) delayed: u64,
     /// Number of broken connections.
     pub(super) resets: u64,
@@ -113,16 +112,11 @@ impl Network {
             random: Random::stream(seed, Component::Network, 0),
             latency: settings.latency,
             loss,
-            slow: BTreeMap::new(),
+            slow: vec![0; nodes],
             later: Vec::new(),
             delayed: 0,
             resets: 0,
         }
-    }
-
-    /// Takes the events to schedule.
-    pub(super) fn take_later(&mut self) -> Vec<(Time, ConnectionId, Signal)> {
-        std::mem::take(&mut self.later)
     }
 
     pub(super) fn is_blocked(&self, from: Node, to: Node) -> bool {
@@ -148,12 +142,10 @@ impl Network {
                 if at.stalled && at.node == to && from_node == from {
                     at.stalled = false;
                     // The sender repeats the frames after a pause.
-                    let mut time = now + random.exponential(50 * MILLISECOND);
-                    for _ in 0..at.queue.len() {
-                        time += 1;
-                        later.push((time, *id, Signal::Arrive(end)));
-                    }
-                    at.last_arrival = at.last_arrival.max(time);
+                    let first = now + random.exponential(50 * MILLISECOND);
+                    let last = first + at.queue.len() as Time;
+                    later.extend((first + 1..=last).map(|time| (time, *id, Signal::Arrive(end))));
+                    at.last_arrival = at.last_arrival.max(last);
                 }
             }
         }
@@ -161,13 +153,9 @@ impl Network {
 
     /// Removes all blocks.
     pub(super) fn heal(&mut self, now: Time) {
-        for from in 0..self.nodes {
-            for to in 0..self.nodes {
-                let count = &mut self.blocked[from * self.nodes + to];
-                if *count > 0 {
-                    *count = 1;
-                    self.unblock(now, from, to);
-                }
+        for pair in 0..self.blocked.len() {
+            while self.blocked[pair] > 0 {
+                self.unblock(now, pair / self.nodes, pair % self.nodes);
             }
         }
         self.loss = 0.0;
@@ -183,23 +171,14 @@ impl Network {
         delay
     }
 
-    /// How many nodes there are.
-    pub(super) fn nodes(&self) -> usize {
-        self.nodes
-    }
-
     /// Sets the additional delay of a node.
     pub(super) fn slow(&mut self, node: Node, extra: Option<Time>) {
-        match extra {
-            Some(extra) => self.slow.insert(node, extra),
-            None => self.slow.remove(&node),
-        };
+        self.slow[node] = extra.unwrap_or(0);
     }
 
     /// Additional delay between two nodes.
     pub(super) fn extra(&self, from: Node, to: Node) -> Time {
-        let of = |node| self.slow.get(node).copied().unwrap_or(0);
-        of(&from).max(of(&to))
+        self.slow[from].max(self.slow[to])
     }
 
     pub(super) fn dial(&mut self, now: Time, node: Node, link: LinkId, to: Node) {
@@ -217,15 +196,7 @@ impl Network {
     fn connect(&mut self, now: Time, node: Node, link: LinkId, to: Node) -> ConnectionId {
         let id = self.next;
         self.next += 1;
-        let end = |node, link| End {
-            node,
-            link,
-            open: true,
-            queue: VecDeque::new(),
-            last_arrival: now,
-            stalled: false,
-            breaking: false,
-        };
+        let end = |node, link| End { node, link, open: true, last_arrival: now, ..End::default() };
         self.connections.insert(id, Connection { ends: [end(node, Some(link)), end(to, None)], dead: false });
         self.links[node].insert(link, (id, 0));
         id
@@ -241,14 +212,12 @@ impl Network {
         let delay = self.delay() + self.extra(from, to);
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if connection.dead || !connection.ends[end].open {
-            self.bounce(now, id, 1 - end, peer);
-            return;
+            return self.bounce(now, id, 1 - end, peer);
         }
         let at = &mut connection.ends[end];
         at.queue.push_back(item);
         if at.queue.len() > BACKLOG {
-            self.reset(now, id, false);
-            return;
+            return self.reset(now, id, false);
         }
         at.last_arrival = at.last_arrival.max(now + delay) + 1;
         if !at.stalled {
@@ -258,16 +227,17 @@ impl Network {
 
     /// A frame reached no process. The sender soon notices, or late if the machine does not answer.
     fn bounce(&mut self, now: Time, id: ConnectionId, end: usize, peer: Reach) {
-        let delay = self.delay();
-        let late = self.random.range(SECOND / 2, 3 * SECOND);
-        let Some(connection) = self.connections.get_mut(&id) else { return };
-        let (from, to) = (connection.ends[end].node, connection.ends[1 - end].node);
-        let open = self.blocked[from * self.nodes + to] == 0 && self.blocked[to * self.nodes + from] == 0;
-        let at = &mut connection.ends[end];
-        if at.open && !at.breaking {
-            at.breaking = true;
-            let wait = if open && peer != Reach::Silent { delay } else { late };
-            self.later.push((now + wait, id, Signal::Broken(end)));
+        let (soon, late) = (self.delay(), self.random.range(SECOND / 2, 3 * SECOND));
+        let Some((a, b)) = self.nodes_of(id) else { return };
+        let answers = !self.is_blocked(a, b) && !self.is_blocked(b, a) && peer != Reach::Silent;
+        self.notice_break(now + if answers { soon } else { late }, id, end);
+    }
+
+    /// Lets an open end notice at this time that its connection is broken, unless that is scheduled already.
+    fn notice_break(&mut self, time: Time, id: ConnectionId, end: usize) {
+        let Some(Connection { ends, .. }) = self.connections.get_mut(&id) else { return };
+        if ends[end].open && !std::mem::replace(&mut ends[end].breaking, true) {
+            self.later.push((time, id, Signal::Broken(end)));
         }
     }
 
@@ -283,19 +253,14 @@ impl Network {
 
     /// Breaks a connection, and all frames are lost. If `half`, only one end notices by itself.
     pub(super) fn reset(&mut self, now: Time, id: ConnectionId, half: bool) {
-        let (first, second) =
-            (self.random.exponential(5 * MILLISECOND), self.random.exponential(5 * MILLISECOND));
-        let spared = if half { self.random.below(2) as usize } else { 2 };
+        let waits = [self.random.exponential(5 * MILLISECOND), self.random.exponential(5 * MILLISECOND)];
+        let spared = half.then(|| self.random.below(2) as usize);
         let Some(connection) = self.connections.get_mut(&id) else { return };
         connection.dead = true;
+        connection.ends.iter_mut().for_each(|end| end.queue.clear());
         self.resets += 1;
-        for (end, wait) in [(0, first), (1, second)] {
-            let at = &mut connection.ends[end];
-            at.queue.clear();
-            if end != spared && at.open && !at.breaking {
-                at.breaking = true;
-                self.later.push((now + wait, id, Signal::Broken(end)));
-            }
+        for end in (0..2).filter(|end| Some(*end) != spared) {
+            self.notice_break(now + waits[end], id, end);
         }
     }
 
@@ -331,35 +296,27 @@ impl Network {
             let Some(connection) = self.connections.get_mut(&id) else { continue };
             connection.dead = true;
             connection.ends[end].open = false;
-            let from = node;
-            let other = &mut connection.ends[1 - end];
-            other.queue.clear();
-            let blocked = self.blocked[from * self.nodes + other.node] > 0;
-            if other.open && !silent && !blocked && !other.breaking {
-                other.breaking = true;
-                self.later.push((now + delay, id, Signal::Broken(1 - end)));
+            connection.ends[1 - end].queue.clear();
+            let other = connection.ends[1 - end].node;
+            if !silent && !self.is_blocked(node, other) {
+                self.notice_break(now + delay, id, 1 - end);
             }
             self.forget(id);
         }
     }
 
     fn forget(&mut self, id: ConnectionId) {
-        let over = |connection: &Connection| {
-            connection.ends.iter().all(|end| !end.open)
-                && connection.ends.iter().all(|end| end.queue.is_empty())
-        };
-        if self.connections.get(&id).is_some_and(over) {
+        let is_over = |end: &End| !end.open && end.queue.is_empty();
+        if self.connections.get(&id).is_some_and(|connection| connection.ends.iter().all(is_over)) {
             self.connections.remove(&id);
         }
     }
 
     /// The accepting process has named the connection.
     pub(super) fn accepted(&mut self, id: ConnectionId, link: LinkId) {
-        if let Some(connection) = self.connections.get_mut(&id) {
-            let node = connection.ends[1].node;
-            connection.ends[1].link = Some(link);
-            self.links[node].insert(link, (id, 1));
-        }
+        let Some(connection) = self.connections.get_mut(&id) else { return };
+        connection.ends[1].link = Some(link);
+        self.links[connection.ends[1].node].insert(link, (id, 1));
     }
 
     /// Handles an event of a connection. Returns what the node learns.
@@ -375,11 +332,12 @@ impl Network {
             Signal::Ack => self.ack(now, id),
             Signal::Arrive(end) => self.arrive(now, id, end),
             Signal::Stalled(end) => {
-                self.stalled(now, id, end);
+                self.connections.get(&id).filter(|at| at.ends[end].stalled && !at.dead)?;
+                // The sender gives up. The receiver may never notice.
+                self.reset(now, id, true);
                 None
             }
             Signal::Broken(end) => self.broken(id, end),
-            Signal::DialTimeout => self.broken(id, 0),
         }
     }
 
@@ -394,7 +352,7 @@ impl Network {
             connection.dead = true;
             connection.ends[1].open = false;
             connection.ends[0].breaking = true;
-            self.later.push((now + wait, id, Signal::DialTimeout));
+            self.later.push((now + wait, id, Signal::Broken(0)));
         }
     }
 
@@ -404,9 +362,9 @@ impl Network {
             self.connections.remove(&id);
             return None;
         }
-        let lost = self.is_blocked(from, to) || reach(to) == Reach::Silent;
-        if lost || reach(to) == Reach::Refuses || self.is_blocked(to, from) {
-            self.dial_fails(now, id, !lost && !self.is_blocked(to, from));
+        let lost = self.is_blocked(from, to) || self.is_blocked(to, from) || reach(to) == Reach::Silent;
+        if lost || reach(to) == Reach::Refuses {
+            self.dial_fails(now, id, !lost);
             return None;
         }
         let delay = self.delay();
@@ -417,10 +375,7 @@ impl Network {
     fn ack(&mut self, now: Time, id: ConnectionId) -> Option<(Node, Told)> {
         let connection = self.connections.get(&id)?;
         let end = &connection.ends[0];
-        let link = end.link?;
-        if !end.open || end.breaking {
-            return None;
-        }
+        let link = end.link.filter(|_| end.open && !end.breaking)?;
         if connection.dead {
             self.dial_fails(now, id, false);
             return None;
@@ -443,37 +398,21 @@ impl Network {
             self.later.push((now + patience, id, Signal::Stalled(end)));
             return None;
         }
-        let item = at.queue.pop_front()?;
-        let told = match (item, at.link) {
+        let told = match (at.queue.pop_front()?, at.link) {
             (Item::Frame(frame), Some(link)) if at.open => Some((to, Told::Frame(link, frame))),
-            (Item::Fin, Some(link)) if at.open => {
-                at.open = false;
-                connection.dead = true;
-                self.links[to].remove(&link);
-                Some((to, Told::Closed(link)))
-            }
+            (Item::Fin, Some(_)) if at.open => self.broken(id, end),
             _ => None,
         };
         self.forget(id);
         told
     }
 
-    fn stalled(&mut self, now: Time, id: ConnectionId, end: usize) {
-        let still = self.connections.get(&id).is_some_and(|c| c.ends[end].stalled && !c.dead);
-        if still {
-            // The sender gives up. The receiver may never notice.
-            self.reset(now, id, true);
-        }
-    }
-
     fn broken(&mut self, id: ConnectionId, end: usize) -> Option<(Node, Told)> {
         let connection = self.connections.get_mut(&id)?;
         connection.dead = true;
         let at = &mut connection.ends[end];
-        let told = at.open.then_some((at.node, at.link));
-        at.open = false;
-        let (node, link) = told?;
-        let link = link?;
+        let was_open = std::mem::take(&mut at.open);
+        let (node, link) = (at.node, at.link.filter(|_| was_open)?);
         self.links[node].remove(&link);
         self.forget(id);
         Some((node, Told::Closed(link)))

@@ -1,10 +1,8 @@
 //! Commands and queries of the users of a client, and their encoding.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use atomix_collections::map::MapState;
-use atomix_collections::map::op::{Scope, Watch};
 use atomix_coordination::lock::LockState;
 use atomix_coordination::lock::op::{Acquire, Cancel, Release, Wait};
 use atomix_protocol::envelope::{
@@ -12,9 +10,8 @@ use atomix_protocol::envelope::{
 };
 use atomix_protocol::{Index, InstanceId, ResourceId, Sequence, codec};
 use atomix_resource::{Operation, Resource};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
-use super::map_operation::key_bytes;
 use super::random::Random;
 
 /// Path of a resource that the users of all clients share.
@@ -39,11 +36,18 @@ impl Place {
         path.strip_prefix("/sim/lock/")?.parse().ok().map(Place::Lock)
     }
 
-    fn kind(self) -> &'static str {
-        match self {
-            Place::Map => MapState::KIND,
-            Place::Lock(_) => LockState::KIND,
-        }
+    /// The command that opens the resource.
+    pub(super) fn open(self) -> Command {
+        let kind = if self == Place::Map { MapState::KIND } else { LockState::KIND }.into();
+        let (path, configuration) = (self.path(), Bytes::new());
+        let open = Envelope::Open(OpenResource { path, kind, configuration, sharing: Sharing::Shared });
+        Command { purpose: Purpose::Open(self), to: None, body: open.encode() }
+    }
+
+    /// The command that deletes the resource. `force` does so even if the resource is in use.
+    pub(super) fn delete(self, force: bool) -> Command {
+        let delete = Envelope::Delete(DeleteResource { path: self.path(), force });
+        Command { purpose: Purpose::Other, to: None, body: delete.encode() }
     }
 
     /// Name of the invariant that a wrong reply or answer breaks; `otherwise` unless the resource is a lock.
@@ -66,10 +70,7 @@ impl Call {
 
     /// A call whose arguments neither a map nor a lock can decode.
     pub(super) fn undecodable(random: &mut Random) -> Call {
-        let mut arguments = BytesMut::new();
-        arguments.put_u8(0x7F);
-        arguments.put_slice(&random.next().to_le_bytes());
-        Call { number: 1, arguments: arguments.freeze() }
+        Call { number: 1, arguments: [0x7F].into_iter().chain(random.next().to_le_bytes()).collect() }
     }
 
     pub(super) fn encode(&self, instance: InstanceId) -> Bytes {
@@ -77,18 +78,47 @@ impl Call {
     }
 }
 
-/// A command of a session. The simulator reads the replies of all but the last two.
-#[derive(Clone, PartialEq, Eq)]
-pub(super) enum Command {
+/// A resource that a client has open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Handle {
+    pub(super) place: Place,
+    pub(super) instance: InstanceId,
+    pub(super) resource: ResourceId,
+}
+
+/// A command of a session.
+#[derive(Clone, Debug)]
+pub(super) struct Command {
+    pub(super) purpose: Purpose,
+    /// The called resource. `None` for commands of workloads, and for those that open or delete resources.
+    pub(super) to: Option<Handle>,
+    pub(super) body: Bytes,
+}
+
+/// Decides which user gets the outcome of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
     Open(Place),
-    /// Deletes the resource. The flag forces that even if the resource is in use.
-    Delete(Place, bool),
     Lock(LockCommand),
-    /// Watches one key of the map, or all.
-    Watch(Option<u64>),
-    Call(Call),
-    /// Submitted by a real handle.
-    Other(Bytes),
+    Watch,
+    /// A workload opens a shared resource.
+    WorkloadOpen(Place),
+    /// A workload calls the operation with this number of a shared lock.
+    WorkloadLock(u16),
+    /// Only the checks read the outcome.
+    Other,
+}
+
+impl Purpose {
+    /// Classifies a command that a real handle has submitted.
+    pub(super) fn of_workload(body: &Bytes, instances: &BTreeMap<InstanceId, Place>) -> Purpose {
+        let is_lock = |instance| matches!(instances.get(&instance), Some(Place::Lock(_)));
+        match Envelope::decode(body) {
+            Ok(Envelope::Open(open)) => Place::at(&open.path).map_or(Purpose::Other, Purpose::WorkloadOpen),
+            Ok(Envelope::Operation(call, _)) if is_lock(call.instance) => Purpose::WorkloadLock(call.number),
+            _ => Purpose::Other,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,10 +128,19 @@ pub(super) enum LockCommand {
     Cancel(Sequence),
 }
 
-impl fmt::Debug for Command {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        Envelope::decode(&self.encode(InstanceId::default())).fmt(f)
+impl LockCommand {
+    pub(super) fn call(self) -> Call {
+        match self {
+            LockCommand::Acquire(wait) => Call::new(&Acquire { wait }),
+            LockCommand::Release(token) => Call::new(&Release { token }),
+            LockCommand::Cancel(contender) => Call::new(&Cancel { contender }),
+        }
     }
+}
+
+/// Encodes a key of the map.
+pub(super) fn key_bytes(key: u64) -> Bytes {
+    Bytes::copy_from_slice(&key.to_be_bytes())
 }
 
 /// Decodes a reply. Returns `None` if the operation was refused.
@@ -115,63 +154,10 @@ pub(super) fn is_refusal(body: &Bytes, status: OperationStatus) -> bool {
     codec::from_bytes::<OperationStatus>(body) == Ok(status)
 }
 
-/// Decodes the reply to an [`Command::Open`].
+/// Decodes the reply to [`Place::open`].
 pub(super) fn read_opened(body: &Bytes) -> Option<(InstanceId, ResourceId)> {
     match codec::from_bytes(body) {
         Ok(OpenReply::Opened { instance, resource }) => Some((instance, resource)),
         _ => None,
-    }
-}
-
-impl Command {
-    pub(super) fn encode(&self, instance: InstanceId) -> Bytes {
-        let call = match self {
-            Command::Open(place) => {
-                let (path, kind) = (place.path(), place.kind().into());
-                let configuration = Bytes::new();
-                return Envelope::Open(OpenResource { path, kind, configuration, sharing: Sharing::Shared })
-                    .encode();
-            }
-            Command::Delete(place, force) => {
-                return Envelope::Delete(DeleteResource { path: place.path(), force: *force }).encode();
-            }
-            Command::Other(bytes) => return bytes.clone(),
-            Command::Lock(LockCommand::Acquire(wait)) => Call::new(&Acquire { wait: *wait }),
-            Command::Lock(LockCommand::Release(token)) => Call::new(&Release { token: *token }),
-            Command::Lock(LockCommand::Cancel(contender)) => Call::new(&Cancel { contender: *contender }),
-            Command::Watch(key) => {
-                let scope = key.map_or(Scope::All, |key| Scope::Key(key_bytes(key)));
-                Call::new(&Watch { scope })
-            }
-            Command::Call(call) => call.clone(),
-        };
-        call.encode(instance)
-    }
-
-    /// Decodes what a real handle has submitted: openings of the shared resources and commands of their locks. All else is
-    /// [`Command::Other`].
-    pub(super) fn decode(body: &Bytes, instances: &BTreeMap<InstanceId, Place>) -> Command {
-        let other = || Command::Other(body.clone());
-        let (header, arguments) = match Envelope::decode(body) {
-            Ok(Envelope::Open(open)) => return Place::at(&open.path).map_or_else(other, Command::Open),
-            Ok(Envelope::Operation(header, arguments)) => (header, arguments),
-            _ => return other(),
-        };
-        if !matches!(instances.get(&header.instance), Some(Place::Lock(_))) {
-            return other();
-        }
-        let command = match header.number {
-            Acquire::NUMBER => {
-                codec::from_bytes(&arguments).map(|Acquire { wait }| LockCommand::Acquire(wait))
-            }
-            Release::NUMBER => {
-                codec::from_bytes(&arguments).map(|Release { token }| LockCommand::Release(token))
-            }
-            Cancel::NUMBER => {
-                codec::from_bytes(&arguments).map(|Cancel { contender }| LockCommand::Cancel(contender))
-            }
-            _ => return other(),
-        };
-        command.map_or_else(|_| other(), Command::Lock)
     }
 }

@@ -1,28 +1,30 @@
 //! The phases of a run: faults, a majority alone, liveness without faults, a check of all data, a power cut of all, and another check.
 
-use std::time::Duration;
+use std::fmt::Debug;
 
 use atomix_collections::map::op::{Entries, Get, Len, Put};
 use atomix_coordination::lock::op::Inspect;
 use atomix_protocol::client::Consistency;
+use atomix_raft::Raft;
 use atomix_storage_file::Disk;
 
-use super::checker::{Check, hold, id_of};
+use super::application::Application;
+use super::check::Subject;
+use super::checker::{Check, id_of, name_of};
 use super::client::Client;
 use super::coverage::Mark;
 use super::faults::Class;
-use super::inspect;
 use super::loss::Loss;
-use super::map_operation::key_bytes;
+use super::membership::is_joint;
 use super::model::Model;
-use super::operation::{Call, Command, Place};
+use super::operation::{Call, Place, key_bytes};
 use super::plan::Plan;
 use super::random::{Component, Random};
 use super::room::SNAPSHOT_AGAIN;
-use super::server::{Machine, Server};
+use super::server::Server;
 use super::settings::{MILLISECOND, SECOND, Settings, Time};
 use super::world::{Event, World};
-use super::{Options, Profile};
+use super::{Options, Profile, inspect};
 
 /// Number of sessions that try a query of the check.
 const SCAN_ATTEMPTS: usize = 5;
@@ -32,16 +34,12 @@ const LONGEST: Time = 600 * SECOND;
 impl World {
     /// Runs all phases.
     pub(super) fn run_phases(&mut self, options: &Options) -> Check {
-        self.begin()?;
-        match &options.plan {
-            Some(plan) => self.run(plan.until, |_| false)?,
-            None => {
-                let faulty = options.events / 4 * 3;
-                self.run(LONGEST, |world| world.events >= faulty)?;
-                // Completes the events of this moment, so that a plan can name the time.
-                self.run(self.now, |_| false)?
-            }
-        };
+        self.begin();
+        if options.plan.is_none() {
+            self.run(LONGEST, |world| world.events >= options.events / 4 * 3)?;
+        }
+        // A drawn run completes the events of this moment, so that its plan can name the time.
+        self.run(options.plan.as_ref().map_or(self.now, |plan| plan.until), |_| false)?;
         self.healed_at = Some(self.now);
         self.heal()?;
         if self.end_without_recovery(options.events)? {
@@ -56,8 +54,7 @@ impl World {
         }
         self.expect_progress(self.settings.clients)?;
         self.expect_cured()?;
-        let enough = options.events;
-        self.run(self.now + LONGEST, |world| world.events >= enough)?;
+        self.run(self.now + LONGEST, |world| world.events >= options.events)?;
         self.expect_quiet()?;
         self.expect_agreement()?;
         self.expect_events()?;
@@ -72,15 +69,15 @@ impl World {
         if self.profile == Profile::Full {
             self.expect_progress(self.settings.clients + 1)?;
             self.scan(self.settings.clients + 1)?;
+            if let Some(copy) = copy {
+                self.put_back(copy)?;
+                self.expect_leader("after the restore")?;
+                self.expect_progress(self.settings.clients + 1)?;
+                self.scan(self.settings.clients + 1)?;
+            }
+            self.expect_sessions_gone()?;
+            self.expect_nothing_left()?;
         }
-        if let Some(copy) = copy {
-            self.put_back(copy)?;
-            self.expect_leader("after the restore")?;
-            self.expect_progress(self.settings.clients + 1)?;
-            self.scan(self.settings.clients + 1)?;
-        }
-        self.expect_sessions_gone()?;
-        self.expect_nothing_left()?;
         self.expect_equal()?;
         self.expect_cured()?;
         self.expect_no_watches()?;
@@ -102,7 +99,7 @@ impl World {
         self.check_refusals()
     }
 
-    fn begin(&mut self) -> Check {
+    fn begin(&mut self) {
         self.trace.change(0, || format!("{:?}", self.settings));
         self.trace.change(0, || format!("{:?}", self.swarm));
         let late = self.swarm.has(Class::Late);
@@ -110,9 +107,7 @@ impl World {
             let latest = if late { 3 * SECOND } else { 20 * MILLISECOND };
             let wait = Random::stream(self.seed, Component::Begin, server as u64).below(latest);
             self.after(wait, Event::Boot(server));
-            if late {
-                self.coverage.fault(Class::Late);
-            }
+            self.coverage.faults_of(Class::Late, u64::from(late));
         }
         for client in 0..self.settings.clients {
             let wait = Random::stream(self.seed, Component::Client, client as u64).below(SECOND);
@@ -121,16 +116,9 @@ impl World {
         if self.profile == Profile::Core {
             self.after(100 * MILLISECOND, Event::Propose);
         }
-        if self.swarm.has(Class::C6) {
-            self.coverage.fault(Class::C6);
-        }
+        self.coverage.faults_of(Class::C6, u64::from(self.swarm.has(Class::C6)));
         self.start_faults();
         self.start_operator();
-        Ok(())
-    }
-
-    fn election(&self) -> Time {
-        self.settings.longest_election()
     }
 
     /// Time for handshakes, connections and snapshots, in addition to elections.
@@ -150,11 +138,6 @@ impl World {
         2 * chunks * (latency.0 + latency.1 + disk_latency.0 + disk_latency.1)
     }
 
-    /// Pause before a follower with a full disk takes another snapshot.
-    fn longest_put_off(&self) -> Time {
-        if self.swarm.has(Class::D12) { SNAPSHOT_AGAIN } else { 0 }
-    }
-
     /// Time to send a leader's uncommitted entries one by one. Only then can it commit an entry of its own.
     fn longest_backlog(&self) -> Time {
         let committed = self.checker.ledger.last();
@@ -163,25 +146,21 @@ impl World {
         2 * entries * (self.settings.latency.1 + self.settings.disk_latency.1)
     }
 
-    fn leads(world: &World) -> bool {
-        world
-            .leader()
-            .is_some_and(|leader| world.servers[leader].raft().is_some_and(atomix_raft::Raft::is_established))
-    }
-
     /// Time limit for an election.
     pub(super) fn leader_deadline(&self) -> Time {
+        // A follower with a full disk pauses before it takes another snapshot.
+        let put_off = if self.swarm.has(Class::D12) { SNAPSHOT_AGAIN } else { 0 };
         // Servers notice broken connections late. Without whole servers, there are none.
         let slack = match self.profile {
             Profile::Full => self.slack(),
-            Profile::Core => SECOND + self.longest_transfer() + self.longest_put_off(),
+            Profile::Core => SECOND + self.longest_transfer() + put_off,
         };
-        self.now + 10 * self.election() + slack + self.longest_backlog()
+        self.now + 10 * self.settings.longest_election() + slack + self.longest_backlog()
     }
 
     /// Time limit for a new command.
     pub(super) fn progress_deadline(&self) -> Time {
-        self.now + 20 * self.election() + self.slack()
+        self.now + 20 * self.settings.longest_election() + self.slack()
     }
 
     /// Runs until a condition holds. The invariant is violated if that takes too long. `problem` describes it.
@@ -189,16 +168,28 @@ impl World {
         &mut self,
         invariant: &'static str,
         deadline: Time,
+        problem: &str,
         condition: impl Fn(&World) -> bool,
-        problem: impl FnOnce(&World) -> String,
     ) -> Check {
-        let holds = self.run(deadline, condition)?;
-        hold(invariant, holds, || format!("{}; {}", problem(self), self.describe()))
+        check!(invariant, self.run(deadline, condition)?, "{problem}; {}", self.describe())
+    }
+
+    /// Runs until `find` finds nothing any more. If that takes too long, the violation names what it still finds.
+    pub(super) fn expect_none<T: Debug>(
+        &mut self,
+        invariant: &'static str,
+        deadline: Time,
+        problem: &str,
+        find: impl Fn(&World) -> Option<T>,
+    ) -> Check {
+        self.run(deadline, |world| find(world).is_none())?;
+        find(self).map_or(Ok(()), |left| fail!(invariant, "{problem}: {left:?}; {}", self.describe()))
     }
 
     /// There is a leader.
     fn expect_leader(&mut self, when: &str) -> Check {
-        self.expect("L1", self.leader_deadline(), Self::leads, |_| format!("no leader {when}"))
+        let is_led = |world: &World| world.leader().is_some_and(|at| world.servers[at].is_established());
+        self.expect("L1", self.leader_deadline(), &format!("no leader {when}"), is_led)
     }
 
     /// A new session can execute a command.
@@ -206,29 +197,20 @@ impl World {
         let deadline = self.progress_deadline();
         if self.profile == Profile::Core {
             let count = self.proposals.count();
-            let is_done = |world: &World| world.proposals.count() > count;
-            return self.expect("L2", deadline, is_done, |_| "no proposal is acknowledged".into());
+            return self
+                .expect("L2", deadline, "no proposal commits", |world| world.proposals.count() > count);
         }
         // If the cluster has too many sessions, others must end first.
-        let full = self.settings.server_sessions <= self.settings.clients + 2;
-        if full {
-            for other in 0..self.clients.len() {
-                self.stop_client(other);
-            }
-            let latest = self.now + self.session_end() + self.slack();
-            let none = |world: &World| world.model.open_sessions().next().is_none();
-            self.expect("S7", latest, none, |_| "sessions of clients that are gone do not expire".into())?;
+        if self.settings.server_sessions <= self.settings.clients + 2 {
+            (0..self.clients.len()).for_each(|other| self.stop_client(other));
+            self.expect_sessions_gone()?;
         }
         self.stop_client(client);
         self.start_client(client)?;
         self.expect_ready(client, deadline)?;
-        let local = self.clients[client].clock.read(self.now);
-        let (user, mut shared) = self.client_and_shared(client);
-        let fresh = Put { key: key_bytes(0), value: bytes::Bytes::from_static(b"fresh") };
-        user.submit(local, Command::Call(Call::new(&fresh)), None, &mut shared);
-        self.drain_client(client)?;
-        let is_done = |world: &World| world.clients[client].outstanding() == 0;
-        self.expect("L2", deadline, is_done, |_| "a fresh command does not commit".into())
+        let fresh = Put { key: key_bytes(0), value: "fresh".into() };
+        self.with_client(client, |user, shared| _ = user.call_map(&fresh, shared))?;
+        self.expect("L2", deadline, "a fresh command does not commit", is_idle(client))
     }
 
     /// Waits until a client has opened all its resources.
@@ -236,43 +218,28 @@ impl World {
         self.clients[client].active = true;
         let ready = self.run(deadline, |world| world.clients[client].is_ready(&world.settings))?;
         self.clients[client].active = false;
-        hold("L2", ready, || {
-            format!("a fresh client does nothing: {:?}; {}", self.clients[client].session(), self.describe())
-        })
+        check!("L2", ready, "the fresh client {client} opens no resources; {}", self.describe())
     }
 
     /// All operations end.
     pub(super) fn expect_quiet(&mut self) -> Check {
-        for client in &mut self.clients {
-            client.active = false;
-        }
-        let deadline = self.now + 20 * self.election() + self.session_end() + self.slack();
-        let is_quiet = |world: &World| world.clients.iter().all(|client| client.outstanding() == 0);
-        self.expect("L4", deadline, is_quiet, |world| {
-            let waiting = world.clients.iter().map(|client| (client.number, client.outstanding()));
-            format!("operations do not end: {:?}", waiting.collect::<Vec<_>>())
-        })
+        self.clients.iter_mut().for_each(|client| client.active = false);
+        let busy = |world: &World| world.clients.iter().position(|client| client.outstanding() > 0);
+        let deadline = self.progress_deadline() + self.session_end();
+        self.expect_none("L4", deadline, "operations of a client do not end", busy)
     }
 
     /// All open sessions get all their events.
     fn expect_events(&mut self) -> Check {
-        let deadline = self.now + 20 * self.election() + self.session_end() + self.slack();
-        let told = |world: &World| world.clients.iter().all(|client| client.has_all_events(&world.model));
-        self.expect("I11", deadline, told, |world| {
-            let missing = world.clients.iter().filter_map(|client| client.missing(&world.model));
-            let missing: Vec<_> = missing.collect();
-            format!("events do not arrive (session, instance, how many did): {missing:?}")
-        })
+        let missing = |world: &World| world.clients.iter().find_map(|client| client.missing(&world.model));
+        self.expect_none("I11", self.progress_deadline() + self.session_end(), "an event is missing", missing)
     }
 
     /// Programs with real handles know the content of the map. When they drop their guards, no lock is left behind.
     fn expect_applications(&mut self) -> Check {
         for number in 0..self.clients.len() {
             let owes = |client: &Client, model: &Model| {
-                let record = client.session.and_then(|session| model.session(session));
-                client.application.is_some()
-                    && !client.is_over()
-                    && record.is_some_and(|record| record.ended.is_none() && record.given_up.is_none())
+                client.application.is_some() && client.served(model).is_some()
             };
             if !owes(&self.clients[number], &self.model) {
                 continue;
@@ -280,14 +247,12 @@ impl World {
             // A program that ended before may have written until now.
             self.expect_events()?;
             self.clients[number].check_copy(&mut self.model)?;
-            let local = self.clients[number].clock.read(self.now);
-            let (client, mut shared) = self.client_and_shared(number);
-            client.leave(local);
-            client.note_submitted(&mut shared);
-            self.drain_client(number)?;
-            let deadline = self.progress_deadline();
-            let is_done = |world: &World| world.clients[number].outstanding() == 0;
-            self.expect("L4", deadline, is_done, |_| format!("client {number} can't release what it had"))?;
+            self.with_client(number, |client, shared| {
+                client.application.iter_mut().for_each(Application::leave);
+                client.note_submitted(shared.model);
+            })?;
+            let problem = format!("client {number} can't release what it had");
+            self.expect("L4", self.progress_deadline(), &problem, is_idle(number))?;
             if owes(&self.clients[number], &self.model) {
                 self.clients[number].check_left(&self.model)?;
                 self.coverage.mark(Mark::HandlesLeft, 1);
@@ -298,78 +263,58 @@ impl World {
 
     /// All clients leave, some without closing their sessions. No lock request and no watch is left.
     fn expect_nothing_left(&mut self) -> Check {
-        if self.profile == Profile::Core {
-            return Ok(());
-        }
         let in_order = self.randoms.side.chance(0.7);
         for client in 0..self.clients.len() {
             // A client between two sessions does not open the next.
             if in_order && self.clients[client].session().is_some() {
-                let local = self.clients[client].clock.read(self.now);
-                self.clients[client].close(local);
-                self.drain_client(client)?;
+                self.with_client(client, |client, _| client.close())?;
             } else {
                 self.stop_client(client);
             }
         }
         let deadline = self.now + self.session_end() + self.slack();
-        let gone = |world: &World| world.model.is_empty();
-        self.expect("S7", deadline, gone, |world| {
-            let open: Vec<_> = world.model.open_sessions().collect();
-            format!("all clients have gone, and {open:?} stay open, or a clean-up")
-        })?;
-        let registry = self.model.reference.registry();
-        let (holders, waiters, watches) =
-            (inspect::holders(registry), inspect::waiters(registry), inspect::watches(registry));
-        hold("I12", holders.is_empty() && waiters.is_empty() && watches.is_empty(), || {
-            format!("all clients have gone, and left {holders:?}, {waiters:?} and {watches:?}")
-        })?;
+        self.expect_none(
+            "S7",
+            deadline,
+            "all clients have gone, and a clean-up or sessions stay",
+            |world| {
+                let open: Vec<_> = world.model.open.values().map(|open| open.session).collect();
+                (!open.is_empty() || world.model.reference.table.is_cleaning()).then_some(open)
+            },
+        )?;
+        let registry = &self.model.reference.registry;
+        let left = [inspect::holders(registry), inspect::waiters(registry), inspect::watches(registry)];
+        check!("I12", left.iter().all(Vec::is_empty), "holders, waiters and watches are left: {left:?}")?;
         let unused = inspect::unused(registry);
-        hold("I12", unused.is_empty(), || format!("all clients have gone, and {unused:?} are still there"))
+        check!("I12", unused.is_empty(), "all clients have gone, and {unused:?} are still there")
     }
 
     /// No server has a watch left.
     fn expect_no_watches(&self) -> Check {
-        for server in self.servers.iter().filter(|server| self.belongs(server.number)) {
-            let Some(Machine::Full(engine)) = server.process.as_ref().map(|process| &process.machine) else {
-                continue;
-            };
-            let watches = inspect::watches(engine.machine()).len();
-            hold("I11", watches == 0, || {
-                format!("all clients have gone, and server {} has {watches} watches", id_of(server.number))
-            })?;
-        }
-        Ok(())
+        self.replicas().try_for_each(|server| {
+            let watches = server.engine().map_or(0, |engine| inspect::watches(engine.machine()).len());
+            check!("I11", watches == 0, "server {} has {watches} watches left", id_of(server.number))
+        })
     }
 
     fn session_end(&self) -> Time {
-        self.settings.session_timeout.1.max(200 * MILLISECOND) * 11 / 10 + 2 * self.election()
+        self.settings.session_timeout.1.max(200 * MILLISECOND) * 11 / 10
+            + 2 * self.settings.longest_election()
     }
 
     /// All members with a log are equal.
     fn expect_equal(&mut self) -> Check {
-        let proposing = self.profile == Profile::Core;
-        let deadline = self.now + 20 * self.election() + 2 * self.slack();
-        if proposing {
-            self.quiet = true;
-        }
-        let is_equal = |world: &World| {
-            let members = world.servers.iter().filter(|server| world.belongs(server.number));
-            let mut views = members.map(|server| {
-                let raft = server.raft()?;
-                let settled = raft.configuration().outgoing_voters.is_none();
-                settled.then_some((raft.last(), raft.commit_index(), raft.applied_index()))
-            });
-            let Some(Some(first)) = views.next() else { return false };
-            first.0.index == first.1 && first.1 == first.2 && views.all(|view| view == Some(first))
-        };
-        self.expect("L3", deadline, is_equal, |_| "servers stay different".into())?;
+        self.quiet = true;
+        self.expect("L3", self.progress_deadline() + self.slack(), "servers stay different", |world| {
+            let is_settled = |raft: &&Raft| {
+                !is_joint(raft) && [raft.commit_index(), raft.applied_index()] == [raft.last().index; 2]
+            };
+            let mut ends = world.replicas().map(|server| server.raft().filter(is_settled).map(Raft::last));
+            ends.next().is_some_and(|first| first.is_some() && ends.all(|end| end == first))
+        })?;
         for server in 0..self.servers.len() {
-            if self.belongs(server)
-                && let Some(applied) = self.servers[server].raft().map(atomix_raft::Raft::applied_index)
-            {
-                self.force_compare(server, applied)?;
-            }
+            let Some(raft) = self.servers[server].raft().filter(|_| self.belongs(server)) else { continue };
+            self.force_compare(server, raft.applied_index()).context(|| name_of(server))?;
         }
         self.quiet = false;
         Ok(())
@@ -380,7 +325,7 @@ impl World {
         if self.profile == Profile::Core {
             return self.proposals.scan(&self.checker.ledger);
         }
-        let deadline = self.now + 20 * self.election() + self.slack();
+        let deadline = self.progress_deadline();
         let keys = (0..self.settings.keys).map(|key| Call::new(&Get { key: key_bytes(key) }));
         let map = keys.chain([Call::new(&Len), Call::new(&Entries { after: None })]);
         let map = map.map(|query| (Place::Map, query));
@@ -391,7 +336,12 @@ impl World {
                 // A resource may have been deleted late.
                 self.expect_ready(client, deadline)?;
                 let read = self.coverage.reads;
-                self.ask_and_wait(client, place, &query, deadline)?;
+                let (user, mut shared) = self.client_and_shared(client);
+                let taken = user.ask(place, &query, Consistency::Linearizable, None, &mut shared);
+                // The session may have ended just now.
+                check!("L2", taken.is_some() || user.is_over(), "the scan can't ask")?;
+                self.drain_client(client)?;
+                self.run(deadline, is_idle(client))?;
                 if self.coverage.reads > read {
                     continue 'queries;
                 }
@@ -400,19 +350,9 @@ impl World {
                 }
                 self.start_client(client)?;
             }
-            return hold("L2", false, || format!("the scan is not answered: {}", self.describe()));
+            return fail!("L2", "the scan is not answered: {}", self.describe());
         }
         Ok(())
-    }
-
-    fn ask_and_wait(&mut self, client: usize, place: Place, query: &Call, deadline: Time) -> Check {
-        let local = self.clients[client].clock.read(self.now);
-        let (user, mut shared) = self.client_and_shared(client);
-        let taken = user.ask(local, place, query, Consistency::Linearizable, None, &mut shared);
-        // The session may have ended just now.
-        hold("L2", taken || user.is_over(), || "the scan can't ask".into())?;
-        self.drain_client(client)?;
-        self.run(deadline, |world| world.clients[client].outstanding() == 0).map(drop)
     }
 
     pub(super) fn cut_power_everywhere(&mut self) -> Check {
@@ -445,29 +385,23 @@ impl World {
 
     /// The sessions of stopped clients expire.
     fn expect_sessions_gone(&mut self) -> Check {
-        if self.profile == Profile::Core {
-            return Ok(());
-        }
         let deadline = self.now + self.session_end() + self.slack();
-        let gone = |world: &World| {
-            let alive = |session| world.clients.iter().any(|client| client.session() == Some(session));
-            world.model.open_sessions().all(|(_, session)| alive(session))
-        };
-        self.expect("S7", deadline, gone, |world| {
-            let open: Vec<_> = world.model.open_sessions().collect();
-            format!("a session whose client is gone stays open: {open:?}")
+        self.expect_none("S7", deadline, "a session whose client is gone stays open", |world| {
+            let alive = |session| world.clients.iter().any(|client| client.session.id == Some(session));
+            world.model.open.values().map(|open| open.session).find(|session| !alive(*session))
         })
     }
 
     /// Describes all servers for error messages.
     pub(super) fn describe(&self) -> String {
         let one = |server: &Server| {
-            let view = server.raft().map(|raft| {
-                let (role, term, leader) = (raft.role().as_str(), raft.term(), raft.leader());
-                let (last, commit, applied) = (raft.last(), raft.commit_index(), raft.applied_index());
-                format!("{role} of {term} under {leader:?}, last {last}, commit {commit}, applied {applied}")
-            });
-            format!("[{}: {}]", id_of(server.number), view.unwrap_or_else(|| "no consensus".into()))
+            let id = id_of(server.number);
+            let Some(raft) = server.raft() else { return format!("[{id}: no consensus]") };
+            let (role, term, leader) = (raft.role().as_str(), raft.term(), raft.leader());
+            let (last, commit, applied) = (raft.last(), raft.commit_index(), raft.applied_index());
+            format!(
+                "[{id}: {role} of {term} under {leader:?}, last {last}, commit {commit}, applied {applied}]"
+            )
         };
         let servers: Vec<String> = self.servers.iter().map(one).collect();
         format!("committed {}; {}", self.checker.ledger.last(), servers.join(" "))
@@ -486,15 +420,9 @@ impl World {
             faults: self.struck.clone(),
         }
     }
+}
 
-    /// Hash of the run and its counters.
-    pub(super) fn fingerprint(&self) -> u64 {
-        let counted = self.events ^ self.coverage.operations << 20 ^ self.checker.ledger.last_chain();
-        super::random::mix(self.hash, counted)
-    }
-
-    /// Simulated time.
-    pub(super) fn elapsed(&self) -> Duration {
-        Duration::from_micros(self.now)
-    }
+/// The condition that all operations of a client have ended.
+fn is_idle(client: usize) -> impl Fn(&World) -> bool {
+    move |world| world.clients[client].outstanding() == 0
 }

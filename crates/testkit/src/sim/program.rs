@@ -6,11 +6,10 @@ use std::sync::Arc;
 
 use atomix_resource::{Operations, Registry, Resource, ResourceHandle};
 
-use super::application::Task;
 use super::coverage::{Coverage, Use};
 use super::random::Random;
 use super::slips::Slips;
-use super::workload::User;
+use super::workload::{Task, User};
 use super::{Options, Profile, Violation, run};
 
 /// A kind of resource that all servers of the newest version have, and the actions of clients.
@@ -27,7 +26,7 @@ impl Program {
         act: impl AsyncFn(&H, &mut Random) + Send + Sync + 'static,
     ) -> Self {
         let act = Arc::new(act);
-        let start = move |user: User| -> Task { Box::pin(user.act(act.clone())) };
+        let start = move |user: User| user.act(act.clone());
         Program { register: |registry| registry.with::<H::State>(), start: Arc::new(start), slips: false }
     }
 }
@@ -52,13 +51,13 @@ where
 {
     let coverage = try_seeds(Program::new(act), seeds).unwrap_or_else(|violation| panic!("{violation}"));
     assert_eq!(coverage.slips, Slips::default(), "servers with equal copies took them for different ones");
-    let is_used = |number| coverage.uses.contains_key(&Use::Operation(H::State::KIND.into(), number));
     let kind = H::State::KIND;
     let was_opened = coverage.uses.keys().any(|one| matches!(one, Use::Operation(used, _) if used == kind));
     assert!(was_opened, "{kind} was never used: can it be created with its default configuration?");
     for number in <H::State as Resource>::Operations::NUMBERS {
+        let is_used = coverage.uses.contains_key(&Use::Operation(kind.into(), *number));
         assert!(
-            is_used(*number),
+            is_used,
             "operation {number} of {kind} was never applied: let clients use it, or try more seeds"
         );
     }
@@ -70,9 +69,7 @@ pub(super) fn try_seeds(program: Program, seeds: Range<u64>) -> Result<Coverage,
     let mut coverage = Coverage::default();
     for seed in seeds {
         let report = run(seed, &options);
-        if let Some(violation) = report.violation {
-            return Err(violation);
-        }
+        report.violation.map_or(Ok(()), Err)?;
         coverage.add(&report.coverage);
     }
     Ok(coverage)

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use atomix_protocol::{EntryId, Index};
+use atomix_protocol::{EntryId, Index, LocalTime};
 
-use super::checker::{Check, hold};
+use super::bare::Bare;
+use super::checker::{Broken, Check};
 use super::ledger::Ledger;
 use super::random::{Component, Random};
+use super::settings::Settings;
 
 /// Proposals and reads of a run.
 #[derive(Debug)]
@@ -22,39 +24,33 @@ pub(super) struct Proposals {
 
 impl Proposals {
     pub(super) fn new(seed: u64) -> Self {
-        Proposals {
-            random: Random::stream(seed, Component::Workload, 0),
-            acknowledged: BTreeMap::new(),
-            reads: BTreeMap::new(),
-            last: 0,
-            completed: Index::ZERO,
+        let (random, completed) = (Random::stream(seed, Component::Workload, 0), Index::ZERO);
+        Proposals { random, acknowledged: BTreeMap::new(), reads: BTreeMap::new(), last: 0, completed }
+    }
+
+    /// Begins a proposal or a read with a new number.
+    pub(super) fn begin(&mut self, now: LocalTime, bare: &mut Bare, settings: &Settings) {
+        self.last += 1;
+        let bytes = self.random.below(settings.value_bytes) as usize;
+        if !self.random.chance(0.3) {
+            bare.propose(now, self.last, bytes);
+        } else if bare.raft.read(now, self.last).is_ok() {
+            self.reads.insert(self.last, self.completed);
         }
     }
 
-    /// Returns a new number for a proposal or a read.
-    pub(super) fn number(&mut self) -> u64 {
-        self.last += 1;
-        self.last
-    }
-
-    pub(super) fn asked(&mut self, read: u64) {
-        self.reads.insert(read, self.completed);
-    }
-
     pub(super) fn acknowledged(&mut self, proposal: u64, id: EntryId, ledger: &Ledger) -> Check {
-        let committed = ledger.at(id.index).map(|committed| committed.entry.id);
-        hold("I3", committed == Some(id), || {
-            format!("{id} was acknowledged, committed there is {committed:?}")
-        })?;
+        let committed = ledger.id_at(id.index);
+        check!("I3", committed == Some(id), "{id} was acknowledged, committed there is {committed:?}")?;
         self.acknowledged.insert(proposal, id);
         self.completed = self.completed.max(id.index);
         Ok(())
     }
 
     /// A read sees everything that was acknowledged before it began. Returns `false` if the read is unknown.
-    pub(super) fn ready(&mut self, read: u64, index: Index) -> Result<bool, super::checker::Broken> {
+    pub(super) fn ready(&mut self, read: u64, index: Index) -> Result<bool, Broken> {
         let Some(floor) = self.reads.remove(&read) else { return Ok(false) };
-        hold("I9", index >= floor, || format!("a read saw {index}, acknowledged before it was {floor}"))?;
+        check!("I9", index >= floor, "a read saw {index}, acknowledged before it was {floor}")?;
         self.completed = self.completed.max(index);
         Ok(true)
     }
@@ -66,11 +62,9 @@ impl Proposals {
     /// Each acknowledged proposal is in the committed log.
     pub(super) fn scan(&self, ledger: &Ledger) -> Check {
         for (proposal, id) in &self.acknowledged {
-            let held = ledger.at(id.index).is_some_and(|committed| {
-                committed.entry.id == *id
-                    && committed.entry.payload.get(..8) == Some(&proposal.to_le_bytes()[..])
-            });
-            hold("I3", held, || format!("the acknowledged {id} is not in the committed log"))?;
+            let entry = ledger.at(id.index).map(|committed| &committed.entry).filter(|entry| entry.id == *id);
+            let held = entry.is_some_and(|entry| entry.payload.starts_with(&proposal.to_le_bytes()));
+            check!("I3", held, "the acknowledged {id} is not in the committed log")?;
         }
         Ok(())
     }

@@ -5,21 +5,22 @@
 //! promises of resources.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use atomix_coordination::lock::LockState;
 use atomix_coordination::lock::op::Inspect;
 use atomix_protocol::client::{ClientResponse, ReplyOutcome};
-use atomix_protocol::codec::Frame;
+use atomix_protocol::codec::{self, Frame};
 use atomix_protocol::envelope::{Envelope, OperationStatus};
 use atomix_protocol::question::Delivered;
-use atomix_protocol::{Entry, Index, InstanceId, ResourceId, SessionId, codec};
+use atomix_protocol::session::SessionEntry;
+use atomix_protocol::{Entry, Index, InstanceId, ResourceId, SessionId};
 use atomix_resource::{Registry, Resource};
 use atomix_session::table::{Effect, Limits, Table};
 use atomix_session::{Levels, QueryContext, StateMachine, Traced};
 use bytes::Bytes;
 
 use super::coverage::Use;
+use super::model::{Told, session_entry};
 use super::network::Node;
 use super::operation::{Call, read_opened, read_reply};
 use super::program::Program;
@@ -35,37 +36,33 @@ pub(super) struct Done {
     /// Reply to the command.
     pub(super) reply: Option<Bytes>,
     /// Events for each session, in order.
-    pub(super) events: BTreeMap<SessionId, Vec<(InstanceId, Bytes)>>,
+    pub(super) events: BTreeMap<SessionId, Vec<Told>>,
 }
 
 /// The reference copy.
 #[derive(Clone)]
 pub(super) struct Reference {
-    table: Table,
-    registry: Registry,
+    pub(super) table: Table,
+    pub(super) registry: Registry,
     /// Sessions and resources after each entry.
     past: BTreeMap<Index, (Table, Registry)>,
     /// Kind and resource of each opened instance.
     instances: BTreeMap<InstanceId, (String, ResourceId)>,
-    uses: BTreeSet<Use>,
+    /// All counted operations and repeated events.
+    pub(super) uses: BTreeSet<Use>,
     /// The first server that has sent the events of an index to a client.
     senders: BTreeMap<(Node, Index), Node>,
 }
 
 impl Reference {
-    pub(super) fn new(sessions: usize, window: u64, program: Option<&Program>) -> Self {
-        Reference {
-            table: Table::new(Limits { sessions, window }),
-            registry: Version::NEWEST.registry(program),
-            past: BTreeMap::new(),
-            instances: BTreeMap::new(),
-            uses: BTreeSet::new(),
-            senders: BTreeMap::new(),
-        }
+    pub(super) fn new(limits: Limits, program: Option<&Program>) -> Self {
+        let (table, registry) = (Table::new(limits), Version::NEWEST.registry(program));
+        let (past, instances, uses, senders) = Default::default();
+        Reference { table, registry, past, instances, uses, senders }
     }
 
-    /// Applies the next committed entry. `command` is the command in it.
-    pub(super) fn apply(&mut self, entry: &Entry, command: Option<&Bytes>) -> Done {
+    /// Applies the next committed entry.
+    pub(super) fn apply(&mut self, entry: &Entry) -> Done {
         let index = entry.id.index;
         let mut done = Done::default();
         for effect in self.table.apply(entry, &mut self.registry) {
@@ -73,13 +70,16 @@ impl Reference {
                 Effect::Reply { header, body, kept: false, .. }
                     if header.outcome == ReplyOutcome::Applied =>
                 {
-                    command.into_iter().for_each(|command| self.applied(command, &body));
+                    if let Some(SessionEntry::Command(_, command)) = session_entry(entry) {
+                        self.used(&command, &body);
+                    }
                     done.reply = Some(body);
                 }
                 Effect::Published { session, .. } => {
                     let news = self.table.events(session, Index(index.0 - 1)).map(|(_, event)| event);
+                    let told = |instance, body: &Bytes| Told { index, instance, body: body.clone() };
                     let events = news.flat_map(|event| {
-                        event.parts.iter().map(|(to, at)| (*to, event.bodies[*at as usize].clone()))
+                        event.parts.iter().map(|(to, at)| told(*to, &event.bodies[*at as usize]))
                     });
                     done.events.insert(session, events.collect());
                 }
@@ -93,24 +93,18 @@ impl Reference {
         done
     }
 
-    fn applied(&mut self, command: &Bytes, reply: &Bytes) {
-        match Envelope::decode(command) {
-            Ok(Envelope::Open(open)) => {
-                let opened = read_opened(reply);
-                self.instances.extend(opened.map(|(instance, resource)| (instance, (open.kind, resource))));
+    /// Records an opened instance, or counts an operation that was not refused.
+    fn used(&mut self, request: &Bytes, reply: &Bytes) {
+        let is_done = matches!(codec::take_from_bytes(reply), Ok((OperationStatus::Ok, _)));
+        match Envelope::decode(request) {
+            Ok(Envelope::Open(open)) if let Some((instance, resource)) = read_opened(reply) => {
+                self.instances.insert(instance, (open.kind, resource));
             }
-            _ => self.used(command, reply),
-        }
-    }
-
-    /// Counts an operation that was not refused.
-    fn used(&mut self, operation: &Bytes, reply: &Bytes) {
-        let done = codec::take_from_bytes::<OperationStatus>(reply);
-        if let Ok(Envelope::Operation(header, _)) = Envelope::decode(operation)
-            && let Some((kind, _)) = self.instances.get(&header.instance)
-            && done.is_ok_and(|(status, _)| status == OperationStatus::Ok)
-        {
-            self.uses.insert(Use::Operation(kind.clone(), header.number));
+            Ok(Envelope::Operation(header, _)) if is_done => {
+                let opened = self.instances.get(&header.instance);
+                self.uses.extend(opened.map(|(kind, _)| Use::Operation(kind.clone(), header.number)));
+            }
+            _ => {}
         }
     }
 
@@ -139,35 +133,15 @@ impl Reference {
             let variant = bodies.get(start as usize);
             if let (Some((kind, _)), Some(variant)) = (self.instances.get(&instance), variant) {
                 rare |= RARE.contains(&(kind, *variant));
-                if again {
-                    self.uses.insert(Use::Event(kind.clone(), *variant));
-                }
+                self.uses.extend(again.then(|| Use::Event(kind.clone(), *variant)));
             }
         }
         rare
     }
 
-    /// Whether later entries still clean up after ended sessions.
-    pub(super) fn is_cleaning(&self) -> bool {
-        self.table.is_cleaning()
-    }
-
-    /// All counted operations and repeated events.
-    pub(super) fn uses(&self) -> impl Iterator<Item = &Use> {
-        self.uses.iter()
-    }
-
-    pub(super) fn registry(&self) -> &Registry {
-        &self.registry
-    }
-
     /// The resources after an entry.
     pub(super) fn registry_at(&self, index: Index) -> Option<&Registry> {
         self.past.get(&index).map(|(_, registry)| registry)
-    }
-
-    pub(super) fn levels(&self) -> &Levels {
-        self.table.levels()
     }
 
     /// The committed levels after an entry.
@@ -193,11 +167,5 @@ impl Reference {
         levels.raise(LockState::KIND.into(), u16::MAX);
         let cx = QueryContext { index, time, session, levels: &levels };
         read_reply::<Inspect>(&self.registry.query(&cx, &Call::new(&Inspect).encode(instance)))?.holder
-    }
-}
-
-impl fmt::Debug for Reference {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reference").field("registry", &self.registry).finish_non_exhaustive()
     }
 }

@@ -2,162 +2,146 @@
 
 use std::time::Duration;
 
-use atomix_collections::map::op::Put;
+use atomix_collections::map::op;
 use atomix_coordination::lock::op::Inspect;
 use atomix_protocol::client::Consistency;
-use atomix_protocol::{LocalTime, Sequence};
-use atomix_resource::fencing::{Fenced, FencingToken};
-use atomix_session::NotDone;
+use atomix_protocol::{Index, LocalTime, Sequence};
+use atomix_resource::Operation;
+use atomix_resource::fencing::Fenced;
+use atomix_session::core::Core;
+use atomix_session::{Clock, NotDone};
 
-use super::checker::Check;
-use super::client::{Asked, Client, Shared, Submitted};
+use super::client::{Asked, Client, ClientSession, Shared};
 use super::contender::{Action, Lock};
 use super::coverage::Mark;
-use super::map_operation::{draw_query, draw_write, key_bytes, value};
-use super::operation::{Call, Command, LockCommand, Place};
+use super::operation::{Call, Command, LockCommand, Place, Purpose, key_bytes};
 use super::settings::Settings;
+use super::watcher::Watcher;
 
 /// Limit of operations in progress. More load than the cluster can handle shows nothing new.
 const OUTSTANDING: usize = 40;
 
-/// Options of a command.
-struct How {
-    deadline: Option<LocalTime>,
-    /// Submitted by the `Drop` of a guard.
-    detached: bool,
+/// How a user waits for a command.
+#[derive(Clone, Copy)]
+enum Waiting {
+    Forever,
+    /// Until the run's timeout of operations.
+    Limited,
+    /// Not at all, as in the `Drop` of a guard.
+    Detached,
 }
 
 impl Client {
     /// Lets the users begin new operations.
-    pub(super) fn act(&mut self, now: LocalTime, shared: &mut Shared<'_>) -> Check {
-        self.watcher.take(shared.coverage)?;
-        let is_loaded = self.outstanding().max(self.uncommitted(shared)) >= OUTSTANDING;
-        if !self.active || is_loaded || self.session.is_none() || self.is_over() {
-            return Ok(());
-        }
-        let wanted = self.places(shared.settings);
-        let missing = wanted.iter().find(|place| {
-            !self.handles.contains_key(place) && !self.opening.values().any(|opening| opening == *place)
-        });
-        if let Some(place) = missing.copied() {
-            if let Some(sequence) = self.submit(now, Command::Open(place), None, shared) {
-                self.opening.insert(sequence, place);
-            }
-            return Ok(());
-        }
-        if shared.faults_on && self.random.chance(shared.settings.demand.deletes) {
-            if let Some(place) = self.random.pick(&wanted) {
-                let force = self.random.chance(0.5);
-                self.submit(now, Command::Delete(place, force), None, shared);
-            }
-            return Ok(());
-        }
-        if self.role.watches && self.handles.contains_key(&Place::Map) {
-            self.watch(now, shared);
-        }
-        if self.role.contends {
-            self.contend(now, shared);
-        }
-        if self.role.writes && self.handles.contains_key(&Place::Map) {
-            self.write(now, shared);
-        }
-        Ok(())
-    }
-
-    /// Number of commands that are not in the log, including abandoned ones.
-    fn uncommitted(&self, shared: &Shared<'_>) -> usize {
-        let record = self.session.and_then(|session| shared.model.session(session));
-        record.map_or(0, |record| self.last_submitted.since(record.last()) as usize)
-    }
-
-    fn watch(&mut self, now: LocalTime, shared: &mut Shared<'_>) {
-        let Some(command) = self.watcher.plan(shared.settings) else { return };
-        let begins = matches!(command, Command::Watch(_));
-        if let Some(sequence) = self.submit(now, command, None, shared)
-            && begins
-        {
-            self.watcher.watching(sequence);
-        }
-    }
-
-    /// Registers very many watches.
-    pub(super) fn register_watches(&mut self, now: LocalTime, count: usize, shared: &mut Shared<'_>) {
-        if !self.role.watches || !self.handles.contains_key(&Place::Map) {
+    pub(super) fn act(&mut self, shared: &mut Shared<'_>) {
+        let ClientSession { handles, commands, last_submitted, id, .. } = &self.session;
+        // Abandoned commands count too, until they are in the log.
+        let uncommitted = self.record(shared.model).map_or(0, |record| last_submitted.since(record.last()));
+        let is_loaded = self.outstanding().max(uncommitted as usize) >= OUTSTANDING;
+        if !self.active || is_loaded || id.is_none() || self.is_over() {
             return;
         }
-        for _ in 0..count {
-            let key = self.random.below(shared.settings.keys);
-            let Some(watch) = self.submit(now, Command::Watch(Some(key)), None, shared) else { return };
-            self.watcher.watching(watch);
+        let (wanted, has_map) = (self.places(shared.settings), handles.contains_key(&Place::Map));
+        let opens = |place| commands.values().any(|sent| sent.command.purpose == Purpose::Open(place));
+        if let Some(place) = wanted.iter().find(|place| !handles.contains_key(place) && !opens(**place)) {
+            self.submit(place.open(), Waiting::Forever, shared);
+        } else if shared.faults_on && self.random.chance(shared.settings.demand.deletes) {
+            let Some(place) = self.random.pick(&wanted) else { return };
+            let delete = place.delete(self.random.chance(0.5));
+            self.submit(delete, Waiting::Forever, shared);
+        } else {
+            if self.role.watches && has_map {
+                self.change_watches(shared);
+            }
+            if self.role.contends {
+                self.contend(shared);
+            }
+            if self.role.writes && has_map {
+                self.use_map(shared);
+            }
+        }
+    }
+
+    /// Sometimes begins or ends a watch.
+    fn change_watches(&mut self, shared: &mut Shared<'_>) {
+        let Watcher { random, watches, .. } = &mut self.watcher;
+        if watches.len() < 2 && random.chance(if watches.is_empty() { 0.6 } else { 0.05 }) {
+            let (all, key) = (random.chance(0.6), key_bytes(random.below(shared.settings.keys)));
+            self.watch(if all { op::Scope::All } else { op::Scope::Key(key) }, shared);
+        } else if random.chance(0.03)
+            && let Some(watch) = watches.pop()
+        {
+            self.call_map(&op::Unwatch { watch }, shared);
+        }
+    }
+
+    /// Registers a watch. Returns `None` if the session refuses it.
+    fn watch(&mut self, scope: op::Scope, shared: &mut Shared<'_>) -> Option<Sequence> {
+        let command = self.command(Place::Map, Purpose::Watch, &Call::new(&op::Watch { scope }))?;
+        self.submit(command, Waiting::Forever, shared).inspect(|watch| self.watcher.watches.push(*watch))
+    }
+
+    /// Registers very many watches, as long as the session has room.
+    pub(super) fn register_watches(&mut self, count: usize, shared: &mut Shared<'_>) {
+        if self.role.watches && self.session.handles.contains_key(&Place::Map) {
+            for _ in 0..count {
+                let key = key_bytes(self.random.below(shared.settings.keys));
+                let Some(_) = self.watch(op::Scope::Key(key), shared) else { return };
+            }
         }
     }
 
     /// Writes to the map, as long as the session has room.
     pub(super) fn flood(&mut self, now: LocalTime, count: u64, shared: &mut Shared<'_>) {
+        self.shown.set(now);
         for _ in 0..count {
-            let put = Command::Call(Call::new(&self.put(shared.settings)));
-            if !self.handles.contains_key(&Place::Map) || self.submit(now, put, None, shared).is_none() {
-                return;
-            }
+            let put = self.draw_put(shared.settings);
+            let Some(_) = self.call_map(&put, shared) else { return };
         }
     }
 
-    fn contend(&mut self, now: LocalTime, shared: &mut Shared<'_>) {
-        let Some(core) = &self.core else { return };
-        let valid_until = core.with(|core| core.valid_until());
-        let open = self.handles.iter().filter(|(place, _)| matches!(place, Place::Lock(_)));
-        let locks: Vec<Lock> =
-            open.map(|(place, handle)| Lock { place: *place, resource: handle.resource }).collect();
-        for action in self.contender.plan(now, valid_until, &locks, shared.settings) {
+    fn contend(&mut self, shared: &mut Shared<'_>) {
+        let Some(valid_until) = self.ask_core(Core::valid_until) else { return };
+        self.contender.let_go(self.shown.now(), valid_until);
+        let locks = self.session.handles.values().filter(|handle| handle.place != Place::Map).map(Lock::of);
+        for action in self.contender.plan(locks, shared.settings) {
             match action {
                 Action::Command(lock, command) => {
-                    let gives_back = !matches!(command, LockCommand::Acquire(_));
-                    let deadline = if gives_back { None } else { patience(now, shared.settings) };
-                    match self.submit_to(
-                        now,
-                        lock.place,
-                        Command::Lock(command),
-                        How { deadline, detached: gives_back },
-                        shared,
-                    ) {
+                    let acquires = matches!(command, LockCommand::Acquire(_));
+                    let waiting = if acquires { Waiting::Limited } else { Waiting::Detached };
+                    let encoded = self.command(lock.place, Purpose::Lock(command), &command.call());
+                    match encoded.and_then(|encoded| self.submit(encoded, waiting, shared)) {
                         Some(sequence) => self.contender.submitted(lock, sequence, command),
-                        None => self.contender.refused(lock, command),
+                        None if acquires => {}
+                        None => self.contender.owed.push((lock, command)),
                     }
                 }
                 Action::Inspect(lock) => {
-                    let consistency = self.consistency();
-                    self.ask(now, lock.place, &Call::new(&Inspect), consistency, None, shared);
+                    let consistency = self.draw_consistency();
+                    self.ask(lock.place, &Call::new(&Inspect), consistency, None, shared);
                 }
-                Action::Write(guard) => self.writes.push(guard),
-                Action::FencedPut(guard) => {
-                    let token = FencingToken { lock: guard.lock.resource, token: guard.token };
-                    let operation = self.put(shared.settings);
-                    let put = Command::Call(Call::new(&Fenced { token, operation }));
-                    if self.handles.contains_key(&Place::Map) {
-                        self.submit(now, put, None, shared);
-                    }
+                Action::FencedPut(token) => {
+                    let operation = self.draw_put(shared.settings);
+                    self.call_map(&Fenced { token, operation }, shared);
                 }
             }
         }
     }
 
-    fn write(&mut self, now: LocalTime, shared: &mut Shared<'_>) {
-        let patience = patience(now, shared.settings);
+    fn use_map(&mut self, shared: &mut Shared<'_>) {
         for _ in 0..=self.random.below(shared.settings.burst) {
             if self.random.chance(0.35) {
-                let consistency = self.consistency();
-                let query = draw_query(&mut self.random, shared.settings);
-                self.ask(now, Place::Map, &query, consistency, patience, shared);
+                let (consistency, query) = (self.draw_consistency(), self.draw_query(shared.settings));
+                self.ask(Place::Map, &query, consistency, self.deadline(shared.settings), shared);
             } else {
-                let tag = self.tag();
-                let hint = self.observed;
-                let write = draw_write(&mut self.random, shared.settings, tag, hint);
-                self.submit(now, Command::Call(write), patience, shared);
+                let write = self.draw_write(shared.settings);
+                let Some(command) = self.command(Place::Map, Purpose::Other, &write) else { return };
+                self.submit(command, Waiting::Limited, shared);
             }
         }
     }
 
-    fn consistency(&mut self) -> Consistency {
+    fn draw_consistency(&mut self) -> Consistency {
         match self.random.below(4) {
             0 => Consistency::Causal,
             1 => Consistency::Sequential,
@@ -165,79 +149,83 @@ impl Client {
         }
     }
 
-    fn tag(&mut self) -> u64 {
-        self.written += 1;
-        (self.number as u64) << 32 | self.written
+    /// Draws a key and a value. Each value begins with a tag of its own, so that no two are equal.
+    fn draw_put(&mut self, settings: &Settings) -> op::Put {
+        let key = key_bytes(self.random.below(settings.keys));
+        self.tag += 1;
+        let mut value = self.tag.to_be_bytes().to_vec();
+        value.resize(8 + self.random.below(settings.value_bytes) as usize, 0);
+        op::Put { key, value: value.into() }
     }
 
-    fn put(&mut self, settings: &Settings) -> Put {
-        let (key, tag) = (key_bytes(self.random.below(settings.keys)), self.tag());
-        Put { key, value: value(&mut self.random, settings, tag) }
-    }
-
-    /// Submits a command. Returns its sequence number, or `None` if the session refuses it.
-    pub(super) fn submit(
-        &mut self,
-        now: LocalTime,
-        command: Command,
-        deadline: Option<LocalTime>,
-        shared: &mut Shared<'_>,
-    ) -> Option<Sequence> {
-        self.submit_to(now, Place::Map, command, How { deadline, detached: false }, shared)
-    }
-
-    fn submit_to(
-        &mut self,
-        now: LocalTime,
-        place: Place,
-        command: Command,
-        how: How,
-        shared: &mut Shared<'_>,
-    ) -> Option<Sequence> {
-        let (core, session) = (self.core.as_ref()?, self.session?);
-        let own = matches!(command, Command::Open(_) | Command::Delete(..));
-        let to = if own { None } else { Some((place, *self.handles.get(&place)?)) };
-        let instance = to.map(|(_, handle)| handle.instance).unwrap_or_default();
-        let bytes = command.encode(instance);
-        let taken = core.with(|core| match how.detached {
-            true => core.submit_detached(now, bytes.clone()),
-            false => core.submit(now, bytes.clone(), how.deadline),
-        });
-        match taken {
-            Ok(sequence) => {
-                shared.model.submitted(session, sequence, bytes);
-                self.last_submitted = sequence;
-                let committed = shared.model.applied();
-                self.commands.insert(sequence, Submitted { command, to, committed });
-                Some(sequence)
-            }
-            Err(refused) => {
-                shared.coverage.mark(Mark::WindowFull, u64::from(refused == NotDone::Busy));
-                None
-            }
+    /// Draws a write. One in forty can't be decoded.
+    fn draw_write(&mut self, settings: &Settings) -> Call {
+        let op::Put { key, value } = self.draw_put(settings);
+        // A version that the entry may have.
+        let version = Index(self.session.observed.0.saturating_sub(self.random.below(8)));
+        match self.random.below(40) {
+            0..=15 => Call::new(&op::Put { key, value }),
+            16..=21 => Call::new(&op::PutIfAbsent { key, value }),
+            22..=25 => Call::new(&op::Replace { key, value }),
+            26..=31 => Call::new(&op::ReplaceIf { key, version, value }),
+            32..=35 => Call::new(&op::Remove { key }),
+            36 | 37 => Call::new(&op::RemoveIf { key, version }),
+            38 => Call::new(&op::Clear),
+            _ => Call::undecodable(&mut self.random),
         }
     }
 
-    /// Starts a query. Returns whether the session accepted it.
+    fn draw_query(&mut self, settings: &Settings) -> Call {
+        let key = key_bytes(self.random.below(settings.keys));
+        match self.random.below(10) {
+            0..=5 => Call::new(&op::Get { key }),
+            6 | 7 => Call::new(&op::ContainsKey { key }),
+            8 => Call::new(&op::Len),
+            _ => Call::new(&op::Entries { after: None }),
+        }
+    }
+
+    fn deadline(&self, settings: &Settings) -> Option<LocalTime> {
+        settings.patience.map(|patience| self.shown.now() + Duration::from_micros(patience))
+    }
+
+    /// Encodes a call of a resource. Returns `None` if the resource is not open.
+    fn command(&self, place: Place, purpose: Purpose, call: &Call) -> Option<Command> {
+        let handle = *self.session.handles.get(&place)?;
+        Some(Command { purpose, to: Some(handle), body: call.encode(handle.instance) })
+    }
+
+    /// Submits a command of the map without a timeout.
+    pub(super) fn call_map(&mut self, call: &impl Operation, shared: &mut Shared<'_>) -> Option<Sequence> {
+        self.submit(self.command(Place::Map, Purpose::Other, &Call::new(call))?, Waiting::Forever, shared)
+    }
+
+    /// Submits a command. Returns its sequence number, or `None` if the session refuses it.
+    fn submit(&mut self, command: Command, waiting: Waiting, shared: &mut Shared<'_>) -> Option<Sequence> {
+        let (now, body) = (self.shown.now(), command.body.clone());
+        let taken = self.core.as_ref()?.with(|core| match waiting {
+            Waiting::Forever => core.submit(now, body, None),
+            Waiting::Limited => core.submit(now, body, self.deadline(shared.settings)),
+            Waiting::Detached => core.submit_detached(now, body),
+        });
+        shared.coverage.mark(Mark::WindowFull, u64::from(taken == Err(NotDone::Busy)));
+        taken.ok().inspect(|sequence| self.session.submitted(*sequence, command, shared.model))
+    }
+
+    /// Starts a query. Returns its number, or `None` if the session refuses it.
     pub(super) fn ask(
         &mut self,
-        now: LocalTime,
         place: Place,
         query: &Call,
         consistency: Consistency,
         deadline: Option<LocalTime>,
         shared: &mut Shared<'_>,
-    ) -> bool {
-        let (Some(core), Some(handle)) = (&self.core, self.handles.get(&place)) else { return false };
-        let query = query.encode(handle.instance);
-        let asked = core.with(|core| core.query(now, query.clone(), consistency, deadline));
-        let Ok(number) = asked else { return false };
-        let (completed, after) = (*shared.completed, self.last_submitted);
-        self.queries.insert(number, Asked { place, query, consistency, completed, after });
-        true
+    ) -> Option<u64> {
+        let (now, query) = (self.shown.now(), query.encode(self.session.handles.get(&place)?.instance));
+        let number =
+            self.core.as_ref()?.with(|core| core.query(now, query.clone(), consistency, deadline)).ok()?;
+        let (completed, after) = (*shared.completed, self.session.last_submitted);
+        self.session.queries.insert(number, Asked { place, query, consistency, completed, after });
+        Some(number)
     }
-}
-
-fn patience(now: LocalTime, settings: &Settings) -> Option<LocalTime> {
-    settings.patience.map(|patience| now + Duration::from_micros(patience))
 }

@@ -40,7 +40,7 @@ impl World {
     pub(super) fn put_back(&mut self, copy: Copy) -> Check {
         let mut random = Random::stream(self.seed, Component::End, 2);
         self.stop_everywhere(Loss::Process, &mut random)?;
-        let applied = copy.model.applied();
+        let applied = copy.model.applied;
         self.trace.change(self.now, || format!("all disks return to where {applied} was applied"));
         for (server, (disk, damage)) in self.servers.iter_mut().zip(copy.disks) {
             (server.disk, server.damage, server.restored) = (disk, damage, true);
@@ -48,18 +48,12 @@ impl World {
         (self.checker, self.guarded) = (copy.checker, copy.guarded);
         self.model.return_to(copy.model);
         self.completed = self.completed.min(applied);
-        for client in &mut self.clients {
-            client.meetings.restored();
-            client.outlive(applied);
-        }
+        self.meetings.lock().restored();
+        self.clients.iter_mut().for_each(|client| client.outlive(applied));
         let ahead = self.clients.iter().filter(|client| client.is_ahead()).count();
         self.coverage.mark(Mark::ClientOutlivedRestore, ahead as u64);
         self.start_everywhere(&mut random);
-        let deadline = self.progress_deadline();
-        let ended = |world: &World| !world.clients.iter().any(Client::is_ahead);
-        self.expect("S12", deadline, ended, |world| {
-            let ahead: Vec<_> = world.clients.iter().filter(|client| client.is_ahead()).collect();
-            format!("sessions go on that have seen more than {applied}: {ahead:?}")
-        })
+        let ahead = |world: &World| world.clients.iter().position(Client::is_ahead);
+        self.expect_none("S12", self.progress_deadline(), "a client goes on that has seen more", ahead)
     }
 }

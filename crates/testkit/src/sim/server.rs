@@ -5,17 +5,17 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use atomix_engine::{Engine, Input as EngineInput, Marks as EngineMarks};
+use atomix_protocol::MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::{
-    Address, BootNonce, ClusterId, Configuration, Incarnation, Index, LinkId, LocalTime, Member, MemberKind,
-    ServerId,
+    Address, BootNonce, ClusterId, Configuration, Incarnation, Index, LocalTime, Member, MemberKind, ServerId,
 };
-use atomix_raft::{Input as RaftInput, Marks as RaftMarks, Raft};
+use atomix_raft::{Input as RaftInput, Marks as RaftMarks, Raft, Recovered, Role};
 use atomix_storage::StorageError;
 
 use super::Profile;
 use super::bare::{Bare, Emitted};
 use super::checker::id_of;
-use super::clock::Clock;
+use super::clock::{Clock, Timer};
 use super::damage::DiskDamage;
 use super::disk::{Job, SimDisk};
 use super::faults::Class;
@@ -48,12 +48,10 @@ pub(super) enum Machine {
 pub(super) struct Process {
     pub(super) machine: Machine,
     pub(super) threads: Threads,
-    /// Time of the next scheduled tick.
-    pub(super) timer: Option<Time>,
+    pub(super) timer: Timer,
     /// Whether the server is scheduled to read its inbox.
     pub(super) wake: bool,
-    /// Number of ticks without progress.
-    pub(super) spins: u32,
+
     pub(super) raft_marks: RaftMarks,
     pub(super) engine_marks: EngineMarks,
 }
@@ -198,8 +196,8 @@ impl Server {
     ) -> Result<(), String> {
         let local = self.clock.read(now);
         let machine = match profile {
-            Profile::Full => Machine::Full(Box::new(self.engine(local, settings, found)?)),
-            Profile::Core => match self.bare(local, settings, found) {
+            Profile::Full => Machine::Full(Box::new(self.new_engine(local, settings, found)?)),
+            Profile::Core => match self.new_bare(local, settings, found) {
                 Some(bare) => Machine::Core(Box::new(bare)),
                 // The server waits for a configuration that contains it.
                 None => return Ok(()),
@@ -210,19 +208,14 @@ impl Server {
         self.inbox.clear();
         self.asleep = None;
         self.hearing = Hearing::default();
-        self.process = Some(Process {
-            machine,
-            threads,
-            timer: None,
-            wake: false,
-            spins: 0,
-            raft_marks: RaftMarks::default(),
-            engine_marks: EngineMarks::default(),
-        });
+        let (timer, raft_marks, engine_marks) = Default::default();
+        self.process = Some(Process { machine, threads, timer, wake: false, raft_marks, engine_marks });
         Ok(())
     }
 
     fn raft_config(settings: &Settings) -> atomix_raft::Config {
+        // Usually the log keeps no tail, so that followers need snapshots.
+        let keeps_tail = settings.snapshot_log_bytes.is_multiple_of(4);
         atomix_raft::Config {
             heartbeat: settings.heartbeat,
             election_timeout: settings.election_timeout,
@@ -231,19 +224,14 @@ impl Server {
             append_bytes_in_flight: 8 << 20,
             snapshot_chunk_bytes: settings.snapshot_chunk_bytes,
             snapshot_bytes_in_flight: 4 * settings.snapshot_chunk_bytes as u64,
-            // Usually none, so that followers need snapshots.
-            log_tail_bytes: if settings.snapshot_log_bytes.is_multiple_of(4) {
-                settings.snapshot_log_bytes / 4
-            } else {
-                0
-            },
+            log_tail_bytes: if keeps_tail { settings.snapshot_log_bytes / 4 } else { 0 },
             log_memory_bytes: settings.log_memory_bytes,
             promise: settings.promise,
             ..atomix_raft::Config::default()
         }
     }
 
-    fn engine(&mut self, now: LocalTime, settings: &Settings, found: Found) -> Result<Engine, String> {
+    fn new_engine(&mut self, now: LocalTime, settings: &Settings, found: Found) -> Result<Engine, String> {
         // After a move, the operator lists all servers.
         let has_moved = |address: &Address| place_of(address).is_some_and(|(_, moves)| moves > 0);
         let lists_all = self.id.is_some() && self.list.iter().any(has_moved);
@@ -283,19 +271,14 @@ impl Server {
         Engine::new(options, recovered, registry, now).map_err(|error| error.to_string())
     }
 
-    fn bare(&mut self, now: LocalTime, settings: &Settings, found: Found) -> Option<Bare> {
-        let configuration = found.recovered.configuration.or_else(|| self.given.clone())?;
+    fn new_bare(&mut self, now: LocalTime, settings: &Settings, found: Found) -> Option<Bare> {
+        let atomix_storage::Recovered { configuration, hard_state, snapshot, abstention, .. } =
+            found.recovered;
+        let configuration = configuration.or_else(|| self.given.clone())?;
         let id = configuration.member_by_incarnation(self.incarnation)?.id;
-        let recovered = atomix_raft::Recovered {
-            hard_state: found.recovered.hard_state,
-            configuration,
-            snapshot: found.recovered.snapshot,
-            entries: found.entries,
-            abstention: found.recovered.abstention,
-        };
-        let seed = self.boot.next();
+        let recovered = Recovered { hard_state, configuration, snapshot, entries: found.entries, abstention };
         let snapshot_log_bytes = self.faults.snapshot_bytes(settings.snapshot_log_bytes);
-        let raft = Raft::new(Self::raft_config(settings), id, recovered, seed, now);
+        let raft = Raft::new(Self::raft_config(settings), id, recovered, self.boot.next(), now);
         Some(Bare::new(raft, found.snapshot.as_ref(), snapshot_log_bytes, settings.padding))
     }
 
@@ -340,6 +323,20 @@ impl Server {
         if self.foreign.is_some() { None } else { self.process.as_ref()?.machine.raft() }
     }
 
+    /// The engine of a running whole server.
+    pub(super) fn engine(&self) -> Option<&Engine> {
+        if let Machine::Full(engine) = &self.process.as_ref()?.machine { Some(engine) } else { None }
+    }
+
+    pub(super) fn machine_mut(&mut self) -> Option<&mut Machine> {
+        self.process.as_mut().map(|process| &mut process.machine)
+    }
+
+    /// Whether the server leads and has committed an entry of its term.
+    pub(super) fn is_established(&self) -> bool {
+        self.raft().is_some_and(|raft| raft.role() == Role::Leader && raft.is_established())
+    }
+
     /// The configuration in use, unless the server has the data of another cluster.
     pub(super) fn configuration(&self) -> Option<&Configuration> {
         self.raft().map(Raft::configuration)
@@ -352,10 +349,8 @@ impl Server {
 
 /// Draws the role that a joining server requests. Most request to be voters.
 fn wanted(seed: u64, number: usize) -> MemberKind {
-    let kinds =
-        [MemberKind::Voter, MemberKind::Voter, MemberKind::Voter, MemberKind::Learner, MemberKind::Reserve];
     let mut random = Random::stream(seed, Component::Operator, number as u64 + 1);
-    random.pick(&kinds).unwrap_or(MemberKind::Voter)
+    [Voter, Voter, Voter, Learner, Reserve][random.below(5) as usize]
 }
 
 /// The initial configuration.
@@ -365,7 +360,7 @@ pub(super) fn configuration(servers: usize) -> Configuration {
         incarnation: Incarnation(server as u128 + 1),
         peer_address: address_of(server),
         client_address: address_of(server),
-        kind: MemberKind::Voter,
+        kind: Voter,
         priority: 0,
     };
     Configuration {
@@ -381,7 +376,7 @@ impl Machine {
     pub(super) fn raft(&self) -> Option<&Raft> {
         match self {
             Machine::Full(engine) => engine.raft(),
-            Machine::Core(bare) => Some(bare.raft()),
+            Machine::Core(bare) => Some(&bare.raft),
         }
     }
 
@@ -397,21 +392,18 @@ impl Machine {
             Machine::Full(engine) => {
                 let taken = Cell::new(inbox.is_empty());
                 let clock = || asleep.filter(|_| !taken.get()).unwrap_or(now);
-                let outputs = engine.turn(&clock, &mut |_| {
-                    let input = inbox.pop_front()?;
-                    taken.set(true);
-                    match input {
+                let outputs =
+                    engine.turn(&clock, &mut |_| match inbox.pop_front().inspect(|_| taken.set(true))? {
                         Input::Common(input) => Some(vec![input]),
                         Input::Raft(_) => unreachable!("a whole server has its messages from its links"),
-                    }
-                });
+                    });
                 outputs.into_iter().map(Emitted::Common).collect()
             }
             Machine::Core(bare) => {
                 while let Some(input) = inbox.pop_front() {
                     match input {
                         Input::Common(input) => bare.answer(now, input),
-                        Input::Raft(input) => bare.step(now, input),
+                        Input::Raft(input) => bare.raft.step(now, input),
                     }
                 }
                 bare.drain(now)
@@ -422,15 +414,7 @@ impl Machine {
     pub(super) fn next_deadline(&self) -> Option<LocalTime> {
         match self {
             Machine::Full(engine) => engine.next_deadline(),
-            Machine::Core(bare) => bare.raft().next_deadline(),
-        }
-    }
-
-    /// Accepts a connection. Returns its id, or `None` without a whole server.
-    pub(super) fn accept(&mut self) -> Option<LinkId> {
-        match self {
-            Machine::Full(engine) => Some(engine.accept()),
-            Machine::Core(_) => None,
+            Machine::Core(bare) => bare.raft.next_deadline(),
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Faults that depend on what clients are doing.
 
 use atomix_protocol::LinkId;
-use bytes::Bytes;
 
 use super::checker::Check;
 use super::coverage::Mark;
@@ -25,53 +24,49 @@ const MANY: usize = 48;
 impl World {
     /// A client has sent a frame. The connection may break before the next one, or the leader may be paused during a
     /// read.
-    pub(super) fn after_client_frame(&mut self, client: usize, link: LinkId, kind: Option<u8>) -> Check {
-        if !self.faults_on {
-            return Ok(());
-        }
-        let node = self.servers.len() + client;
-        if kind == Some(COMMAND)
-            && self.swarm.has(Class::S6)
-            && self.clients[client].outstanding() > 1
-            && self.randoms.side.chance(CUT)
+    pub(super) fn after_client_frame(&mut self, client: usize, link: LinkId, kind: Option<u8>) {
+        if kind == Some(COMMAND) && self.clients[client].outstanding() > 1 && self.side_fault(Class::S6, CUT)
         {
-            self.coverage.fault(Class::S6);
-            self.reset_link(node, link);
+            self.reset_link(Class::S6, self.servers.len() + client, link);
         }
-        if kind == Some(QUERY) && self.swarm.has(Class::S15) && self.randoms.side.chance(CUT) {
+        if kind == Some(QUERY) && self.side_fault(Class::S15, CUT) {
             let (least, mean) = self.settings.latency;
             let wait = least + self.randoms.side.exponential(mean);
             self.after(wait, Event::ClientFault(Class::S15));
         }
-        Ok(())
     }
 
-    /// Pauses the leader while it confirms a read.
-    pub(super) fn pause_reading_leader(&mut self) -> Check {
+    /// Draws whether a fault of this class happens now.
+    fn side_fault(&mut self, class: Class, probability: f64) -> bool {
+        self.faults_on && self.swarm.has(class) && self.randoms.side.chance(probability)
+    }
+
+    /// Pauses the leader while it confirms a read. Other classes stop the leader, if there are open sessions.
+    pub(super) fn on_client_fault(&mut self, class: Class) -> Check {
         let Some(leader) = self.leader().filter(|_| self.faults_on) else { return Ok(()) };
-        let election = self.settings.longest_election();
-        let lasts = self.randoms.side.range(election / 2, 3 * election);
-        self.strike_from(Class::S15, Fault::pause(leader, false, lasts))
+        let (election, random) = (self.settings.longest_election(), &mut self.randoms.side);
+        let fault = match class {
+            Class::S15 => Fault::pause(leader, false, random.range(election / 2, 3 * election)),
+            _ if self.model.open.is_empty() => return Ok(()),
+            _ => Fault::kill(leader, Loss::Process, random.range(election, 4 * election)),
+        };
+        self.strike_from(class, fault)
     }
 
     /// A server has sent an event. The connection may break, so that another leader must send the event again.
     pub(super) fn after_event(&mut self, server: Node, link: LinkId, rare: bool) {
         let current = self.settings.demand.current;
-        let cut = match (rare, current) {
-            (true, _) => 0.5,
-            (false, true) => 6.0 * CUT,
-            (false, false) => CUT,
-        };
-        if self.faults_on && self.swarm.has(Class::S11) && self.randoms.side.chance(cut) {
-            self.coverage.fault(Class::S11);
-            self.reset_link(server, link);
+        let usual = if current { 6.0 * CUT } else { CUT };
+        if self.side_fault(Class::S11, if rare { 0.5 } else { usual }) {
+            self.reset_link(Class::S11, server, link);
             if current && self.randoms.side.chance(if rare { 0.8 } else { 0.5 }) {
                 self.after(0, Event::ClientFault(Class::S11));
             }
         }
     }
 
-    fn reset_link(&mut self, node: Node, link: LinkId) {
+    fn reset_link(&mut self, class: Class, node: Node, link: LinkId) {
+        self.coverage.fault(class);
         if let Some(connection) = self.network.connection_of(node, link) {
             self.network.reset(self.now, connection, false);
             self.settle_network();
@@ -92,17 +87,6 @@ impl World {
         }
     }
 
-    /// Stops the leader if there are open sessions.
-    pub(super) fn lose_leader(&mut self, class: Class) -> Check {
-        let Some(leader) = self.leader().filter(|_| self.faults_on) else { return Ok(()) };
-        if self.model.open_sessions().next().is_none() {
-            return Ok(());
-        }
-        let election = self.settings.longest_election();
-        let down = self.randoms.side.range(election, 4 * election);
-        self.strike_from(class, Fault::kill(leader, Loss::Process, down))
-    }
-
     /// A user begins an operation. Its client may fail now.
     pub(super) fn may_fail_client(&mut self, number: usize) -> Check {
         if !self.faults_on || !self.randoms.side.chance(CLIENT_FAULT) {
@@ -111,40 +95,28 @@ impl World {
         let election = self.settings.longest_election();
         let down = self.randoms.side.range(MILLISECOND, 2 * election);
         let (client, swarm) = (&self.clients[number], &self.swarm);
-        if client.owns() >= MANY && swarm.has(Class::S19) {
-            return self.lose_client(Class::S19, number, down);
-        }
-        if client.contender.waits() && swarm.has(Class::S20) {
-            return self.lose_client(Class::S20, number, down);
-        }
-        if client.session().is_some() && client.comes_back() && swarm.has(Class::S10) {
-            return self.lose_client(Class::S10, number, down / 4);
-        }
-        if let Some(server) = client.reads_from().filter(|_| swarm.has(Class::S16)) {
+        let is_open = client.session.id.is_some();
+        if client.watcher.watches.len() >= MANY && swarm.has(Class::S19) {
+            self.lose_client(Class::S19, number, down);
+        } else if client.contender.waits() && swarm.has(Class::S20) {
+            self.lose_client(Class::S20, number, down);
+        } else if is_open && !client.renames && swarm.has(Class::S10) {
+            self.lose_client(Class::S10, number, down / 4);
+        } else if let Some(server) = client.reads_from.filter(|_| is_open && swarm.has(Class::S16)) {
             let victim = Target::Server(server);
             let lasts = self.randoms.side.range(election / 4, 2 * election);
             let cut = Fault::Cut { shape: Shape::Deaf, victim, with_clients: false, lasts };
-            return self.strike_from(Class::S16, cut);
-        }
-        if swarm.has(Class::S19) && client.outstanding() == 0 {
-            let local = self.clients[number].clock.read(self.now);
-            let (client, mut shared) = self.client_and_shared(number);
-            client.register_watches(local, MANY, &mut shared);
-            return self.drain_client(number);
+            self.strike_from(Class::S16, cut)?;
+        } else if swarm.has(Class::S19) && client.outstanding() == 0 {
+            self.with_client(number, |client, shared| client.register_watches(MANY, shared))?;
         }
         Ok(())
     }
 
     /// Kills a client and restarts it later.
-    fn lose_client(&mut self, class: Class, number: usize, down: u64) -> Check {
+    fn lose_client(&mut self, class: Class, number: usize, down: u64) {
         self.coverage.fault(class);
         self.stop_client(number);
         self.start_client_after(down, number);
-        Ok(())
-    }
-
-    /// The kind of a frame.
-    pub(super) fn kind_of(frame: &Bytes) -> Option<u8> {
-        frame.first().copied()
     }
 }

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::ops::Range;
 
+use atomix_engine::Engine;
 use atomix_resource::prelude::*;
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +13,7 @@ use super::checker::Check;
 use super::network::Node;
 use super::program::{Program, try_seeds};
 use super::random::mix;
-use super::server::Machine;
+use super::server::Server;
 use super::settings::{SECOND, Time};
 use super::states::digest;
 use super::world::World;
@@ -82,9 +83,12 @@ pub fn wrong_copies() -> Result<(), String> {
     violation.map_or(Ok(()), |Violation { name, detail, .. }| Err(format!("{name}: {detail}")))
 }
 
-/// The step is over. The next server works correctly unless it gets an error too.
-pub(super) fn after_step() {
+/// Runs a step of a server, which adds `slip` at each command. Other servers and the reference copy are not affected.
+pub(super) fn with_slip<T>(slip: u64, step: impl FnOnce() -> T) -> T {
+    SLIP.set(slip);
+    let result = step();
     SLIP.set(0);
+    result
 }
 
 impl World {
@@ -93,13 +97,10 @@ impl World {
         self.settings.program.as_ref().is_some_and(|program| program.slips)
     }
 
-    /// A server begins a step.
-    pub(super) fn before_step(&self, server: Node) {
-        if self.slips() {
-            let drawn = mix(self.seed ^ self.events, server as u64);
-            let slips = self.faults_on && drawn.is_multiple_of(SLIPS);
-            SLIP.set(if slips { server as u64 + 1 } else { 0 });
-        }
+    /// Draws the error of a server's next step. Zero if it works correctly.
+    pub(super) fn draw_slip(&self, server: Node) -> u64 {
+        let is_drawn = mix(self.seed ^ self.events, server as u64).is_multiple_of(SLIPS);
+        if self.slips() && self.faults_on && is_drawn { server as u64 + 1 } else { 0 }
     }
 
     /// The next use of the resource reveals wrong copies, and the servers replace them.
@@ -117,25 +118,16 @@ impl World {
             // The server limit of sessions may have been reached.
             self.expect_progress(self.settings.clients)?;
         }
-        let agree = |world: &World| {
-            let mut states = world.states();
-            let first = states.next();
-            states.all(|state| Some(state) == first)
-        };
-        self.expect("M6", self.progress_deadline() + PATIENCE, agree, |world| {
-            format!("servers keep different copies: {:?}", world.states().collect::<Vec<_>>())
-        })
-    }
-
-    /// Applied index and hash of the state for all members with a log.
-    fn states(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
-        self.servers.iter().filter(|server| self.belongs(server.number)).filter_map(|server| {
-            match &server.process.as_ref()?.machine {
-                Machine::Full(engine) => {
-                    Some((engine.table().applied().0.0, digest(engine.table(), engine.machine())))
-                }
-                Machine::Core(_) => None,
-            }
-        })
+        self.expect_none(
+            "M6",
+            self.progress_deadline() + PATIENCE,
+            "servers keep different copies",
+            |world| {
+                let state = |at: &Engine| (at.table().applied().0, digest(at.table(), at.machine()));
+                let mut states = world.replicas().filter_map(Server::engine).map(state);
+                let first = states.next()?;
+                Some((first, states.find(|state| *state != first)?))
+            },
+        )
     }
 }

@@ -1,15 +1,13 @@
 //! Compares the states and sessions of servers.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
 
-use atomix_engine::Engine;
 use atomix_protocol::Index;
 use atomix_session::StateMachine;
 use atomix_session::table::Table;
 
 use super::Profile;
-use super::checker::{Check, hold, id_of};
+use super::checker::Check;
 use super::network::Node;
 use super::server::Machine;
 use super::world::World;
@@ -20,77 +18,40 @@ const SAMPLE: u64 = 8;
 impl World {
     /// Compares the state of a server if that is cheap.
     pub(super) fn compare_state(&mut self, server: Node, applied: Index) -> Check {
-        let sampled = self.profile == Profile::Core
-            || applied.0.is_multiple_of(SAMPLE)
-            || self.checker.knows_state(applied);
-        if sampled { self.force_compare(server, applied) } else { Ok(()) }
+        let sampled = applied.0.is_multiple_of(SAMPLE) || self.checker.digests.contains_key(&applied);
+        if sampled || self.profile == Profile::Core { self.force_compare(server, applied) } else { Ok(()) }
     }
 
-    /// The state of a server is equal to that of the reference copy and of the other servers.
+    /// The state of a server is equal to that of the reference copy and of the other servers. The server has exactly
+    /// the open sessions and the levels of the committed log.
     pub(super) fn force_compare(&mut self, server: Node, applied: Index) -> Check {
         let Some(process) = &self.servers[server].process else { return Ok(()) };
-        let digest = match &process.machine {
-            Machine::Core(bare) => {
-                let expected = self.checker.ledger.chain_at(applied);
-                hold("I5", Some(bare.state()) == expected, || {
-                    format!(
-                        "server {} has applied another log through {applied} than is committed",
-                        id_of(server)
-                    )
-                })?;
-                bare.state()
-            }
-            Machine::Full(engine) => digest(engine.table(), engine.machine()),
-        };
-        // In such a run, the servers must find wrong copies themselves.
+        // With slips, the servers must find wrong copies themselves.
         if !self.slips() {
-            if self.profile == Profile::Full && !self.checker.knows_state(applied) {
-                hold("I5", self.model.reference.digest_at(applied) == Some(digest), || {
-                    format!("the state of server {} at {applied} is not the reference copy's", id_of(server))
-                })?;
-            }
-            self.coverage.digests += u64::from(self.checker.state(server, applied, digest)?);
+            // The reference copy is hashed only for the first server.
+            let known = self.checker.digests.get(&applied).map(|(digest, _)| *digest);
+            let reference = || known.or_else(|| self.model.reference.digest_at(applied));
+            let (own, expected) = match &process.machine {
+                Machine::Core(bare) => (bare.state, self.checker.ledger.chain_at(applied)),
+                Machine::Full(engine) => (digest(engine.table(), engine.machine()), reference()),
+            };
+            check!("I5", Some(own) == expected, "the state at {applied} is not that of the committed log")?;
+            let (_, first) = self.checker.digests.entry(applied).or_insert((own, server));
+            self.coverage.digests += u64::from(*first != server);
         }
-        match &process.machine {
-            Machine::Core(_) => Ok(()),
-            Machine::Full(engine) => {
-                self.compare_sessions(server, engine, applied)?;
-                let (levels, expected) = (engine.table().levels(), self.model.reference.levels_at(applied));
-                hold("M3", *levels == expected, || {
-                    format!("server {} at {applied} has {levels:?}, must be {expected:?}", id_of(server))
-                })
-            }
-        }
-    }
-
-    /// A server has exactly the open sessions of the committed log.
-    fn compare_sessions(&self, server: Node, engine: &Engine, applied: Index) -> Check {
-        let place = || {
-            let sessions: Vec<_> = engine.table().sessions().map(|(session, _)| session).collect();
-            format!("server {} at {applied} has sessions {sessions:?} open", id_of(server))
-        };
+        let Machine::Full(engine) = &process.machine else { return Ok(()) };
         let found: BTreeSet<_> = engine.table().sessions().map(|(session, _)| session).collect();
         let expected: BTreeSet<_> = self.model.open_at(applied).collect();
-        hold("I21", found.is_superset(&expected), || format!("{}, of {expected:?}", place()))?;
-        hold("I7", found == expected, || format!("{}, must be {expected:?}", place()))
+        let invariant = if found.is_superset(&expected) { "I7" } else { "I21" };
+        check!(invariant, found == expected, "sessions at {applied} are {found:?}, must be {expected:?}")?;
+        let (levels, expected) = (engine.table().levels(), self.model.reference.levels_at(applied));
+        check!("M3", *levels == expected, "the levels at {applied} are {levels:?}, must be {expected:?}")
     }
 }
 
 /// Hash of the replicated state.
 pub(super) fn digest(table: &Table, machine: &dyn StateMachine) -> u64 {
-    struct Hasher(u32, u64);
-    impl Write for Hasher {
-        fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-            self.0 = crc32c::crc32c_append(self.0, data);
-            self.1 += data.len() as u64;
-            Ok(data.len())
-        }
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-    let mut hasher = Hasher(0, 0);
-    let written = table.snapshot(machine).write_to(&mut hasher);
-    assert!(written.is_ok(), "a hash can always be written");
-    u64::from(hasher.0) << 32 | hasher.1 & 0xFFFF_FFFF
+    let mut bytes = Vec::new();
+    table.snapshot(machine).write_to(&mut bytes).expect("memory can always be written");
+    u64::from(crc32c::crc32c(&bytes)) << 32 | bytes.len() as u64
 }

@@ -3,22 +3,23 @@
 use atomix_engine::{Input as EngineInput, Notice, Output, StopReason};
 use atomix_protocol::client::EndReason;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::{Address, EntryKind, LinkId, ServerId};
+use atomix_protocol::{Address, EntryKind, LinkId, limits};
+use atomix_raft::Role;
 use bytes::Bytes;
 
 use super::Profile;
 use super::bare::Emitted;
-use super::checker::{Broken, Check, hold, id_of};
+use super::check::Subject;
+use super::checker::{Broken, Check, id_of, name_of};
 use super::coverage::Mark;
 use super::disk::Job;
 use super::faults::Class;
-use super::leases::in_time;
 use super::network::{Node, Reach, Told};
 use super::random::Random;
-use super::server::{Input, Machine, server_at};
+use super::server::{Input, Machine, Process, server_at};
 use super::settings::MILLISECOND;
-use super::slips;
-use super::storage::{Effect, Moment, Task};
+use super::slips::with_slip;
+use super::storage::{Moment, Task};
 use super::versions::attempt;
 use super::world::{Event, World};
 
@@ -29,7 +30,6 @@ const APPEND: u8 = 20;
 const APPEND_REPLY: u8 = 21;
 /// Kind of frames with events for a client.
 const EVENT: u8 = 56;
-const SPINS: u32 = 2_000;
 
 impl World {
     pub(super) fn tell_server(&mut self, server: Node, told: Told) -> Check {
@@ -42,9 +42,8 @@ impl World {
                 EngineInput::Frame(link, frame)
             }
             Told::Accepted(connection) => {
-                let accepted =
-                    self.servers[server].process.as_mut().and_then(|process| process.machine.accept());
-                let Some(link) = accepted else { return Ok(()) };
+                let Some(Machine::Full(engine)) = self.servers[server].machine_mut() else { return Ok(()) };
+                let link = engine.accept();
                 self.network.accepted(connection, link);
                 EngineInput::Accepted(link)
             }
@@ -73,12 +72,8 @@ impl World {
 
     pub(super) fn on_wake(&mut self, server: Node, epoch: u32) -> Check {
         let at = &mut self.servers[server];
-        if at.epoch != epoch {
-            return Ok(());
-        }
-        if let Some(process) = at.process.as_mut() {
-            process.wake = false;
-        }
+        let Some(process) = at.process.as_mut().filter(|_| at.epoch == epoch) else { return Ok(()) };
+        process.wake = false;
         if at.is_running() { self.step(server) } else { Ok(()) }
     }
 
@@ -86,16 +81,11 @@ impl World {
     pub(super) fn step(&mut self, server: Node) -> Check {
         self.watch_rival(server);
         let asked = if self.profile == Profile::Full { self.listen(server) } else { Vec::new() };
-        let at = &mut self.servers[server];
-        let local = at.clock.read(self.now);
-        self.before_step(server);
+        let slip = self.draw_slip(server);
         let at = &mut self.servers[server];
         let Some(process) = at.process.as_mut() else { return Ok(()) };
-        let asleep = at.asleep.take();
-        let (machine, inbox) = (&mut process.machine, &mut at.inbox);
-        let stepped = attempt(at.version, || machine.turn(local, asleep, inbox));
-        slips::after_step();
-        let emitted = match stepped {
+        let turn = || process.machine.turn(at.clock.read(self.now), at.asleep.take(), &mut at.inbox);
+        let emitted = match with_slip(slip, || attempt(at.version, turn)) {
             Ok(emitted) => emitted,
             Err(panic) => return self.panicked(server, panic),
         };
@@ -110,17 +100,16 @@ impl World {
         self.finish_step(server, emitted)
     }
 
+    /// Carries out the outputs of a step, and checks the server.
     pub(super) fn finish_step(&mut self, server: Node, emitted: Vec<Emitted>) -> Check {
-        for one in emitted {
-            self.carry_out(server, one)?;
-        }
+        emitted.into_iter().try_for_each(|one| self.carry_out(server, one)).context(|| name_of(server))?;
         self.settle_network();
-        self.observe(server)?;
+        self.observe(server).context(|| name_of(server))?;
         self.check_rival(server)?;
-        let local = self.servers[server].clock.read(self.now);
-        self.check_spin(server, local)?;
         self.set_server_timer(server);
-        Ok(())
+        let at = &mut self.servers[server];
+        let Some(Process { timer, machine, .. }) = &mut at.process else { return Ok(()) };
+        timer.check_spin(at.clock.read(self.now), machine.next_deadline()).context(|| name_of(server))
     }
 
     fn carry_out(&mut self, server: Node, emitted: Emitted) -> Check {
@@ -137,70 +126,35 @@ impl World {
             Emitted::ReadsReady(reads, index, not_after) => {
                 let at = &mut self.servers[server];
                 let local = at.clock.read(self.now);
-                if not_after.is_some_and(|not_after| local > not_after) {
-                    if let Some(Machine::Core(bare)) = at.process.as_mut().map(|process| &mut process.machine)
-                    {
-                        reads.into_iter().for_each(|read| bare.read_again(local, read));
-                    }
-                    return Ok(());
-                }
                 for read in reads {
-                    self.coverage.reads += u64::from(self.proposals.ready(read, index)?);
+                    if not_after.is_none_or(|not_after| local <= not_after) {
+                        self.coverage.reads += u64::from(self.proposals.ready(read, index)?);
+                    } else if let Some(Machine::Core(bare)) = at.machine_mut() {
+                        bare.read_again(local, read);
+                    }
                 }
                 Ok(())
             }
         }
     }
 
-    fn carry_out_common(&mut self, server: Node, output: Output) -> Check {
+    pub(super) fn carry_out_common(&mut self, server: Node, output: Output) -> Check {
         match output {
-            Output::Dial(link, address) => {
-                self.dial(server, link, &address);
-                Ok(())
-            }
-            Output::Send(link, frame) => self.send(server, link, frame),
-            Output::Answer { not_after, .. } => {
-                let at = &mut self.servers[server];
-                let local = at.clock.read(self.now);
-                let Some(Machine::Full(engine)) = at.process.as_mut().map(|process| &mut process.machine)
-                else {
-                    return Ok(());
-                };
-                match engine.in_time(output, &|| local) {
-                    Some(output) => {
-                        in_time(server, local, not_after)?;
-                        self.carry_out_common(server, output)
-                    }
-                    None => {
-                        self.late(server);
-                        Ok(())
-                    }
-                }
-            }
-            Output::Close(link) => {
-                self.network.close(self.now, server, link);
-                Ok(())
-            }
-            Output::Notice(notice) => {
-                self.on_notice(server, &notice);
-                match notice {
-                    Notice::Role { role: atomix_raft::Role::Leader, .. } => self.check_leases(server),
-                    _ => Ok(()),
-                }
-            }
+            Output::Dial(link, address) => self.dial(server, link, &address),
+            Output::Send(link, frame) => self.send(server, link, frame)?,
+            Output::Answer { not_after, .. } => self.answer_by_lease(server, output, not_after)?,
+            Output::Close(link) => self.network.close(self.now, server, link),
+            Output::Notice(notice) => self.on_notice(server, &notice)?,
             Output::Stop(reason) if self.is_foreign(server) => {
-                self.foreign_stops(server, &reason.to_string());
-                Ok(())
+                self.foreign_stops(server, &reason.to_string())
             }
             Output::Stop(StopReason::Damaged(_)) if self.decides_alone_in_vain(server) => {
-                self.stops_for_damage(server);
-                Ok(())
+                self.stops_for_damage(server)
             }
-            Output::Stop(reason) => {
-                self.unreadable(server, "stop", format!("server {} stops: {reason}", id_of(server)))
-            }
-            other => self.start_task(server, other),
+            Output::Stop(reason) => self.unreadable(server, "stop", format!("stops: {reason}"))?,
+            other => self.start_task(server, other)?,
         }
+        Ok(())
     }
 
     pub(super) fn dial(&mut self, node: Node, link: LinkId, address: &Address) {
@@ -228,21 +182,18 @@ impl World {
         {
             // Another server may have got this address since the dial.
             let to = self.servers.get(to).and_then(|to| to.id);
-            let to = to.filter(|to| self.is_linked(server, *to, link));
+            let engine = self.servers[server].engine();
+            let to = to.filter(|to| engine.is_none_or(|engine| engine.links_with(*to).contains(&link)));
             self.checker.sent(server, to, &message)?;
         }
-        if frame.first() == Some(&EVENT)
-            && self.faults_on
-            && self.swarm.duplicates > 0.0
-            && self.randoms.message.chance(self.swarm.duplicates)
-        {
+        let (event, duplicates) = (frame.first() == Some(&EVENT), self.swarm.duplicates);
+        if event && self.faults_on && duplicates > 0.0 && self.randoms.message.chance(duplicates) {
             // A leader repeats events if it does not know whether they arrived.
             self.coverage.fault(Class::N2);
             self.send_frame(server, link, frame.clone());
         }
-        self.check_frame_bounds(server, &frame)?;
+        check!("I17", frame.len() <= limits::FRAME_BYTES, "sends a frame of {} bytes", frame.len())?;
         self.check_fresh(server, link, &frame)?;
-        let event = frame.first() == Some(&EVENT);
         let client = self.network.other_end(server, link).filter(|_| event);
         let rare = client.is_some_and(|client| self.model.reference.sent(server, client, &frame));
         self.send_frame(server, link, frame);
@@ -252,43 +203,35 @@ impl World {
         Ok(())
     }
 
-    /// Whether a server uses a connection for this member.
-    fn is_linked(&self, server: Node, to: ServerId, link: LinkId) -> bool {
-        match self.servers[server].process.as_ref().map(|process| &process.machine) {
-            Some(Machine::Full(engine)) => engine.links_with(to).contains(&link),
-            _ => true,
-        }
-    }
-
     pub(super) fn send_frame(&mut self, node: Node, link: LinkId, frame: Bytes) {
         let other = self.network.other_end(node, link);
         let peer = other.and_then(|other| self.servers.get(other)).map_or(Reach::Up, |server| server.reach);
         self.network.send(self.now, node, link, frame, peer);
     }
 
-    fn on_notice(&mut self, server: Node, notice: &Notice) {
+    fn on_notice(&mut self, server: Node, notice: &Notice) -> Check {
         self.trace.change(self.now, || format!("server {} {notice:?}", id_of(server)));
         match notice {
             Notice::SnapshotInstalled(_) => self.installed(),
             Notice::Failed { told, .. } => self.coverage.mark(Mark::LastWord, u64::from(told.is_some())),
             Notice::Role { role, term, .. } => {
                 self.note(term.0);
-                if *role == atomix_raft::Role::Leader {
+                if *role == Role::Leader {
                     self.leads_now(server);
                     self.ask_early(server);
                     self.after_lost_leader();
+                    self.check_leases(server)?;
                 }
             }
             _ => {}
         }
+        Ok(())
     }
 
     fn start_task(&mut self, server: Node, output: Output) -> Check {
         self.check_silent(server, &output)?;
-        let task = Task::from_output(output).map_err(|other| Broken {
-            name: "stop",
-            detail: format!("server {} asks for {other}, which nobody knows", id_of(server)),
-        })?;
+        let unknown = |other| Broken { name: "stop", detail: format!("asks for the unknown {other}") };
+        let task = Task::from_output(output).map_err(unknown)?;
         if let Task::Write(token, batch) = &task
             && !self.is_foreign(server)
         {
@@ -314,51 +257,38 @@ impl World {
         let started = process.threads.start(lane);
         self.look_for_stray(server);
         self.look_for_room(server);
-        let started = match started {
-            Ok(started) => started,
+        let job = match started {
+            Ok(Some(job)) => job,
+            Ok(None) => return Ok(()),
             Err(error) => return self.task_fails(server, lane, &error),
         };
         let at = &mut self.servers[server];
         let Some(process) = at.process.as_mut() else { return Ok(()) };
-        if let Some(job) = started {
-            let (least, mean) = self.settings.disk_latency;
-            let wait = (least + self.randoms.storage.exponential(mean)).saturating_mul(at.slower);
-            let wait = wait.saturating_mul(at.faults.lanes[lane]);
-            if let Some(armed) = at.armed.take_if(|armed| process.threads.is_at(lane, armed.moment)) {
-                let early = Random::of(armed.seed).below(wait + 1);
-                self.after(early, Event::PowerCut { server, epoch, armed });
-            }
-            self.after(wait, Event::Lane { server, epoch, lane, job });
+        let (least, mean) = self.settings.disk_latency;
+        let wait = (least + self.randoms.storage.exponential(mean)).saturating_mul(at.slower);
+        let wait = wait.saturating_mul(at.faults.lanes[lane]);
+        if let Some(armed) = at.armed.take_if(|armed| process.threads.is_at(lane, armed.moment)) {
+            let early = Random::of(armed.seed).below(wait + 1);
+            self.after(early, Event::PowerCut { server, epoch, armed });
         }
+        self.after(wait, Event::Lane { server, epoch, lane, job });
         Ok(())
     }
 
     pub(super) fn on_lane(&mut self, server: Node, epoch: u32, lane: usize, job: Job) -> Check {
         let foreign = self.is_foreign(server);
         let at = &mut self.servers[server];
-        if at.epoch != epoch {
-            return Ok(());
-        }
-        if at.hung > 0 {
-            return Ok(());
-        }
-        let Some(process) = at.process.as_mut() else { return Ok(()) };
-        let opens_file = |moment| process.threads.is_at(lane, moment);
-        if at.faults.shortages > 0 && [Moment::Roll, Moment::Snapshot].into_iter().any(opens_file) {
+        let Some(process) = at.process.as_mut().filter(|_| at.epoch == epoch) else { return Ok(()) };
+        let is_at = |moment| process.threads.is_at(lane, moment);
+        let lacks_file = at.faults.shortages > 0 && (is_at(Moment::Roll) || is_at(Moment::Snapshot));
+        if at.hung > 0 || lacks_file {
             return Ok(());
         }
         let Some(running) = process.threads.done(lane, job) else { return Ok(()) };
-        match running.effect {
-            _ if foreign => {}
-            Effect::Written(token) => self.checker.written(server, token)?,
-            Effect::Refused(token) => self.checker.refused(server, token),
-            Effect::Published(last) => self.checker.published(server, last)?,
-            Effect::None => {}
+        if !foreign {
+            self.checker.task_done(server, &running).context(|| name_of(server))?;
         }
         self.take_checker_marks();
-        if !foreign {
-            self.check_content(server, &running)?;
-        }
         self.start_lane(server, lane)?;
         for report in running.reports {
             self.count_room(server, &report);
@@ -369,52 +299,22 @@ impl World {
 
     pub(super) fn set_server_timer(&mut self, server: Node) {
         let at = &mut self.servers[server];
-        let epoch = at.epoch;
-        let clock = at.clock;
         let Some(process) = at.process.as_mut() else { return };
-        let Some(deadline) = process.machine.next_deadline() else { return };
-        let due = clock.when(deadline).max(self.now + 1);
-        if process.timer.is_none_or(|timer| timer > due) {
-            process.timer = Some(due);
-            self.schedule(due, Event::Timer { node: server, epoch });
+        if let Some(due) = process.timer.set(self.now, &at.clock, process.machine.next_deadline()) {
+            self.schedule(due, Event::Timer { node: server, epoch: self.servers[server].epoch });
         }
     }
 
     pub(super) fn on_server_timer(&mut self, server: Node, epoch: u32) -> Check {
-        let now = self.now;
         let at = &mut self.servers[server];
-        let paused = at.paused > 0;
-        let local = at.clock.read(now);
-        let Some(process) =
-            at.process.as_mut().filter(|process| at.epoch == epoch && process.timer == Some(now))
-        else {
-            return Ok(());
-        };
-        process.timer = None;
-        if paused {
-            return Ok(());
-        }
-        let due = process.machine.next_deadline().is_some_and(|deadline| deadline <= local);
-        if !due {
+        let Some(process) = at.process.as_mut().filter(|_| at.epoch == epoch) else { return Ok(()) };
+        if process.timer.fires(self.now) && at.paused == 0 {
+            if process.machine.next_deadline().is_some_and(|deadline| deadline <= at.clock.read(self.now)) {
+                return self.give(server, Input::Common(EngineInput::Tick));
+            }
             self.set_server_timer(server);
-            return Ok(());
         }
-        self.give(server, Input::Common(EngineInput::Tick))
-    }
-
-    /// A deadline that stays due would keep the processor busy.
-    fn check_spin(&mut self, server: Node, local: atomix_protocol::LocalTime) -> Check {
-        let Some(process) = self.servers[server].process.as_mut() else { return Ok(()) };
-        let again = process.machine.next_deadline().is_some_and(|deadline| deadline <= local);
-        process.spins = if again { process.spins + 1 } else { 0 };
-        let spins = process.spins;
-        let due = (
-            process.machine.next_deadline(),
-            process.machine.raft().and_then(atomix_raft::Raft::next_deadline),
-        );
-        hold("spin", spins < SPINS, || {
-            format!("server {} at {local:?}: its deadline stays due: {due:?}", id_of(server))
-        })
+        Ok(())
     }
 
     /// Checks the server that has stepped.
@@ -432,11 +332,8 @@ impl World {
         let at = &mut self.servers[server];
         let joined = at.id.replace(id).is_none() && at.joins;
         self.coverage.mark(Mark::Joined, u64::from(joined));
-        let at = &mut self.servers[server];
-        if receives && !std::mem::replace(&mut at.receives, receives) {
+        if !std::mem::replace(&mut at.receives, receives) && receives {
             self.receiving(server);
-        } else {
-            at.receives = receives;
         }
         self.take_checker_marks();
         self.extend_model()?;
@@ -445,7 +342,8 @@ impl World {
             self.compare_state(server, applied)?;
         }
         self.take_marks(server);
-        self.check_server_bounds(server)
+        let sessions = self.servers[server].engine().map_or(0, |engine| engine.table().len());
+        check!("I17", sessions <= self.settings.server_sessions, "{sessions} sessions are open")
     }
 
     fn take_checker_marks(&mut self) {
@@ -455,9 +353,7 @@ impl World {
     }
 
     fn extend_model(&mut self) -> Check {
-        while self.model.applied() < self.checker.ledger.last() {
-            let next = self.model.applied().next();
-            let Some(committed) = self.checker.ledger.at(next) else { break };
+        while let Some(committed) = self.checker.ledger.at(self.model.applied.next()) {
             self.coverage.committed += 1;
             self.coverage.mark(Mark::TwoVersions, u64::from(self.is_mixed()));
             let entry = committed.entry.clone();
@@ -465,18 +361,14 @@ impl World {
                 self.configured();
             }
             if self.profile == Profile::Core {
-                self.model.skip(next);
-                continue;
-            }
-            if let Some((session, reason)) = self.model.apply(&entry)? {
+                self.model.applied = entry.id.index;
+            } else if let Some((session, reason)) = self.model.apply(&entry)? {
                 self.trace.change(self.now, || format!("session {session} ended: {reason:?}"));
                 self.coverage.mark(Mark::SessionExpired, u64::from(reason == EndReason::Expired));
             }
-            for client in &self.clients {
-                client.check_promises(self.now, &self.model)?;
-            }
+            self.clients.iter().try_for_each(|client| client.check_promises(self.now, &self.model))?;
         }
-        for mark in self.model.take_marks() {
+        for mark in self.model.marks.drain(..) {
             self.trace.change(self.now, || mark.as_str().into());
             self.coverage.mark(mark, 1);
         }

@@ -17,15 +17,11 @@ pub enum Verbosity {
 /// The lines so far.
 #[derive(Debug)]
 pub(super) struct Trace {
-    verbosity: Verbosity,
-    lines: Vec<String>,
+    pub(super) verbosity: Verbosity,
+    pub(super) lines: Vec<String>,
 }
 
 impl Trace {
-    pub(super) fn new(verbosity: Verbosity) -> Self {
-        Trace { verbosity, lines: Vec::new() }
-    }
-
     /// Adds a line about a change.
     pub(super) fn change(&mut self, now: Time, text: impl FnOnce() -> String) {
         self.line(Verbosity::Changes, now, text);
@@ -40,9 +36,5 @@ impl Trace {
         if self.verbosity >= from {
             self.lines.push(format!("{:>4}.{:06} {}", now / 1_000_000, now % 1_000_000, text()));
         }
-    }
-
-    pub(super) fn into_lines(self) -> Vec<String> {
-        self.lines
     }
 }

@@ -1,31 +1,24 @@
 //! Steps of clients.
 
-use std::collections::VecDeque;
+use atomix_protocol::client::EndReason;
+use atomix_session::core::{Core, Input, Output};
 
-use atomix_protocol::LinkId;
-use atomix_session::core::{Input, Output};
-
-use super::checker::{Check, hold};
-use super::contender::Guard;
+use super::check::Subject;
+use super::checker::Check;
+use super::client::{Client, Shared};
 use super::coverage::Mark;
-use super::faults::Class;
-use super::model;
 use super::network::Told;
 use super::server::Server;
 use super::settings::{MILLISECOND, Time};
 use super::world::{Event, World};
-
-const SPINS: u32 = 2_000;
 
 impl World {
     /// Starts a client's process, or opens its next session.
     pub(super) fn start_client(&mut self, number: usize) -> Check {
         let servers = self.servers.iter().map(Server::address).collect();
         let client = &mut self.clients[number];
-        let local = client.clock.read(self.now);
-        client.start(local, &self.settings, servers);
-        let epoch = client.epoch;
-        let think = client.think(&self.settings);
+        client.start(client.clock.read(self.now), &self.settings, servers);
+        let (epoch, think) = (client.epoch, client.think(&self.settings));
         self.after(think, Event::Think { client: number, epoch });
         self.drain_client(number)
     }
@@ -43,8 +36,7 @@ impl World {
     }
 
     fn disconnect_client(&mut self, number: usize) {
-        let node = self.servers.len() + number;
-        self.network.gone(self.now, node, false);
+        self.network.gone(self.now, self.servers.len() + number, false);
         self.settle_network();
     }
 
@@ -59,136 +51,97 @@ impl World {
             Told::Accepted(_) => return Ok(()),
         };
         let client = &mut self.clients[number];
-        client.inbox.push_back(input);
-        if client.paused > 0 { Ok(()) } else { self.step_client(number) }
-    }
-
-    pub(super) fn step_client(&mut self, number: usize) -> Check {
-        let inbox = std::mem::take(&mut self.clients[number].inbox);
-        self.turn_client(number, inbox)
+        client.session.inbox.push_back(input);
+        if client.paused > 0 { Ok(()) } else { self.turn_client(number, true) }
     }
 
     /// Carries out the outputs of the client core and checks them.
     pub(super) fn drain_client(&mut self, number: usize) -> Check {
-        self.turn_client(number, VecDeque::new())
+        self.turn_client(number, false)
     }
 
-    /// The driver of a real client does the same.
-    fn turn_client(&mut self, number: usize, mut inbox: VecDeque<Input>) -> Check {
+    /// Lets the users of a client act, and carries out what they have submitted.
+    pub(super) fn with_client(
+        &mut self,
+        number: usize,
+        act: impl FnOnce(&mut Client, &mut Shared<'_>),
+    ) -> Check {
+        let (client, mut shared) = self.client_and_shared(number);
+        act(client, &mut shared);
+        self.drain_client(number)
+    }
+
+    /// The driver of a real client does the same. `receives` decides whether the core gets the waiting inputs.
+    fn turn_client(&mut self, number: usize, receives: bool) -> Check {
+        let Some(core) = self.client_and_shared(number).0.core.clone() else { return Ok(()) };
         loop {
-            let client = &mut self.clients[number];
-            let local = client.clock.read(self.now);
-            client.shown.set(local);
-            let Some(core) = client.core.clone() else { return Ok(()) };
-            let outputs = core.turn(&mut || inbox.pop_front());
+            let outputs = core.turn(&mut || self.clients[number].session.inbox.pop_front_if(|_| receives));
             self.note(outputs.len() as u64);
-            for output in &outputs {
-                self.trace.event(self.now, || format!("client {number} {}", brief(output)));
-                self.check_client(number, output)?;
-            }
-            for output in core.complete(outputs) {
-                self.carry_out_client(number, output)?;
-            }
-            let (client, mut shared) = self.client_and_shared(number);
-            if !client.run_application(local, &mut shared)? {
+            outputs.iter().try_for_each(|output| self.check_client(number, output))?;
+            core.complete(outputs).into_iter().for_each(|output| self.carry_out_client(number, output));
+            let client = &mut self.clients[number];
+            client.run_application(&mut self.model).context(|| format!("workload of client {number}"))?;
+            if !client.note_submitted(&mut self.model) {
                 break;
             }
         }
         self.settle_network();
         self.set_client_timer(number);
-        let client = &mut self.clients[number];
-        if let Some(core) = &client.core {
-            let deduplicated = core.with(|core| core.events_deduplicated());
-            self.coverage.mark(Mark::EventDeduplicated, deduplicated - client.deduplicated);
-            client.deduplicated = deduplicated;
-        }
+        let deduplicated = core.with(|core| core.events_deduplicated());
+        let before = std::mem::replace(&mut self.clients[number].session.deduplicated, deduplicated);
+        self.coverage.mark(Mark::EventDeduplicated, deduplicated - before);
         self.clients[number].check_promises(self.now, &self.model)?;
         self.check_exclusive(number)
     }
 
-    fn carry_out_client(&mut self, number: usize, output: Output) -> Check {
+    fn carry_out_client(&mut self, number: usize, output: Output) {
         let node = self.servers.len() + number;
         match output {
             Output::Dial(link, address) => self.dial(node, link, &address),
             Output::Send(link, frame) => {
-                let kind = Self::kind_of(&frame);
-                self.send_frame(node, link, frame);
-                return self.after_client_frame(number, link, kind);
+                self.send_frame(node, link, frame.clone());
+                self.after_client_frame(number, link, frame.first().copied());
             }
-            Output::Close(link) => self.close_link(node, link),
+            Output::Close(link) => self.network.close(self.now, node, link),
             _ => {}
         }
-        Ok(())
     }
 
-    /// Checks what a client has received.
+    /// Traces and checks what a client has received.
     fn check_client(&mut self, number: usize, output: &Output) -> Check {
-        let (seed, now) = (self.seed, self.clients[number].clock.read(self.now));
-        if let Output::Opened(session) = output {
-            self.trace.change(self.now, || format!("client {number} opened session {session}"));
-        }
-        if let Output::State(state) = output {
-            self.trace.change(self.now, || format!("client {number} {state:?}"));
+        let (seed, now) = (self.seed, self.now);
+        self.trace.event(now, || format!("client {number} {}", brief(output)));
+        match output {
+            Output::Opened(id) => self.trace.change(now, || format!("client {number} opened session {id}")),
+            Output::State(state) => self.trace.change(now, || format!("client {number} {state:?}")),
+            _ => {}
         }
         let (client, mut shared) = self.client_and_shared(number);
-        match output {
-            Output::Completed(sequence, result) => client.completed(now, *sequence, result, &mut shared),
-            Output::Event { instance, index, body } => {
-                let (instance, index, body) = (*instance, *index, body.clone());
-                client.event(now, model::Told { index, instance, body }, &mut shared)
-            }
-            Output::Answered(query, result) => client.answered(*query, result, &mut shared),
-            Output::Opened(session) => {
-                client.opened(*session, &mut shared)?;
-                let goes_on = client.begin_application(seed, *session, shared.settings)?;
-                shared.coverage.mark(Mark::ClientRecovered, u64::from(goes_on));
-                Ok(())
-            }
-            Output::State(state) => client.state(*state, &mut shared),
-            _ => Ok(()),
-        }
+        let checked = client.receive(seed, output, &mut shared);
+        checked.context(|| format!("client {number} in session {:?} got {output:?}", client.session.id))
     }
 
-    fn close_link(&mut self, node: usize, link: LinkId) {
-        self.network.close(self.now, node, link);
-    }
-
-    pub(super) fn set_client_timer(&mut self, number: usize) {
-        let node = self.servers.len() + number;
-        let now = self.now;
+    fn set_client_timer(&mut self, number: usize) {
         let client = &mut self.clients[number];
-        let (epoch, clock) = (client.epoch, client.clock);
-        let Some(deadline) = client.core.as_ref().and_then(|core| core.with(|core| core.next_deadline()))
-        else {
-            return;
-        };
-        let due = clock.when(deadline).max(now + 1);
-        if client.timer.is_none_or(|timer| timer > due) {
-            client.timer = Some(due);
-            self.schedule(due, Event::Timer { node, epoch });
+        let (epoch, deadline) = (client.epoch, client.ask_core(Core::next_deadline).flatten());
+        if let Some(due) = client.session.timer.set(self.now, &client.clock, deadline) {
+            self.schedule(due, Event::Timer { node: self.servers.len() + number, epoch });
         }
     }
 
     pub(super) fn on_client_timer(&mut self, number: usize, epoch: u32) -> Check {
-        let now = self.now;
         let client = &mut self.clients[number];
-        if client.epoch != epoch || client.timer != Some(now) {
+        if client.epoch != epoch || !client.session.timer.fires(self.now) || client.paused > 0 {
             return Ok(());
         }
-        client.timer = None;
-        let local = client.clock.read(now);
-        let Some(core) = client.core.as_ref().filter(|_| client.paused == 0) else { return Ok(()) };
-        if core.with(|core| core.next_deadline()).is_none_or(|deadline| deadline > local) {
+        let local = client.clock.read(self.now);
+        if client.ask_core(Core::next_deadline).flatten().is_none_or(|deadline| deadline > local) {
             self.set_client_timer(number);
             return Ok(());
         }
         self.drain_client(number)?;
-        let client = &mut self.clients[number];
-        let deadline = client.core.as_ref().and_then(|core| core.with(|core| core.next_deadline()));
-        let again = deadline.is_some_and(|due| due <= local);
-        client.spins = if again { client.spins + 1 } else { 0 };
-        let spins = client.spins;
-        hold("spin", spins < SPINS, || format!("client {number}: its deadline stays due"))
+        let deadline = self.clients[number].ask_core(Core::next_deadline).flatten();
+        self.clients[number].session.timer.check_spin(local, deadline).context(|| format!("client {number}"))
     }
 
     /// The user begins an operation and plans the next one.
@@ -213,42 +166,30 @@ impl World {
             return Ok(());
         }
         self.may_fail_client(number)?;
-        let client = &self.clients[number];
+        let (client, mut shared) = self.client_and_shared(number);
         if client.epoch != epoch {
             return Ok(());
         }
-        let local = client.clock.read(self.now);
-        let (client, mut shared) = self.client_and_shared(number);
-        let lagged = shared.coverage.marks(Mark::StreamLagged);
-        client.act(local, &mut shared)?;
-        for _ in lagged..self.coverage.marks(Mark::StreamLagged) {
-            self.coverage.fault(Class::S18);
-        }
-        let client = &mut self.clients[number];
-        let writes = std::mem::take(&mut client.writes);
+        client.watcher.take(shared.coverage)?;
+        client.act(&mut shared);
         self.after(wait, Event::Think { client: number, epoch });
-        for guard in writes {
-            self.write_later(guard);
+        for guard in std::mem::take(&mut self.clients[number].contender.writes) {
+            // Some writes of holders reach the guarded file very late.
+            let (random, late) = (&mut self.randoms.guarded, 2 * self.settings.session_timeout.1);
+            let wait =
+                if random.chance(0.7) { random.exponential(5 * MILLISECOND) } else { random.below(late) };
+            self.after(wait, Event::Write(guard));
         }
         self.drain_client(number)
     }
 
-    /// The holder of a lock writes to the guarded file. Some of the writes are very late.
-    fn write_later(&mut self, guard: Guard) {
-        let random = &mut self.randoms.guarded;
-        let wait = if random.chance(0.7) {
-            random.exponential(5 * MILLISECOND)
-        } else {
-            random.below(2 * self.settings.session_timeout.1)
-        };
-        self.after(wait, Event::Write(guard));
-    }
-
     /// Continues a paused client.
     pub(super) fn wake_client(&mut self, number: usize) -> Check {
-        let overslept = self.clients[number].has_overslept(&self.model);
-        self.coverage.mark(Mark::HolderOverslept, u64::from(overslept));
-        self.step_client(number)
+        let client = &self.clients[number];
+        let expired = client.end_reason(&self.model) == Some(EndReason::Expired);
+        self.coverage
+            .mark(Mark::HolderOverslept, u64::from(expired && client.contender.guards().count() > 0));
+        self.turn_client(number, true)
     }
 }
 

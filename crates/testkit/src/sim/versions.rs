@@ -1,21 +1,22 @@
 //! Versions of the servers, with upgrades and downgrades, and checks of the operations on which the servers agree.
 
 use std::any::Any;
-use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use atomix_collections::map::MapState;
 use atomix_coordination::lock::LockState;
 use atomix_protocol::session::{RaiseLevel, SessionEntry};
-use atomix_protocol::{Configuration, Entry, EntryKind, Index, Member, MemberKind};
+use atomix_protocol::{Configuration, Entry, Index, Member, MemberKind};
+use atomix_raft::Raft;
 use atomix_resource::{Registry, Resource};
 use atomix_session::{LEADERSHIPS, StateMachine};
 
-use super::checker::{Broken, Check, Checker, hold, id_of};
+use super::checker::{Check, Checker, id_of};
 use super::coverage::Mark;
 use super::faults::{Class, Target};
 use super::loss::Loss;
 use super::membership::holds_log;
+use super::model::session_entry;
 use super::network::Node;
 use super::program::Program;
 use super::random::{Component, Random, mix};
@@ -31,7 +32,7 @@ const EARLIER: f64 = 0.35;
 const LACKS: &str = "this binary";
 
 /// A version is the highest operation of each kind. Zero means that the version lacks the kind.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Version {
     pub(super) map: u16,
     pub(super) lock: u16,
@@ -95,27 +96,14 @@ impl Beginning {
 
 /// Returns the raised level of an entry. It has no effect if it was decided in another term.
 fn raise_in(entry: &Entry) -> Option<RaiseLevel> {
-    if entry.kind != EntryKind::Session {
-        return None;
-    }
-    match SessionEntry::decode(&entry.payload) {
-        Ok(SessionEntry::RaiseLevel(raise)) if raise.decided_in == entry.id.term => Some(raise),
-        _ => None,
-    }
+    let SessionEntry::RaiseLevel(raise) = session_entry(entry)? else { return None };
+    (raise.decided_in == entry.id.term).then_some(raise)
 }
-
-/// All versions that have run with each data directory.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Binaries(BTreeMap<usize, Vec<Version>>);
 
 impl Checker {
     /// A server runs with this version.
     pub(super) fn runs(&mut self, server: usize, version: Version) {
-        let Some(directory) = self.directory_of(server) else { return };
-        let versions = self.binaries.0.entry(directory).or_default();
-        if !versions.contains(&version) {
-            versions.push(version);
-        }
+        self.binaries.extend(self.directory_of(server).map(|directory| (directory, version)));
     }
 
     /// Before a level is raised, each member with data must have reported these operations. An emptied directory
@@ -123,21 +111,14 @@ impl Checker {
     pub(super) fn check_raise(&self, entry: &Entry) -> Check {
         let Some(raise) = raise_in(entry) else { return Ok(()) };
         let Some(configuration) = self.membership.at(entry.id.index) else { return Ok(()) };
-        let lacks = |member: &&Member| {
+        for member in configuration.members.iter().filter(|member| member.kind != MemberKind::Reserve) {
             let directory = self.membership.directory(member.incarnation);
-            let versions = directory.and_then(|at| self.binaries.0.get(&at)).into_iter().flatten();
-            let known = versions.map(|version| version.level(&raise.kind)).max().unwrap_or(0);
-            member.kind != MemberKind::Reserve
-                && !self.membership.is_wiped(member.incarnation)
-                && known < raise.level
-        };
-        let lacking = configuration.members.iter().find(lacks);
-        hold("M3", lacking.is_none(), || {
-            format!(
-                "{} is committed as {raise:?}, and never was there a binary of {lacking:?} that has it",
-                entry.id
-            )
-        })
+            let versions = self.binaries.iter().filter(|(at, _)| Some(*at) == directory);
+            let known = versions.map(|(_, version)| version.level(&raise.kind)).max().unwrap_or(0);
+            let is_wiped = self.membership.wiped.contains(&member.incarnation);
+            check!("M3", is_wiped || known >= raise.level, "commits {raise:?}, which {member:?} never had")?;
+        }
+        Ok(())
     }
 }
 
@@ -160,10 +141,7 @@ impl World {
         let count = self.servers.len();
         // An upgrade selects the next server that does not have the version.
         let tried = if class == Class::U1 { count } else { 1 };
-        let differs = |node: &Node| {
-            let server = &self.servers[*node];
-            server.process.is_some() && server.version != version
-        };
+        let differs = |at: &Node| self.servers[*at].process.is_some() && self.servers[*at].version != version;
         let Some(server) = (first..first + tried).map(|node| node % count).find(differs) else { return };
         self.coverage.fault(class);
         self.servers[server].version = version;
@@ -184,38 +162,14 @@ impl World {
 
     /// A server of an earlier version has panicked. That is only allowed if it lacks an operation.
     pub(super) fn panicked(&mut self, server: Node, panic: Box<dyn Any + Send>) -> Check {
-        let words = said(panic.as_ref());
-        if !words.contains(LACKS) || !self.is_outrun(server) {
-            resume_unwind(panic);
-        }
-        self.stops_for_its_version(server, &words);
-        Ok(())
+        self.unreadable(server, "assert", said(panic.as_ref()))
     }
 
-    /// A server can't read a state. That is only allowed if it lacks an operation.
+    /// A server can't read a state. That is only allowed if it lacks an operation. Then the server stops before its
+    /// state differs from the others, and is upgraded later.
     pub(super) fn unreadable(&mut self, server: Node, name: &'static str, detail: String) -> Check {
-        if !detail.contains(LACKS) || !self.is_outrun(server) {
-            return Err(Broken { name, detail });
-        }
-        self.stops_for_its_version(server, &detail);
-        Ok(())
-    }
-
-    /// Whether the log allows operations that a server's version lacks.
-    fn is_outrun(&self, server: Node) -> bool {
-        let at = &self.servers[server];
-        let (through, known) =
-            (at.raft().map_or(Index::ZERO, atomix_raft::Raft::commit_index), self.checker.ledger.last());
-        let news = (known.0 + 1..=through.0).filter_map(|index| self.checker.logged(server, Index(index)));
-        let raises: Vec<RaiseLevel> = news.filter_map(raise_in).collect();
-        let more = |raise: &RaiseLevel| raise.level > at.version.level(&raise.kind);
-        let mut levels = self.model.reference.levels().iter();
-        levels.any(|(kind, level)| level > at.version.level(kind)) || raises.iter().any(more)
-    }
-
-    /// The server stops before its state differs from the others. It is upgraded later.
-    fn stops_for_its_version(&mut self, server: Node, words: &str) {
-        self.trace.change(self.now, || format!("server {} stops for its version: {words}", id_of(server)));
+        check!(name, detail.contains(LACKS) && self.is_outrun(server), "{detail}")?;
+        self.trace.change(self.now, || format!("server {} stops for its version: {detail}", id_of(server)));
         self.coverage.mark(Mark::LevelStopped, 1);
         let at = &mut self.servers[server];
         at.version = Version::NEWEST;
@@ -224,6 +178,19 @@ impl World {
         self.crash(server, Loss::Process, false, &mut random);
         let down = random.scale(self.settings.longest_election() / 4, 4 * self.settings.longest_election());
         self.after(down, Event::Boot(server));
+        Ok(())
+    }
+
+    /// Whether the log allows operations that a server's version lacks.
+    fn is_outrun(&self, server: Node) -> bool {
+        let at = &self.servers[server];
+        let (through, known) =
+            (at.raft().map_or(Index::ZERO, Raft::commit_index), self.checker.ledger.last());
+        let news = (known.0 + 1..=through.0).filter_map(|index| self.checker.logged(server, Index(index)));
+        let raises: Vec<RaiseLevel> = news.filter_map(raise_in).collect();
+        let more = |raise: &RaiseLevel| raise.level > at.version.level(&raise.kind);
+        let mut levels = self.model.reference.table.levels().iter();
+        levels.any(|(kind, level)| level > at.version.level(kind)) || raises.iter().any(more)
     }
 
     /// Whether running servers have different versions.
@@ -235,30 +202,17 @@ impl World {
 
     /// Finally, servers agree on all operations, if all members can report theirs.
     pub(super) fn expect_levels(&mut self) -> Check {
-        if self.profile == Profile::Core
-            || !self.checker.membership.latest().is_some_and(|c| self.all_tell(c))
-        {
+        let Some(Configuration { members, .. }) = self.checker.membership.latest() else { return Ok(()) };
+        let replaced =
+            |old: &Member| members.iter().any(|new| new.id > old.id && new.peer_address == old.peer_address);
+        let is_silent = |member| holds_log(member) && !self.is_whole(member) && !replaced(member);
+        if self.profile == Profile::Core || members.iter().any(is_silent) {
             return Ok(());
         }
         let newest = Version::NEWEST.registry(None).kinds();
-        let raised = |world: &World| {
-            newest.iter().all(|known| world.model.reference.levels().of(&known.kind) == known.level)
-        };
-        self.expect("L2", self.progress_deadline(), raised, |world| {
-            format!("all servers have {newest:?}, committed is {:?}", world.model.reference.levels())
+        self.expect_none("L2", self.progress_deadline(), "a level of all servers is not committed", |world| {
+            newest.iter().find(|known| world.model.reference.table.levels().of(&known.kind) != known.level)
         })
-    }
-
-    /// Whether all members with a log can report their operations.
-    fn all_tell(&self, configuration: &Configuration) -> bool {
-        let members = &configuration.members;
-        let replaced = |member: &Member| {
-            members.iter().any(|other| other.id > member.id && other.peer_address == member.peer_address)
-        };
-        members
-            .iter()
-            .filter(|member| holds_log(member))
-            .all(|member| self.is_whole(member) || replaced(member))
     }
 }
 

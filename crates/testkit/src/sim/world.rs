@@ -1,18 +1,18 @@
 //! The simulated world: time, scheduled events, and the state of all nodes.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use atomix_protocol::{Configuration, Index};
 use atomix_raft::Role;
+use atomix_resource::fencing::FencingToken;
+use parking_lot::Mutex;
 
 use super::bare::Emitted;
 use super::checker::{Broken, Check, Checker};
 use super::client::{Client, Shared};
 use super::clock::Clock;
 use super::console::Console;
-use super::contender::Guard;
 use super::coverage::Coverage;
 use super::disk::Job;
 use super::faults::{Class, Planned, Source, Swarm};
@@ -23,13 +23,13 @@ use super::inject::Ending;
 use super::model::Model;
 use super::network::{ConnectionId, Network, Node, Reach, Signal};
 use super::operator::Step;
-use super::plan;
 use super::proposals::Proposals;
 use super::random::{Component, Random, mix};
 use super::server::{Armed, Server};
 use super::settings::{DRIFT, SECOND, Settings, Time};
 use super::trace::Trace;
-use super::{Options, Profile};
+use super::workload::Meetings;
+use super::{Options, Profile, plan};
 
 /// Number of proposals in a burst.
 const BURST: u64 = 6;
@@ -80,35 +80,9 @@ pub(super) enum Event {
     /// A client starts, unless it has changed since.
     StartClient { client: usize, epoch: u32 },
     /// A lock holder's write reaches the guarded file.
-    Write(Guard),
+    Write(FencingToken),
     /// The leader is lost.
     LoseLeader(Node, u64),
-}
-
-struct Scheduled {
-    time: Time,
-    number: u64,
-    event: Event,
-}
-
-impl PartialEq for Scheduled {
-    fn eq(&self, other: &Self) -> bool {
-        self.number == other.number
-    }
-}
-
-impl Eq for Scheduled {}
-
-impl PartialOrd for Scheduled {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Scheduled {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.time, self.number).cmp(&(other.time, other.number))
-    }
 }
 
 /// The whole simulation.
@@ -120,7 +94,8 @@ pub(super) struct World {
     pub(super) now: Time,
     pub(super) events: u64,
     pub(super) hash: u64,
-    queue: BinaryHeap<Reverse<Scheduled>>,
+    /// Events by time, and in the order in which they were scheduled.
+    queue: BTreeMap<(Time, u64), Event>,
     scheduled: u64,
     pub(super) servers: Vec<Server>,
     pub(super) clients: Vec<Client>,
@@ -128,6 +103,7 @@ pub(super) struct World {
     pub(super) checker: Checker,
     pub(super) model: Model,
     pub(super) completed: Index,
+    pub(super) meetings: Arc<Mutex<Meetings>>,
     pub(super) guarded: Guarded,
     pub(super) proposals: Proposals,
     pub(super) console: Console,
@@ -185,9 +161,7 @@ impl World {
         let servers = (0..all).map(|n| Server::new(seed, n, clock(), &settings)).collect();
         // Three additional clients check the cluster: after the faults, at the end, and while a majority works alone.
         let clients = if profile == Profile::Full { settings.clients + 3 } else { 0 };
-        let meetings = Arc::default();
-        let clients: Vec<Client> =
-            (0..clients).map(|n| Client::new(seed, n, clock(), &settings, &meetings)).collect();
+        let clients: Vec<Client> = (0..clients).map(|n| Client::new(seed, n, clock(), &settings)).collect();
         // Plus the operator's console and the node with false identities.
         let nodes = all + clients.len() + 2;
         let stream = |component| Random::stream(seed, component, u64::MAX);
@@ -197,20 +171,21 @@ impl World {
             now: 0,
             events: 0,
             hash: mix(seed, profile as u64),
-            queue: BinaryHeap::new(),
+            queue: BTreeMap::new(),
             scheduled: 0,
             servers,
             clients,
             network: Network::new(seed, nodes, &settings, swarm.loss),
             checker: Checker::new(all),
-            model: Model::new(settings.server_sessions, settings.server_window, settings.program.as_ref()),
+            model: Model::new(&settings),
+            meetings: Arc::default(),
             completed: Index::ZERO,
             guarded: Guarded::new(seed),
             proposals: Proposals::new(seed),
             console: Console::default(),
             impostor: Impostor::default(),
             coverage: Coverage::default(),
-            trace: Trace::new(options.trace),
+            trace: Trace { verbosity: options.trace, lines: Vec::new() },
             next_faults: vec![None; sources.len()],
             sources,
             struck: Vec::new(),
@@ -241,7 +216,7 @@ impl World {
 
     pub(super) fn schedule(&mut self, time: Time, event: Event) {
         self.scheduled += 1;
-        self.queue.push(Reverse(Scheduled { time: time.max(self.now), number: self.scheduled, event }));
+        self.queue.insert((time.max(self.now), self.scheduled), event);
     }
 
     pub(super) fn after(&mut self, wait: Time, event: Event) {
@@ -251,18 +226,15 @@ impl World {
     /// Handles events until the condition holds or the deadline has passed. Returns whether the condition holds.
     pub(super) fn run(&mut self, deadline: Time, done: impl Fn(&World) -> bool) -> Result<bool, Broken> {
         while !done(self) {
-            match self.queue.peek() {
-                Some(Reverse(next)) if next.time <= deadline => {}
-                _ => {
-                    self.now = self.now.max(deadline);
-                    return Ok(done(self));
-                }
-            }
-            let Some(Reverse(next)) = self.queue.pop() else { return Ok(false) };
-            self.now = next.time;
+            let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= deadline) else {
+                self.now = self.now.max(deadline);
+                return Ok(done(self));
+            };
+            let ((time, _), event) = next.remove_entry();
+            self.now = time;
             // An omitted fault is no event. So a plan without it has the same length.
-            self.events += u64::from(!matches!(next.event, Event::Fault(_)));
-            self.handle(next.event)?;
+            self.events += u64::from(!matches!(event, Event::Fault(_)));
+            self.handle(event)?;
         }
         Ok(true)
     }
@@ -278,8 +250,7 @@ impl World {
             Event::Message(parcel) => self.on_message(*parcel),
             Event::Form(server, configuration) => self.on_form(server, *configuration),
             Event::Operate(step) => self.on_operate(step),
-            Event::ClientFault(class @ (Class::S2 | Class::S11)) => self.lose_leader(class),
-            Event::ClientFault(_) => self.pause_reading_leader(),
+            Event::ClientFault(class) => self.on_client_fault(class),
             Event::Hostile => self.on_hostile(),
             Event::Link { at, other, up } => self.on_link(at, other, up),
             Event::Timer { node, epoch } if node < self.servers.len() => self.on_server_timer(node, epoch),
@@ -302,10 +273,8 @@ impl World {
             }
             Event::Room { server, epoch, lane } => self.on_room(server, epoch, lane),
             Event::Boot(server) => self.boot(server),
-            Event::StartClient { client, epoch } if self.clients[client].epoch == epoch => {
-                self.start_client(client)
-            }
-            Event::StartClient { .. } => Ok(()),
+            Event::StartClient { client, epoch } if self.clients[client].epoch != epoch => Ok(()),
+            Event::StartClient { client, .. } => self.start_client(client),
             Event::LoseLeader(server, seed) => self.remove_leader(server, seed),
             Event::Write(guard) => self.guarded.write(guard, &self.model, &mut self.coverage),
         }
@@ -316,15 +285,12 @@ impl World {
         let reach = |node: Node| servers.get(node).map_or(Reach::Up, |server| server.reach);
         let told = self.network.signal(self.now, connection, signal, reach);
         self.settle_network();
-        match told {
-            Some((node, told)) => self.deliver(node, told),
-            None => Ok(()),
-        }
+        told.map_or(Ok(()), |(node, told)| self.deliver(node, told))
     }
 
     /// Schedules the events of the network.
     pub(super) fn settle_network(&mut self) {
-        for (time, connection, signal) in self.network.take_later() {
+        for (time, connection, signal) in std::mem::take(&mut self.network.later) {
             self.schedule(time, Event::Network(connection, signal));
         }
     }
@@ -336,15 +302,11 @@ impl World {
         self.servers.iter().filter(leads).max_by_key(by_term).map(|server| server.number)
     }
 
-    /// Returns a client and the shared state for its users.
+    /// Returns a client, with its clock set, and the shared state for its users.
     pub(super) fn client_and_shared(&mut self, client: usize) -> (&mut Client, Shared<'_>) {
-        let shared = Shared {
-            settings: &self.settings,
-            model: &mut self.model,
-            coverage: &mut self.coverage,
-            completed: &mut self.completed,
-            faults_on: self.faults_on,
-        };
-        (&mut self.clients[client], shared)
+        let World { clients, settings, model, coverage, meetings, completed, faults_on, now, .. } = self;
+        let client = &mut clients[client];
+        client.shown.set(client.clock.read(*now));
+        (client, Shared { settings, model, coverage, meetings, completed, faults_on: *faults_on })
     }
 }

@@ -11,6 +11,7 @@ use atomix_messaging::bus::op::Place;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::super::checker::Check;
 use super::super::random::Random;
 use super::Meetings;
 
@@ -27,10 +28,7 @@ enum Arrival {
 
 /// The network between the clients, and the outcome of each request.
 #[derive(Debug, Default)]
-pub(in super::super) struct Calls(Mutex<Network>);
-
-#[derive(Debug, Default)]
-struct Network {
+pub(super) struct Network {
     /// Events that have not reached each client yet, in order.
     arriving: BTreeMap<u64, Vec<(Wire, Arrival)>>,
     /// The accepting client of each connection.
@@ -58,13 +56,13 @@ impl Network {
 
 /// A client that sends and answers requests.
 pub(super) struct Peer {
-    meetings: Arc<Meetings>,
+    meetings: Arc<Mutex<Meetings>>,
     place: u64,
     core: Core,
     /// Connections by their local number.
     links: BTreeMap<u64, Wire>,
     /// Own requests with their messages and time limits.
-    asked: BTreeMap<u64, (u64, Duration)>,
+    pub(super) asked: BTreeMap<u64, (u64, Duration)>,
     /// Requests that own services have received.
     taken: Vec<(Asker, Bytes)>,
     pub(super) names: BTreeSet<String>,
@@ -72,17 +70,10 @@ pub(super) struct Peer {
 
 impl Peer {
     /// Registers a new client.
-    pub(super) fn new(meetings: Arc<Meetings>, place: u64) -> Self {
-        meetings.calls.0.lock().arriving.insert(place, Vec::new());
-        Peer {
-            meetings,
-            place,
-            core: Core::new(place),
-            links: BTreeMap::new(),
-            asked: BTreeMap::new(),
-            taken: Vec::new(),
-            names: BTreeSet::new(),
-        }
+    pub(super) fn new(meetings: Arc<Mutex<Meetings>>, place: u64) -> Self {
+        meetings.lock().bus.arriving.insert(place, Vec::new());
+        let (links, asked, taken, names) = Default::default();
+        Peer { meetings, place, core: Core::new(place), links, asked, taken, names }
     }
 
     /// Sends a unique request.
@@ -93,29 +84,23 @@ impl Peer {
         self.asked.insert(number, (message, now + within));
     }
 
-    /// Whether an own request is in progress.
-    pub(super) fn waits(&self) -> bool {
-        !self.asked.is_empty()
-    }
-
     /// Handles arrived events and due deadlines.
     pub(super) fn step<'a>(
         &mut self,
         now: Duration,
         random: &mut Random,
         places: impl Iterator<Item = &'a Place>,
-    ) -> Result<(), String> {
+    ) -> Check {
         self.core.set_places(places);
         let meetings = self.meetings.clone();
-        let mut network = meetings.calls.0.lock();
-        if random.chance(0.01) {
+        let network = &mut meetings.lock().bus;
+        if random.chance(0.01)
+            && let Some(&wire) = self.links.values().nth(random.below(4) as usize)
+        {
             // A connection breaks, and all its events are lost.
-            if let Some((_, wire)) = self.links.iter().nth(random.below(4) as usize) {
-                let (wire, own) = (*wire, self.place);
-                network.arriving.values_mut().for_each(|arriving| arriving.retain(|(on, _)| *on != wire));
-                network.arriving.entry(own).or_default().push((wire, Arrival::Closed));
-                network.close(own, wire);
-            }
+            network.arriving.values_mut().for_each(|arriving| arriving.retain(|(on, _)| *on != wire));
+            network.arriving.entry(self.place).or_default().push((wire, Arrival::Closed));
+            network.close(self.place, wire);
         }
         let arriving = network.arriving.entry(self.place).or_default();
         let arrived = random.below(arriving.len() as u64 + 1) as usize;
@@ -139,17 +124,13 @@ impl Peer {
             }
         }
         self.core.tick(now);
-        loop {
-            let outputs = self.core.take_outputs();
-            if outputs.is_empty() {
-                break;
-            }
-            outputs.into_iter().try_for_each(|output| self.carry_out(&mut network, now, random, output))?;
+        while let outputs = self.core.take_outputs()
+            && !outputs.is_empty()
+        {
+            outputs.into_iter().try_for_each(|output| self.carry_out(network, now, random, output))?;
         }
-        match self.asked.values().find(|(_, until)| *until <= now) {
-            Some(late) => Err(format!("request {late:?} has no end at {now:?}")),
-            None => Ok(()),
-        }
+        let late = self.asked.values().find(|(_, until)| *until <= now);
+        check!("I12", late.is_none(), "request {late:?} has no end at {now:?}")
     }
 
     fn carry_out(
@@ -158,7 +139,7 @@ impl Peer {
         now: Duration,
         random: &mut Random,
         output: Output,
-    ) -> Result<(), String> {
+    ) -> Check {
         match output {
             Output::Dial(link, address) => {
                 let wire = (self.place, link);
@@ -171,15 +152,11 @@ impl Peer {
                     None => network.arriving.entry(self.place).or_default().push((wire, Arrival::Closed)),
                 }
             }
-            Output::Send(link, frame) => {
-                if let Some(wire) = self.links.get(&link) {
-                    network.send(self.place, *wire, Arrival::Frame(frame));
-                }
-            }
+            Output::Send(link, _) | Output::Close(link) if !self.links.contains_key(&link) => {}
+            Output::Send(link, frame) => network.send(self.place, self.links[&link], Arrival::Frame(frame)),
             Output::Close(link) => {
-                if let Some(wire) = self.links.remove(&link) {
-                    network.close(self.place, wire);
-                }
+                network.close(self.place, self.links[&link]);
+                self.links.remove(&link);
             }
             Output::Handle { asker, name, .. } if !self.names.contains(&*name) => {
                 self.core.answer(now, asker, End::NoConsumer);
@@ -187,13 +164,14 @@ impl Peer {
             Output::Handle { asker, .. } if random.chance(0.1) => self.core.answer(now, asker, End::Busy),
             Output::Handle { asker, message, .. } => {
                 let request = number(&message);
-                if !network.handled.insert(request) || network.not_done.contains(&request) {
-                    return Err(format!("request {request} was handled twice, or after its end"));
-                }
+                let is_new = network.handled.insert(request) && !network.not_done.contains(&request);
+                check!("I12", is_new, "request {request} was handled twice, or after its end")?;
                 self.taken.push((asker, message));
             }
             Output::Ended(asked, end) => {
-                let (request, _) = self.asked.remove(&asked).ok_or("a request ended twice")?;
+                let Some((request, _)) = self.asked.remove(&asked) else {
+                    return fail!("I12", "a request ended twice");
+                };
                 let is_handled = network.handled.contains(&request);
                 let is_right = match &end {
                     Ok(answer) => is_handled && number(answer) == request,
@@ -201,9 +179,7 @@ impl Peer {
                     Err(BusError::Unanswered) => is_handled,
                     Err(_) => true,
                 };
-                if !is_right {
-                    return Err(format!("request {request} ended with {end:?}; handled: {is_handled}"));
-                }
+                check!("I12", is_right, "request {request} ended with {end:?}; handled: {is_handled}")?;
             }
         }
         Ok(())
@@ -212,7 +188,7 @@ impl Peer {
 
 impl Drop for Peer {
     fn drop(&mut self) {
-        let mut network = self.meetings.calls.0.lock();
+        let network = &mut self.meetings.lock().bus;
         for wire in self.links.values() {
             network.close(self.place, *wire);
         }

@@ -4,46 +4,38 @@ use atomix_coordination::election::Leader;
 use atomix_coordination::{DistributedLeaderElection, Leadership};
 use atomix_resource::fencing::Fencing;
 
-use super::{ELECTION, User, before};
+use super::super::checker::Check;
+use super::{ELECTION, Pass, User, before};
 
 /// Number of candidacies before a client opens the election again.
 const ROUNDS: usize = 5;
 
 impl User {
     /// Runs for leadership repeatedly.
-    pub(in super::super) async fn stand(mut self) {
-        while self.think().await {
-            let Ok(election) = DistributedLeaderElection::open(&self.session, ELECTION).await else {
-                continue;
-            };
-            let Ok(mut elections) = election.on_election().await else { continue };
-            for _ in 0..ROUNDS {
-                if !self.think().await {
-                    return;
-                }
-                let patience = self.patience().min(2 * self.habits.wait);
-                match before(elections.next(), self.sleep(patience)).await {
-                    Some(Ok(leadership)) => self.lead(&election, leadership).await,
-                    Some(Err(_)) => break,
-                    None => self.meddle(&election).await,
-                }
+    pub(super) async fn stand(&mut self) -> Pass {
+        let election = DistributedLeaderElection::open(&self.session, ELECTION).await?;
+        let mut elections = election.on_election().await?;
+        for _ in 0..ROUNDS {
+            self.think().await?;
+            let patience = self.patience().min(2 * self.settings.demand.wait);
+            match before(elections.next(), self.sleep(patience)).await {
+                Some(Ok(leadership)) if leadership.valid_for().is_zero() => {}
+                Some(Ok(leadership)) => self.lead(&election, leadership).await?,
+                Some(Err(_)) => break,
+                None => self.meddle(&election).await,
             }
-            drop(elections);
-            self.delete(ELECTION).await;
         }
+        drop(elections);
+        self.delete(ELECTION).await
     }
 
     /// Leads for a while. After it has resigned, the client must not be leader.
-    async fn lead(&mut self, election: &DistributedLeaderElection, leadership: Leadership) {
-        if leadership.valid_for().is_zero() {
-            return;
-        }
+    async fn lead(&mut self, election: &DistributedLeaderElection, leadership: Leadership) -> Check {
         let epoch = leadership.epoch();
         self.count_on(leadership.fencing_token(), leadership.lost()).await;
-        if self.random.chance(0.5) && leadership.resign().await.is_ok() {
-            let leads = election.is_leader(epoch).await;
-            self.must("I12", !matches!(leads, Ok(true)), || format!("it resigned {epoch:?}, and leads"));
-        }
+        let resigned = self.random.chance(0.5) && leadership.resign().await.is_ok();
+        let still_leads = resigned && matches!(election.is_leader(epoch).await, Ok(true));
+        check!("I12", !still_leads, "the client resigned {epoch:?}, and leads")
     }
 
     /// Evicts the leader, or promotes the last candidate.
@@ -58,20 +50,17 @@ impl User {
     }
 
     /// Watches the leader. Epochs must ascend.
-    pub(in super::super) async fn follow_leaders(mut self) {
-        while self.think().await {
-            let Ok(election) = DistributedLeaderElection::open(&self.session, ELECTION).await else {
-                continue;
-            };
-            let Ok(mut leaders) = election.watch().await else { continue };
-            let mut last: Option<Leader> = None;
-            while let Ok(leader) = leaders.next().await {
-                let ascends = last.zip(leader).is_none_or(|(last, next)| last.epoch < next.epoch);
-                self.must("I11", ascends, || format!("{leader:?} leads after {last:?}"));
-                last = leader.or(last);
-                if self.random.chance(0.05) && !self.rests() {
-                    break;
-                }
+    pub(super) async fn follow_leaders(&mut self) -> Pass {
+        let election = DistributedLeaderElection::open(&self.session, ELECTION).await?;
+        let mut leaders = election.watch().await?;
+        let mut last: Option<Leader> = None;
+        loop {
+            let leader = leaders.next().await?;
+            let ascends = last.zip(leader).is_none_or(|(last, next)| last.epoch < next.epoch);
+            check!("I11", ascends, "{leader:?} leads after {last:?}")?;
+            last = leader.or(last);
+            if self.random.chance(0.05) && !self.rests() {
+                return Ok(());
             }
         }
     }

@@ -1,15 +1,13 @@
 //! Workload of a membership group. Members join, leave, and run tasks for each other.
 
-use std::collections::BTreeMap;
 use std::future::ready;
 use std::time::Duration;
 
 use atomix_coordination::group::{Task, Tasks};
 use atomix_coordination::{DistributedMembershipGroup, GroupError};
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::{GROUP, User, before};
+use super::{GROUP, Pass, User, before};
 
 /// Number of tasks that a client sends before it opens the group again.
 const ROUNDS: usize = 6;
@@ -23,81 +21,57 @@ impl Task for Unique {
     type Output = u64;
 }
 
-/// Number of runs of each task.
-#[derive(Debug, Default)]
-pub(in super::super) struct Runs(Mutex<BTreeMap<u64, u32>>);
-
-impl Runs {
-    /// After a restore, tasks can be handed out again.
-    pub(in super::super) fn restored(&self) {
-        self.0.lock().clear();
-    }
-
-    fn of(&self, task: u64) -> u32 {
-        self.0.lock().get(&task).copied().unwrap_or(0)
-    }
-}
-
 impl User {
     /// Joins with an id or without one, and runs tasks for a while.
-    pub(in super::super) async fn join(mut self) {
-        while self.think().await {
-            let group = DistributedMembershipGroup::<u64>::open(&self.session, GROUP).await;
-            let (Ok(group), data) = (group, self.random.below(9)) else { continue };
-            let group = group.forget_after(Duration::from_micros(self.habits.hold));
-            let runs = self.board.meetings.clone();
-            let tasks = Tasks::new().on(move |Unique(task)| {
-                *runs.runs.0.lock().entry(task).or_default() += 1;
-                ready(task)
-            });
-            let joined = match self.random.below(3) {
-                0 => group.join_with(&data).await,
-                id => group.join_as(&id.to_string(), &data).await,
-            };
-            let span = self.random.exponential(4 * self.habits.hold);
-            if joined.is_ok() && before(group.serve(tasks), self.sleep(span)).await.is_none() {
-                let _ = group.set_data(&(data + 1)).await;
-                let _ = if self.random.chance(0.5) { group.leave().await } else { group.remove("1").await };
-            }
+    pub(super) async fn join(&mut self) -> Pass {
+        let opened = DistributedMembershipGroup::<u64>::open(&self.session, GROUP).await;
+        let (data, meetings) = (self.random.below(9), self.meetings.clone());
+        let group = opened?.forget_after(Duration::from_micros(self.settings.demand.hold));
+        let tasks = Tasks::new().on(move |Unique(task)| {
+            *meetings.lock().runs.entry(task).or_default() += 1;
+            ready(task)
+        });
+        let joined = match self.random.below(3) {
+            0 => group.join_with(&data).await,
+            id => group.join_as(&id.to_string(), &data).await,
+        };
+        let span = self.random.exponential(4 * self.settings.demand.hold);
+        if joined.is_ok() && before(group.serve(tasks), self.sleep(span)).await.is_none() {
+            let _ = group.set_data(&(data + 1)).await;
+            let _ = if self.random.chance(0.5) { group.leave().await } else { group.remove("1").await };
         }
+        Ok(())
     }
 
     /// Sends tasks to members. Each task runs at most once, and its caller learns the outcome.
-    pub(in super::super) async fn delegate(mut self) {
-        while self.think().await {
-            let Ok(group) = DistributedMembershipGroup::<u64>::open(&self.session, GROUP).await else {
-                continue;
-            };
-            let Ok(members) = group.view().await else { continue };
-            for _ in 0..ROUNDS {
-                if !self.think().await {
-                    return;
-                }
-                let (all, task) = (members.all(), self.random.next());
-                let Some(member) = self.random.pick(&all.iter().collect::<Vec<_>>()) else { continue };
-                let (patience, delay) =
-                    (self.patience(), Duration::from_micros(self.random.below(self.habits.wait)));
-                let end = async {
-                    match task % 4 {
-                        0 => member.schedule(delay, &Unique(task)).await?.result().await,
-                        1 => {
-                            let cancelled = member.schedule(delay, &Unique(task)).await?.cancel().await;
-                            Err(GroupError::Lost { may_have_run: cancelled != Ok(true) })
-                        }
-                        _ => member.execute(&Unique(task)).await,
+    pub(super) async fn delegate(&mut self) -> Pass {
+        let group = DistributedMembershipGroup::<u64>::open(&self.session, GROUP).await?;
+        let members = group.view().await?;
+        for _ in 0..ROUNDS {
+            self.think().await?;
+            let (all, task) = (members.all(), self.random.next());
+            let Some(member) = self.random.pick(&all.iter().collect::<Vec<_>>()) else { continue };
+            let (patience, delay) =
+                (self.patience(), Duration::from_micros(self.random.below(self.settings.demand.wait)));
+            let end = async {
+                match task % 4 {
+                    0 => member.schedule(delay, &Unique(task)).await?.result().await,
+                    1 => {
+                        let cancelled = member.schedule(delay, &Unique(task)).await?.cancel().await;
+                        Err(GroupError::Lost { may_have_run: cancelled != Ok(true) })
                     }
-                };
-                let end = before(end, self.sleep(patience)).await;
-                let runs = self.board.meetings.runs.of(task);
-                let fits = match &end {
-                    Some(Ok(_)) => runs == 1,
-                    Some(Err(error)) if error.is_not_done() => runs == 0,
-                    _ => runs <= 1,
-                };
-                self.must("I12", fits, || {
-                    format!("task {task} ran {runs} times, and its caller was told {end:?}")
-                });
-            }
+                    _ => member.execute(&Unique(task)).await,
+                }
+            };
+            let end = before(end, self.sleep(patience)).await;
+            let runs = self.meetings.lock().runs.get(&task).copied().unwrap_or(0);
+            let fits = match &end {
+                Some(Ok(_)) => runs == 1,
+                Some(Err(error)) if error.is_not_done() => runs == 0,
+                _ => runs <= 1,
+            };
+            check!("I12", fits, "task {task} ran {runs} times, and its caller was told {end:?}")?;
         }
+        Ok(())
     }
 }

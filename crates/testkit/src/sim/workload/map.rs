@@ -5,40 +5,33 @@ use std::fmt::Debug;
 
 use atomix_collections::{DistributedMap, MapChange, Versioned};
 use atomix_resource::{Handle, ResourceHandle, Sharing};
-use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::super::map_operation::key_bytes;
+use super::super::checker::Check;
+use super::super::operation::{Place, key_bytes};
 use super::super::raw::Raw;
-use super::{MAP, User};
+use super::{MAP, MapCopy, Pass, User};
 
 /// Number of operations before a client opens the map again.
 const ROUNDS: usize = 15;
 
-/// The watched key, or `None` for all keys, and the known content.
-pub(in super::super) type Copy<K, V> = (Option<K>, BTreeMap<K, Versioned<V>>);
-
 impl User {
     /// Writes and reads a map.
-    pub(in super::super) async fn write(mut self) {
-        while self.think().await {
-            let Ok(map) = DistributedMap::open(&self.session, MAP).await else { continue };
-            for _ in 0..ROUNDS {
-                if !self.think().await {
-                    return;
-                }
-                self.write_once(&map).await;
-            }
-            drop(map);
-            self.delete(MAP).await;
+    pub(super) async fn write(&mut self) -> Pass {
+        let map = DistributedMap::open(&self.session, MAP).await?;
+        for _ in 0..ROUNDS {
+            self.think().await?;
+            self.write_once(&map).await?;
         }
+        drop(map);
+        self.delete(MAP).await
     }
 
     /// Executes a random operation. The reference copy checks the result.
-    async fn write_once(&mut self, map: &DistributedMap<u64, u64>) {
-        let (key, value) = (&self.random.below(self.habits.keys), &self.random.next());
-        let guard = self.board.held.lock().last().copied().filter(|_| self.random.chance(0.5));
+    async fn write_once(&mut self, map: &DistributedMap<u64, u64>) -> Check {
+        let (key, value) = (&self.random.below(self.settings.keys), &self.random.next());
+        let guard = self.board.borrow().held.last().copied().filter(|_| self.random.chance(0.5));
         let map = guard.map_or_else(|| map.clone(), |guard| map.fenced(&guard));
         match self.random.below(19) {
             0..=4 => drop(map.put(key, value).await),
@@ -52,64 +45,51 @@ impl User {
             12 => drop(map.entries().await),
             13 => drop(map.remove_range(*key..key + 2).await),
             14 => drop(map.remove_value(key, value).await),
-            15 => self.mirror(&map).await,
+            15 => self.mirror(&map).await?,
             _ => {
-                if let Ok(Some(held)) = map.get_versioned(key).await {
-                    let _ = map.replace_if(key, held.version, value).await;
-                }
+                let Ok(Some(held)) = map.get_versioned(key).await else { return Ok(()) };
+                let _ = map.replace_if(key, held.version, value).await;
             }
         }
+        Ok(())
     }
 
     /// When a write completes, the client's view contains it.
-    async fn mirror(&mut self, map: &DistributedMap<u64, u64>) {
-        let Ok(view) = map.view().await else { return };
+    async fn mirror(&mut self, map: &DistributedMap<u64, u64>) -> Check {
+        let Ok(view) = map.view().await else { return Ok(()) };
         // No other client writes this key.
         let own = self.random.next() | 1 << 63;
-        if map.put(&own, &1).await.is_ok() && view.is_confirmed() {
+        // Other clients may clear the map.
+        if map.put(&own, &1).await.is_ok() && view.is_confirmed() && view.contains_key(&own) {
             let held = view.get(&own);
-            // Other clients may clear the map.
-            if view.contains_key(&own) {
-                self.must("I11", held == Ok(Some(1)), || format!("a view has {held:?}, not its own write"));
-            }
+            check!("I11", held == Ok(Some(1)), "a view has {held:?}, not its own write")?;
         }
         let _ = map.remove(&own).await;
+        Ok(())
     }
 
     /// Keeps a copy of a map or of one key.
-    pub(in super::super) async fn follow(mut self) {
-        let copy = Mutex::default();
-        while self.think().await {
-            if let Ok(map) = DistributedMap::<u64, u64>::open(&self.session, MAP).await {
-                let key = self.one_key();
-                self.keep(&map, key, &copy).await;
-            }
-        }
+    pub(super) async fn follow(&mut self) -> Pass {
+        let map = DistributedMap::<u64, u64>::open(&self.session, MAP).await?;
+        let key = self.one_key();
+        self.keep(&map, key, &MapCopy::default()).await
     }
 
     /// Does the same with a map of the first release. Finally, the copy is compared with the map.
-    pub(in super::super) async fn follow_earlier(mut self, path: String) {
-        let board = self.board.clone();
-        while self.think().await {
-            let map = Handle::open(&self.session, &path, &(), Sharing::Shared).await;
-            if let Ok(map) = map.map(DistributedMap::<Raw, Raw>::from_handle) {
-                let key = self.one_key().map(|key| Raw::from(&key_bytes(key)));
-                self.keep(&map, key, &board.copy).await;
-            }
-        }
+    pub(super) async fn follow_earlier(&mut self) -> Pass {
+        let map = Handle::open(&self.session, &Place::Map.path(), &(), Sharing::Shared).await?;
+        let key = self.one_key().map(|key| Raw(key_bytes(key)));
+        let copy = self.board.borrow().copy.clone();
+        self.keep(&DistributedMap::from_handle(map), key, &copy).await
     }
 
     fn one_key(&mut self) -> Option<u64> {
-        let (one, key) = (self.random.chance(0.3), self.random.below(self.habits.keys));
+        let (one, key) = (self.random.chance(0.3), self.random.below(self.settings.keys));
         one.then_some(key)
     }
 
-    async fn keep<K, V>(
-        &mut self,
-        map: &DistributedMap<K, V>,
-        key: Option<K>,
-        copy: &Mutex<Option<Copy<K, V>>>,
-    ) where
+    async fn keep<K, V>(&mut self, map: &DistributedMap<K, V>, key: Option<K>, copy: &MapCopy<K, V>) -> Pass
+    where
         K: Serialize + DeserializeOwned + Clone + Ord,
         V: Serialize + DeserializeOwned + Clone + PartialEq + Debug,
     {
@@ -117,16 +97,15 @@ impl User {
             Some(key) => map.watch_key(key).await,
             None => map.watch().await,
         };
-        let Ok(stream) = stream else { return };
-        let mut stream = stream.current_first();
+        let mut stream = stream?.current_first();
         while let Ok(change) = stream.next().await {
-            let told = take(&mut copy.lock().get_or_insert_with(|| (key.clone(), BTreeMap::new())).1, change);
-            self.must("I11", told.is_ok(), || told.clone().err().unwrap_or_default());
+            take(&mut copy.borrow_mut().get_or_insert_with(|| (key.clone(), BTreeMap::new())).1, change)?;
             if self.random.chance(0.01) && !self.rests() {
                 break;
             }
         }
-        *copy.lock() = None;
+        copy.replace(None);
+        Ok(())
     }
 }
 
@@ -134,7 +113,7 @@ impl User {
 fn take<K: Ord, V: PartialEq + Debug>(
     copy: &mut BTreeMap<K, Versioned<V>>,
     change: MapChange<K, V>,
-) -> Result<(), String> {
+) -> Check {
     let (before, expected) = match change {
         MapChange::Current { key, entry } | MapChange::Added { key, entry } => {
             (copy.insert(key, entry), None)
@@ -146,8 +125,5 @@ fn take<K: Ord, V: PartialEq + Debug>(
             (None, None)
         }
     };
-    if before == expected {
-        return Ok(());
-    }
-    Err(format!("a watch says that a key held {expected:?}, and had told of {before:?}"))
+    check!("I11", before == expected, "a watch says that a key held {expected:?}, and had told of {before:?}")
 }

@@ -11,36 +11,36 @@ mod group;
 mod lock;
 mod map;
 mod meetings;
-mod own;
 mod own_data;
 mod queue;
 mod shares;
 mod topic;
 
-use std::future::{Future, poll_fn};
-use std::pin::pin;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
+use atomix_collections::Versioned;
+use atomix_protocol::Index;
 use atomix_resource::fencing::FencingToken;
-use atomix_resource::{Session, management};
+use atomix_resource::{ResourceHandle, Session, Sharing, management, open};
 use parking_lot::Mutex;
 
 use super::checker::Broken;
+use super::operation::Place;
 use super::random::Random;
 use super::raw::Raw;
 use super::settings::{MILLISECOND, Settings, Time};
 
-pub(super) use map::Copy;
-pub(super) use meetings::Meetings;
-pub(super) use shares::Share;
-
 /// Resources of newer kinds. Only workloads use them.
-pub(super) const LOCK: &str = "/sim/current/lock";
-pub(super) const MAP: &str = "/sim/current/map";
-pub(super) const ELECTION: &str = "/sim/current/election";
+const LOCK: &str = "/sim/current/lock";
+const MAP: &str = "/sim/current/map";
+const ELECTION: &str = "/sim/current/election";
 const READ_WRITE_LOCK: &str = "/sim/current/read-write-lock";
 const SEMAPHORE: &str = "/sim/current/semaphore";
 const BARRIER: &str = "/sim/current/barrier";
@@ -58,52 +58,159 @@ const NUMBER: &str = "/sim/current/number";
 const IDS: &str = "/sim/current/ids";
 const QUEUE: &str = "/sim/current/queue";
 
+/// Path of a program's own resource.
+const OWN: &str = "/sim/own";
+/// Number of uses before a client opens that resource again.
+const OWN_ROUNDS: usize = 15;
+
+/// A running workload.
+pub(super) type Task = Pin<Box<dyn Future<Output = ()>>>;
+
 /// State that the workloads of a session and its checks share.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Board {
     /// Whether the workloads must not begin new operations.
-    pub(super) rests: AtomicBool,
+    pub(super) rests: bool,
     /// Locks that the workloads hold.
-    pub(super) held: Mutex<Vec<FencingToken>>,
+    pub(super) held: Vec<FencingToken>,
     /// Number of guards that the workloads keep without using them.
-    pub(super) forgotten: AtomicUsize,
+    pub(super) forgotten: usize,
     /// Shares of resources that the workloads hold.
-    pub(super) shares: Mutex<Vec<Share>>,
-    /// Results that all clients share.
-    pub(super) meetings: Arc<Meetings>,
-    /// Known content of the first release's map. `None` while no workload watches it.
-    pub(super) copy: Mutex<Option<Copy<Raw, Raw>>>,
+    pub(super) shares: Vec<Share>,
+    /// Known content of the first release's map.
+    pub(super) copy: Rc<MapCopy<Raw, Raw>>,
     /// The first violation.
-    pub(super) broken: Mutex<Option<Broken>>,
+    pub(super) broken: Option<Broken>,
 }
 
-/// Behaviour of the users in all workloads of a seed.
+/// The watched key, if it is only one, and the known content of a map. `None` while no workload watches it.
+type MapCopy<K, V> = RefCell<Option<(Option<K>, BTreeMap<K, Versioned<V>>)>>;
+
+/// The part of a resource that a client holds.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Habits {
-    think: Time,
-    hold: Time,
-    wait: Time,
-    keys: u64,
+pub(super) struct Share {
+    pub(super) path: &'static str,
+    pub(super) part: u32,
+    pub(super) whole: u32,
 }
 
-impl Habits {
-    pub(super) fn of(settings: &Settings) -> Self {
-        let Settings { think, keys, demand, .. } = settings;
-        Habits { think: *think, hold: demand.hold, wait: demand.wait, keys: *keys }
+/// Results that all clients of a run share.
+#[derive(Default)]
+pub(super) struct Meetings {
+    /// Number of restores from a backup.
+    restores: u64,
+    /// Numbers that clients have got, by path. No other client may get the same.
+    given: BTreeSet<(&'static str, u64)>,
+    /// Number of runs of each task of the group.
+    runs: BTreeMap<u64, u32>,
+    /// The successor of each message of the topic, by number of restores. It is the same for all subscribers.
+    successors: BTreeMap<(u64, u64), u64>,
+    /// Number of arrivals at the barrier.
+    arrivals: u64,
+    /// For each round of the barrier, whether a client was the last party.
+    rounds: BTreeMap<Index, bool>,
+    bus: calls::Network,
+}
+
+impl Meetings {
+    /// After a restore, the same numbers, rounds and tasks can occur again.
+    pub(super) fn restored(&mut self) {
+        self.restores += 1;
+        self.given.clear();
+        self.rounds.clear();
+        self.runs.clear();
     }
+}
+
+/// Why a pass of a workload has ended early. `?` converts both violations and the errors of handles.
+enum Stop {
+    /// An operation has failed, as it may during faults. The workload begins its next pass.
+    Failed,
+    /// The run fails.
+    Violated(Broken),
+}
+
+impl<E: std::error::Error> From<E> for Stop {
+    fn from(_: E) -> Self {
+        Stop::Failed
+    }
+}
+
+impl From<Broken> for Stop {
+    fn from(broken: Broken) -> Self {
+        Stop::Violated(broken)
+    }
+}
+
+/// Result of one pass of a workload, which opens a resource and uses it for a while.
+type Pass = Result<(), Stop>;
+
+/// Starts all workloads of a client, each with its own user.
+pub(super) fn start(settings: &Settings, mut user: impl FnMut() -> User) -> Vec<Task> {
+    if let Some(program) = &settings.program {
+        return vec![(program.start)(user())];
+    }
+    let contend = |lock| user().repeat(async move |user| user.contend_earlier(Place::Lock(lock)).await);
+    let mut tasks: Vec<Task> = (0..settings.demand.locks).map(contend).collect();
+    tasks.push(user().repeat(User::follow_earlier));
+    if settings.demand.current {
+        tasks.push(user().repeat(User::contend));
+        tasks.push(user().repeat(User::stand));
+        tasks.push(user().repeat(User::follow_leaders));
+        tasks.push(user().repeat(User::read_or_write));
+        tasks.push(user().repeat(User::take_permits));
+        // A round needs two of them.
+        tasks.push(user().repeat(User::meet));
+        tasks.push(user().repeat(User::meet));
+        tasks.push(user().repeat(User::count_down));
+        tasks.push(user().repeat(User::join));
+        tasks.push(user().repeat(User::delegate));
+        tasks.push(user().repeat(User::listen));
+        tasks.push(user().repeat(User::publish));
+        tasks.push(user().repeat(User::subscribe));
+        tasks.push(user().repeat(User::collect));
+        tasks.push(user().repeat(User::toil));
+        tasks.push(user().repeat(User::write));
+        tasks.push(user().repeat(User::follow));
+    }
+    tasks
 }
 
 /// State of one workload.
 pub(super) struct User {
-    session: Arc<dyn Session>,
-    board: Arc<Board>,
-    random: Random,
-    habits: Habits,
+    pub(super) session: Arc<dyn Session>,
+    pub(super) board: Rc<RefCell<Board>>,
+    pub(super) meetings: Arc<Mutex<Meetings>>,
+    pub(super) random: Random,
+    pub(super) settings: Settings,
 }
 
 impl User {
-    pub(super) fn new(session: Arc<dyn Session>, board: Arc<Board>, seed: u64, habits: Habits) -> Self {
-        User { session, board, random: Random::of(seed), habits }
+    /// Repeats the pass of a workload as long as the client has a session.
+    fn repeat(mut self, mut pass: impl AsyncFnMut(&mut User) -> Pass + 'static) -> Task {
+        Box::pin(async move {
+            while self.think().await.is_ok() {
+                if let Err(Stop::Violated(broken)) = pass(&mut self).await {
+                    self.board.borrow_mut().broken.get_or_insert(broken);
+                }
+            }
+        })
+    }
+
+    /// Starts the workload of a program's own resource, which calls the function of its author.
+    pub(super) fn act<H: ResourceHandle + 'static>(
+        mut self,
+        act: Arc<impl AsyncFn(&H, &mut Random) + 'static>,
+    ) -> Task {
+        let mut random = Random::of(self.random.next());
+        self.repeat(async move |user| {
+            let handle = open::<H>(&user.session, OWN, &Default::default(), Sharing::Shared).await?;
+            for _ in 0..OWN_ROUNDS {
+                user.think().await?;
+                user.patiently(act(&handle, &mut random)).await;
+            }
+            user.delete(OWN).await
+        })
     }
 
     async fn sleep(&self, time: Time) {
@@ -111,55 +218,71 @@ impl User {
     }
 
     fn rests(&self) -> bool {
-        self.board.rests.load(Ordering::Relaxed)
+        self.board.borrow().rests
     }
 
-    /// Waits for the next operation. Returns `false` if the session has ended and the client does not recover.
-    async fn think(&mut self) -> bool {
-        let pause = MILLISECOND + self.random.exponential(2 * self.habits.think);
+    /// Waits for the next operation. Fails if the session has ended and the client does not recover.
+    async fn think(&mut self) -> Pass {
+        let pause = MILLISECOND + self.random.exponential(2 * self.settings.think);
         self.sleep(pause).await;
         while self.rests() {
             self.sleep(MILLISECOND).await;
         }
-        match self.session.client() {
+        let goes_on = match self.session.client() {
             Some(client) => client.recovered(|| !client.state().is_final()).await,
             None => !self.session.state().is_final(),
-        }
+        };
+        if goes_on { Ok(()) } else { Err(Stop::Failed) }
     }
 
     /// Draws the time after which the workload drops a request.
     fn patience(&mut self) -> Time {
-        if self.random.chance(0.3) { self.random.below(self.habits.wait) } else { u64::MAX / 2 }
+        if self.random.chance(0.3) { self.random.below(self.settings.demand.wait) } else { u64::MAX / 2 }
+    }
+
+    /// Waits for a future. Sometimes drops it early, and then returns `None`.
+    async fn patiently<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
+        let patience = self.patience();
+        before(future, self.sleep(patience)).await
+    }
+
+    /// Waits for a future that may never be ready. Drops it after the longest wait of the run, or earlier.
+    async fn briefly<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
+        let patience = self.patience().min(self.settings.demand.wait);
+        before(future, self.sleep(patience)).await
+    }
+
+    /// Waits for as long as a user holds a lock, or until the future is ready.
+    async fn work_until(&mut self, end: impl Future) {
+        let span = self.random.exponential(self.settings.demand.hold);
+        before(end, self.sleep(span)).await;
     }
 
     /// Holds a lock for a while, or until it is lost. The program of a recovering client may then keep the guard
     /// without using it.
     async fn count_on(&mut self, token: FencingToken, lost: impl Future<Output = ()>) {
-        self.board.held.lock().push(token);
-        let span = self.random.exponential(self.habits.hold);
-        before(lost, self.sleep(span)).await;
-        self.board.held.lock().retain(|held| *held != token);
+        self.board.borrow_mut().held.push(token);
+        self.work_until(lost).await;
+        self.board.borrow_mut().held.retain(|held| *held != token);
         if self.session.client().is_some() && self.random.chance(0.2) {
-            self.board.forgotten.fetch_add(1, Ordering::Relaxed);
-            let span = self.random.below(20 * self.habits.hold);
+            self.board.borrow_mut().forgotten += 1;
+            let span = self.random.below(20 * self.settings.demand.hold);
             self.sleep(span).await;
-            self.board.forgotten.fetch_sub(1, Ordering::Relaxed);
+            self.board.borrow_mut().forgotten -= 1;
         }
     }
 
     /// Sometimes deletes a resource, in half of the cases by force.
-    async fn delete(&mut self, path: &str) {
+    async fn delete(&mut self, path: &str) -> Pass {
         if self.random.chance(0.3) {
-            // The resource may be in use.
-            let _ = management::delete(&self.session, path, self.random.chance(0.5)).await;
+            management::delete(&self.session, path, self.random.chance(0.5)).await?;
         }
+        Ok(())
     }
 
-    fn must(&self, invariant: &'static str, condition: bool, detail: impl FnOnce() -> String) {
-        if !condition {
-            let detail = format!("session {}: {}", self.session.id(), detail());
-            self.board.broken.lock().get_or_insert(Broken { name: invariant, detail });
-        }
+    /// No client has got this number from the resource before.
+    fn check_unique(&self, path: &'static str, number: u64) -> Pass {
+        Ok(check!("I12", self.meetings.lock().given.insert((path, number)), "{path} gave {number} twice")?)
     }
 }
 
