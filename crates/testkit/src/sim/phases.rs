@@ -197,8 +197,8 @@ impl World {
         let deadline = self.progress_deadline();
         if self.profile == Profile::Core {
             let count = self.proposals.count();
-            return self
-                .expect("L2", deadline, "no proposal commits", |world| world.proposals.count() > count);
+            let commits = |world: &World| world.proposals.count() > count;
+            return self.expect("L2", deadline, "no proposal is acknowledged", commits);
         }
         // If the cluster has too many sessions, others must end first.
         if self.settings.server_sessions <= self.settings.clients + 2 {
@@ -237,10 +237,8 @@ impl World {
 
     /// Programs with real handles know the content of the map. When they drop their guards, no lock is left behind.
     fn expect_applications(&mut self) -> Check {
+        let owes = |at: &Client, model: &Model| at.application.is_some() && at.served(model).is_some();
         for number in 0..self.clients.len() {
-            let owes = |client: &Client, model: &Model| {
-                client.application.is_some() && client.served(model).is_some()
-            };
             if !owes(&self.clients[number], &self.model) {
                 continue;
             }
@@ -273,15 +271,10 @@ impl World {
             }
         }
         let deadline = self.now + self.session_end() + self.slack();
-        self.expect_none(
-            "S7",
-            deadline,
-            "all clients have gone, and a clean-up or sessions stay",
-            |world| {
-                let open: Vec<_> = world.model.open.values().map(|open| open.session).collect();
-                (!open.is_empty() || world.model.reference.table.is_cleaning()).then_some(open)
-            },
-        )?;
+        self.expect_none("S7", deadline, "a clean-up or sessions outlast all clients", |world| {
+            let open: Vec<_> = world.model.open.values().map(|open| open.session).collect();
+            (!open.is_empty() || world.model.reference.table.is_cleaning()).then_some(open)
+        })?;
         let registry = &self.model.reference.registry;
         let left = [inspect::holders(registry), inspect::waiters(registry), inspect::watches(registry)];
         check!("I12", left.iter().all(Vec::is_empty), "holders, waiters and watches are left: {left:?}")?;
@@ -307,7 +300,8 @@ impl World {
         self.quiet = true;
         self.expect("L3", self.progress_deadline() + self.slack(), "servers stay different", |world| {
             let is_settled = |raft: &&Raft| {
-                !is_joint(raft) && [raft.commit_index(), raft.applied_index()] == [raft.last().index; 2]
+                let last = raft.last().index;
+                !is_joint(raft) && raft.commit_index() == last && raft.applied_index() == last
             };
             let mut ends = world.replicas().map(|server| server.raft().filter(is_settled).map(Raft::last));
             ends.next().is_some_and(|first| first.is_some() && ends.all(|end| end == first))

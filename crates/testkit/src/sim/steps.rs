@@ -53,19 +53,18 @@ impl World {
 
     /// Delivers an input to a server. The server handles it at once or with the next batch.
     pub(super) fn give(&mut self, server: Node, input: Input) -> Check {
-        let batch = self.settings.batch;
         let at = &mut self.servers[server];
         let Some(process) = at.process.as_mut() else { return Ok(()) };
         at.inbox.push_back(input);
         if at.paused > 0 || process.wake {
             return Ok(());
         }
-        if batch == 0 {
+        if self.settings.batch == 0 {
             return self.step(server);
         }
         process.wake = true;
         let epoch = at.epoch;
-        let wait = self.randoms.workload.below(batch);
+        let wait = self.randoms.workload.below(self.settings.batch);
         self.after(wait, Event::Wake { server, epoch });
         Ok(())
     }
@@ -158,14 +157,13 @@ impl World {
     }
 
     pub(super) fn dial(&mut self, node: Node, link: LinkId, address: &Address) {
-        if let Some(to) = server_at(address) {
-            // Clients find a server by its name, even after a move.
-            if node < self.servers.len() && self.servers[to].address() != *address {
-                return self.network.dial_in_vain(self.now, node, link);
-            }
-            let to = if node < self.servers.len() && self.is_deceived(to) { self.deceive() } else { to };
-            self.network.dial(self.now, node, link, to);
+        let Some(to) = server_at(address) else { return };
+        // Clients find a server by its name, even after a move.
+        if node < self.servers.len() && self.servers[to].address() != *address {
+            return self.network.dial_in_vain(self.now, node, link);
         }
+        let to = if node < self.servers.len() && self.is_deceived(to) { self.deceive() } else { to };
+        self.network.dial(self.now, node, link, to);
     }
 
     fn send(&mut self, server: Node, link: LinkId, frame: Bytes) -> Check {
