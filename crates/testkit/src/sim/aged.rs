@@ -3,15 +3,13 @@
 use atomix_protocol::{
     ClusterTime, Entry, EntryId, EntryKind, Identity, Incarnation, Index, Term, WriteBatch,
 };
-use atomix_storage::{Recovered, Storage, StorageError};
-use atomix_storage_file::FileStorage;
+use atomix_storage::{Recovered, Storage};
 use bytes::Bytes;
 
 use super::disk::SimDisk;
-use super::storage::file_options;
+use super::storage::{Found, recover};
 
 const SEGMENT_BYTES: u64 = 16 << 10;
-const MARK: &str = "mark";
 
 /// The file `mark` records how far the log was synced, but is never synced itself. After a power cut it can have any
 /// earlier content. If it is older than a truncation, it names a longer log than exists. The storage must not take
@@ -20,63 +18,39 @@ const MARK: &str = "mark";
 /// # Errors
 /// The violated invariant and the problem.
 pub fn a_mark_from_before_a_truncation() -> Result<(), String> {
-    let disk = SimDisk::default();
-    let aged = write_and_truncate(&disk).map_err(|error| format!("I15: it can't be written: {error}"))?;
-    let mut image = disk.image.lock();
-    let inode = image.names.get(MARK).copied();
-    let file = inode.and_then(|inode| image.files.get_mut(&inode)).ok_or("I15: there is no mark")?;
-    if file.data == aged {
-        return Err("I15: the mark does not follow the log".into());
+    let Found { recovered, entries, .. } =
+        recover_with_old_mark().map_err(|error| format!("I15: {error}"))?;
+    let Recovered { abstention, damage, .. } = recovered;
+    if abstention.is_some() || !damage.is_empty() {
+        return Err(format!("L5: abstains until {abstention:?} for {damage:?}, and nothing was damaged"));
     }
-    file.data = aged;
-    drop(image);
-    let (found, last) = recover(&disk).map_err(|error| format!("I15: it does not come up: {error}"))?.1;
-    if found.abstention.is_some() || !found.damage.is_empty() {
-        return Err(format!(
-            "L5: abstains until {:?} for {:?}, and nothing was damaged",
-            found.abstention, found.damage
-        ));
-    }
-    let expected = Some(EntryId::new(Term(2), Index(3)));
+    let (last, expected) = (entries.last().map(|entry| entry.id), Some(no_op(2, 3).id));
     if last == expected { Ok(()) } else { Err(format!("I15: the log ends with {last:?}, not {expected:?}")) }
 }
 
-/// Returns the content of the mark before the last write, which shortens the log.
-fn write_and_truncate(disk: &SimDisk) -> Result<Vec<u8>, StorageError> {
-    let (mut storage, _) = recover(disk)?;
+/// Shortens a log, puts the mark from before that write back, and recovers.
+fn recover_with_old_mark() -> Result<Found, Box<dyn std::error::Error>> {
+    let disk = SimDisk::default();
+    let (mut storage, _) = recover(&disk, SEGMENT_BYTES)?;
     let identity = Some(Identity { incarnation: Incarnation(1) });
     storage.write(&WriteBatch { identity, ..WriteBatch::default() })?;
-    storage.write(&WriteBatch {
-        entries: (1..=5).map(|index| entry(1, index)).collect(),
-        ..WriteBatch::default()
-    })?;
-    let image = disk.image.lock();
-    let inode = image.names.get(MARK).copied();
-    let aged =
-        inode.and_then(|inode| image.files.get(&inode)).map_or_else(Vec::new, |file| file.data.clone());
-    drop(image);
-    let truncate_after = Some(EntryId::new(Term(1), Index(2)));
-    storage.write(&WriteBatch { truncate_after, entries: vec![entry(2, 3)], ..WriteBatch::default() })?;
-    Ok(aged)
-}
-
-type Found = (Recovered, Option<EntryId>);
-
-/// Recovers a disk. Returns the last entry of its log too.
-fn recover(disk: &SimDisk) -> Result<(FileStorage, Found), StorageError> {
-    let mut storage = FileStorage::open(Box::new(disk.clone()), file_options(SEGMENT_BYTES))?;
-    let mut last = None;
-    let recovered = storage.recover(&mut |entry| last = Some(entry.id))?;
-    Ok((storage, (recovered, last)))
-}
-
-fn entry(term: u64, index: u64) -> Entry {
-    Entry {
-        id: EntryId::new(Term(term), Index(index)),
-        time: ClusterTime(0),
-        kind: EntryKind::NoOp,
-        payload: Bytes::new(),
+    let entries = (1..=5).map(|index| no_op(1, index)).collect();
+    storage.write(&WriteBatch { entries, ..WriteBatch::default() })?;
+    let mark = *disk.image.lock().names.get("mark").ok_or("there is no mark")?;
+    let aged = disk.image.lock().files[&mark].clone();
+    let truncate_after = Some(no_op(1, 2).id);
+    storage.write(&WriteBatch { truncate_after, entries: vec![no_op(2, 3)], ..WriteBatch::default() })?;
+    drop(storage);
+    if disk.image.lock().files.insert(mark, aged.clone()).is_none_or(|newer| newer.data == aged.data) {
+        return Err("the mark does not follow the log".into());
     }
+    Ok(recover(&disk, SEGMENT_BYTES)?.1)
+}
+
+/// An entry without content.
+pub(super) fn no_op(term: u64, index: u64) -> Entry {
+    let id = EntryId::new(Term(term), Index(index));
+    Entry { id, time: ClusterTime::ZERO, kind: EntryKind::NoOp, payload: Bytes::new() }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //!
 //! The effect of a change is written down a second time on purpose, to be independent of the product.
 
-use atomix_protocol::change::Change;
+use atomix_protocol::change::{Change, NewMember};
 use atomix_protocol::{Configuration, Index, Member, MemberKind, ServerId, Term};
 
 use super::checker::{Check, hold};
@@ -12,34 +12,20 @@ use super::world::World;
 /// Requested changes.
 #[derive(Debug, Default)]
 pub(super) struct Asked {
-    changes: Vec<(Change, Fate)>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
-    /// The change may have been made, or may still be made.
-    Open,
-    /// The leader has refused the change.
-    Refused,
+    /// One element for each request that may have been carried out, or may still be.
+    pub(super) open: Vec<Change>,
+    refused: Vec<Change>,
 }
 
 impl Asked {
-    /// Adds a change that is sent to a server. Returns its number.
-    pub(super) fn add(&mut self, change: &Change) -> usize {
-        self.changes.push((change.clone(), Fate::Open));
-        self.changes.len() - 1
-    }
-
-    pub(super) fn refused(&mut self, number: usize) {
-        self.changes[number].1 = Fate::Refused;
+    /// The leader has refused one request for this change.
+    pub(super) fn refused(&mut self, change: &Change) {
+        self.refused.extend(self.open.iter().position(|open| open == change).map(|at| self.open.remove(at)));
     }
 
     /// Changes whose every request was refused.
     fn refused_for_good(&self) -> impl Iterator<Item = &Change> {
-        let open =
-            |change: &Change| self.changes.iter().any(|(other, fate)| other == change && *fate == Fate::Open);
-        let refused = self.changes.iter().filter(|(_, fate)| *fate == Fate::Refused);
-        refused.map(|(change, _)| change).filter(move |change| !open(change))
+        self.refused.iter().filter(|change| !self.open.contains(change))
     }
 }
 
@@ -63,35 +49,24 @@ pub(super) fn applied(before: &Configuration, change: &Change) -> Configuration 
             member.priority = *priority;
         }
     }
-    for (id, new) in (before.next_server_id..).zip(&change.add) {
-        next.members.push(Member {
-            id: ServerId(id),
-            incarnation: new.incarnation,
-            peer_address: new.peer_address.clone(),
-            client_address: new.client_address.clone(),
-            kind: new.kind,
-            priority: new.priority,
-        });
-        next.next_server_id = id + 1;
+    for NewMember { incarnation, peer_address, client_address, kind, priority } in change.add.clone() {
+        let id = ServerId(next.next_server_id);
+        next.members.push(Member { id, incarnation, peer_address, client_address, kind, priority });
+        next.next_server_id += 1;
     }
     next
 }
 
 /// Returns the first step towards a configuration. The step is a joint configuration if the voters differ.
-fn first_step(before: &Configuration, target: Configuration) -> Configuration {
-    let voters: Vec<ServerId> = before.voters().collect();
-    if target.voters().eq(voters.iter().copied()) {
-        return target;
+fn first_step(before: &Configuration, mut next: Configuration) -> Configuration {
+    if !next.voters().eq(before.voters()) {
+        let removed: Vec<ServerId> = before.voters().filter(|id| next.member(*id).is_none()).collect();
+        let leaving = before.members.iter().filter(|member| removed.contains(&member.id));
+        next.members.extend(leaving.map(|member| Member { kind: MemberKind::Leaving, ..member.clone() }));
+        next.members.sort_by_key(|member| member.id);
+        next.outgoing_voters = Some(before.voters().collect());
     }
-    let mut joint = target.clone();
-    for member in before.members.iter().filter(|member| voters.contains(&member.id)) {
-        if target.member(member.id).is_none() {
-            joint.members.push(Member { kind: MemberKind::Leaving, ..member.clone() });
-        }
-    }
-    joint.members.sort_by_key(|member| member.id);
-    joint.outgoing_voters = Some(voters);
-    joint
+    next
 }
 
 /// Whether two configurations are equal except for their index.
@@ -108,10 +83,8 @@ impl Membership {
     /// The plan of a valid change has the requested configuration.
     pub(super) fn check_planned(&self, change: &Change, planned: &Configuration) -> Check {
         let before = self.exactly(change.expected);
-        let wanted = before.map(|before| applied(before, change));
-        hold("I13", wanted.as_ref().is_some_and(|wanted| same(planned, wanted)), || {
-            format!("{change:?} of {before:?} is planned to lead to {planned:?}")
-        })
+        let is_right = before.is_some_and(|before| same(planned, &applied(before, change)));
+        hold("I13", is_right, || format!("{change:?} of {before:?} is said to lead to {planned:?}"))
     }
 
     /// A completed change is committed and has the requested configuration.
@@ -120,11 +93,7 @@ impl Membership {
         hold("I13", committed == Some(told) && told.outgoing_voters.is_none(), || {
             format!("an operator was told of {told:?}, committed is {committed:?}")
         })?;
-        let before = self.exactly(change.expected);
-        let wanted = before.map(|before| applied(before, change));
-        hold("I13", wanted.as_ref().is_some_and(|wanted| same(told, wanted)), || {
-            format!("{change:?} of {before:?} is said to have led to {told:?}")
-        })
+        self.check_planned(change, told)
     }
 }
 
@@ -185,12 +154,12 @@ mod tests {
         let change = |id| Change { remove: vec![ServerId(id)], ..Change::default() };
         let mut asked = Asked::default();
         for id in [1, 2, 1] {
-            asked.add(&change(id));
+            asked.open.push(change(id));
         }
-        asked.refused(0);
-        asked.refused(1);
+        asked.refused(&change(1));
+        asked.refused(&change(2));
         assert_eq!(asked.refused_for_good().collect::<Vec<_>>(), [&change(2)]);
-        asked.refused(2);
+        asked.refused(&change(1));
         assert_eq!(asked.refused_for_good().count(), 3);
     }
 }

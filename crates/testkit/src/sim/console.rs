@@ -12,11 +12,9 @@ use super::checker::Check;
 use super::coverage::Mark;
 use super::faults::Class;
 use super::network::{Node, Told};
-use super::operator::Step;
-use super::operator_requests::Request;
 use super::server::server_at;
 use super::settings::Time;
-use super::world::{Event, World};
+use super::world::World;
 
 /// Number of times that a request follows a redirection to the leader.
 const REDIRECTIONS: u32 = 3;
@@ -25,7 +23,6 @@ const REDIRECTIONS: u32 = 3;
 #[derive(Debug, Default)]
 pub(super) struct Console {
     links: u64,
-    tickets: u64,
     asking: Option<Asking>,
     /// The change in progress when all faults ended. A leader may have received it without handling it.
     pub(super) late: Option<Change>,
@@ -34,16 +31,12 @@ pub(super) struct Console {
 
 #[derive(Debug)]
 struct Asking {
+    /// Each request has its own connection. The number of the connection is also the ticket.
     link: LinkId,
-    ticket: u64,
     server: Node,
-    request: Request,
-    /// Whether the request is only for a plan.
-    plan: bool,
+    action: ManageAction,
     since: Time,
     redirections: u32,
-    /// Number among the requested changes.
-    number: Option<usize>,
     /// Term of the server at the time of the request.
     term: Term,
 }
@@ -62,64 +55,60 @@ impl World {
     }
 
     /// Sends a request to a leader.
-    pub(super) fn ask_console(&mut self, leader: Node, request: Request) -> Check {
+    pub(super) fn ask_console(&mut self, leader: Node, action: ManageAction) {
         let patience = 10 * self.settings.longest_election();
-        if self.console.asking.as_ref().is_some_and(|asking| self.now - asking.since < patience) {
-            return Ok(());
+        if self.console.asking.as_ref().is_none_or(|asking| self.now - asking.since >= patience) {
+            let action = match action {
+                ManageAction::Change(change) if self.randoms.operator.chance(0.1) => {
+                    ManageAction::Plan(change)
+                }
+                action => action,
+            };
+            self.dial_console(leader, action, REDIRECTIONS);
         }
-        let plan = matches!(request, Request::Change(_)) && self.randoms.operator.chance(0.1);
-        self.dial_console(leader, request, plan, REDIRECTIONS);
-        Ok(())
     }
 
     /// Ends the console. A request in progress is lost.
     pub(super) fn end_console(&mut self) {
-        let asking = self.console.asking.take().filter(|asking| !asking.plan);
-        self.console.late = asking.and_then(|asking| match asking.request {
-            Request::Change(change) => Some(change),
-            Request::Transfer(_) => None,
-        });
+        self.console.late = match self.console.asking.take() {
+            Some(Asking { action: ManageAction::Change(change), .. }) => Some(change),
+            _ => None,
+        };
         self.network.gone(self.now, self.console_node(), false);
         self.settle_network();
     }
 
-    fn dial_console(&mut self, server: Node, request: Request, plan: bool, redirections: u32) {
+    /// Closes the connection of the request in progress, and returns the request.
+    fn hang_up(&mut self) -> Option<Asking> {
         let node = self.console_node();
-        if let Some(asking) = self.console.asking.take() {
-            self.network.close(self.now, node, asking.link);
-        }
+        self.console.asking.take().inspect(|asking| self.network.close(self.now, node, asking.link))
+    }
+
+    fn dial_console(&mut self, server: Node, action: ManageAction, redirections: u32) {
+        self.hang_up();
         self.console.links += 1;
-        self.console.tickets += 1;
-        let (link, ticket) = (LinkId(self.console.links), self.console.tickets);
-        let since = self.now;
-        let (number, term) = (None, Term::default());
-        let asking = Asking { link, ticket, server, request, plan, since, redirections, number, term };
-        self.console.asking = Some(asking);
-        self.network.dial(self.now, node, link, server);
+        let (link, term) = (LinkId(self.console.links), Term::default());
+        self.console.asking = Some(Asking { link, server, action, since: self.now, redirections, term });
+        self.network.dial(self.now, self.console_node(), link, server);
         self.settle_network();
     }
 
     pub(super) fn tell_console(&mut self, told: Told) -> Check {
-        let node = self.console_node();
-        let Some(asking) = &self.console.asking else { return Ok(()) };
-        let link = asking.link;
+        let Some(Asking { link, .. }) = self.console.asking else { return Ok(()) };
         match told {
             Told::Dialed(dialed) if dialed == link => {
                 let hello = Hello::of_client(None, BootNonce(self.randoms.operator.next()));
-                self.send_frame(node, link, Frame::Hello(hello).encode(GroupId::DEFAULT));
+                self.send_frame(self.console_node(), link, Frame::Hello(hello).encode(GroupId::DEFAULT));
             }
             Told::Closed(closed) if closed == link => self.console.asking = None,
             Told::Frame(from, frame) if from == link => match Frame::decode(&frame) {
                 Ok(Frame::Hello(_)) => self.put_request()?,
-                Ok(Frame::Response(ClientResponse::Managed(managed))) if managed.ticket == asking.ticket => {
+                Ok(Frame::Response(ClientResponse::Managed(managed))) if managed.ticket == link.0 => {
                     self.on_managed(managed.outcome)?;
                 }
                 // Other messages that servers send to clients.
                 Ok(Frame::Response(response)) if !matches!(response, ClientResponse::Managed(_)) => {}
-                _ => {
-                    self.console.asking = None;
-                    self.network.close(self.now, node, link);
-                }
+                _ => drop(self.hang_up()),
             },
             _ => {}
         }
@@ -128,82 +117,55 @@ impl World {
     }
 
     fn put_request(&mut self) -> Check {
-        let node = self.console_node();
-        let Console { asking: Some(asking), asked, .. } = &mut self.console else { return Ok(()) };
-        asking.term = self.servers[asking.server].raft().map(Raft::term).unwrap_or_default();
-        if let Request::Change(change) = &asking.request
-            && !asking.plan
-        {
-            asking.number = Some(asked.add(change));
-        }
-        let (link, ticket, server, request) =
-            (asking.link, asking.ticket, asking.server, asking.request.clone());
-        let action = match &request {
-            Request::Change(change) if asking.plan => ManageAction::Plan(change.clone()),
-            Request::Change(change) => ManageAction::Change(change.clone()),
-            Request::Transfer(to) => ManageAction::Transfer(*to),
-        };
-        let plan = asking.plan;
-        let frame = Frame::Request(ClientRequest::Manage(Manage { ticket, action }));
-        self.send_frame(node, link, frame.encode(GroupId::DEFAULT));
-        match &request {
-            Request::Transfer(Some(target)) => self.strike_target(server, *target),
-            Request::Change(_) if !plan && self.swarm.has(Class::M3) && self.randoms.operator.chance(0.3) => {
-                let (latency, disk) = (self.settings.latency, self.settings.disk_latency);
-                let mean = 3 * (latency.0 + latency.1) + disk.0 + disk.1;
-                let wait = self.randoms.operator.exponential(mean);
-                self.after(wait, Event::Operate(Step::Break(server)));
-                Ok(())
+        let Some(asking) = &mut self.console.asking else { return Ok(()) };
+        let (link, server, action) = (asking.link, asking.server, asking.action.clone());
+        asking.term = self.servers[server].raft().map(Raft::term).unwrap_or_default();
+        let frame = Frame::Request(ClientRequest::Manage(Manage { ticket: link.0, action: action.clone() }));
+        self.send_frame(self.console_node(), link, frame.encode(GroupId::DEFAULT));
+        if let ManageAction::Transfer(Some(target)) = action {
+            self.strike_target(server, target)?;
+        } else if let ManageAction::Change(change) = action {
+            self.console.asked.open.push(change);
+            if self.occurs(Class::M3, 0.3) {
+                self.interrupt_change(server, self.settings.write_time(3));
             }
-            _ => Ok(()),
         }
+        Ok(())
     }
 
     /// A request has ended. The outcome must be true.
     fn on_managed(&mut self, outcome: ManageOutcome) -> Check {
-        let Some(asking) = self.console.asking.take() else { return Ok(()) };
-        self.network.close(self.now, self.console_node(), asking.link);
+        let Some(Asking { server, action, redirections, term, .. }) = self.hang_up() else { return Ok(()) };
         self.trace.change(self.now, || format!("answer: {outcome:?}"));
-        if let (ManageOutcome::ChangeRefused(_), Some(number)) = (&outcome, asking.number) {
-            self.console.asked.refused(number);
-        }
-        match (outcome, &asking.request) {
-            (ManageOutcome::Changed(configuration), Request::Change(change)) => {
-                self.coverage.mark(Mark::ChangeBegun, 1);
-                self.checker.membership.check_changed(change, &configuration)?;
-                self.count_leader_removed(&asking);
-                Ok(())
-            }
-            (ManageOutcome::Planned(plan), Request::Change(change)) if plan.refused.is_none() => {
-                self.checker.membership.check_planned(change, &plan.configuration)
-            }
-            (ManageOutcome::Transferred(to), _) => {
-                self.coverage.mark(Mark::Transferred, 1);
-                self.check_transferred(asking.term, to)
-            }
-            (
-                ManageOutcome::ChangeRefused(ChangeRefused::NotLeader { leader: Some(address) })
-                | ManageOutcome::TransferRefused(TransferRefused::NotLeader { leader: Some(address) }),
-                _,
-            ) if asking.redirections > 0 => {
-                if let Some(server) = server_at(&address) {
-                    self.dial_console(server, asking.request, asking.plan, asking.redirections - 1);
+        if let ManageAction::Change(change) | ManageAction::Plan(change) = &action {
+            let is_plan = matches!(action, ManageAction::Plan(_));
+            match &outcome {
+                ManageOutcome::Changed(configuration) => {
+                    self.count_change(server, change);
+                    self.checker.membership.check_changed(change, configuration)?;
                 }
-                Ok(())
+                ManageOutcome::Planned(plan) if plan.refused.is_none() => {
+                    self.checker.membership.check_planned(change, &plan.configuration)?;
+                }
+                ManageOutcome::ChangeRefused(_) if !is_plan => self.console.asked.refused(change),
+                _ => {}
             }
-            (ManageOutcome::ChangeRefused(_), _) => {
-                self.coverage.mark(Mark::ChangeRefused, 1);
-                Ok(())
+        }
+        match outcome {
+            ManageOutcome::Transferred(to) => {
+                self.coverage.mark(Mark::Transferred, 1);
+                self.check_transferred(term, to)?;
             }
-            _ => Ok(()),
+            ManageOutcome::ChangeRefused(ChangeRefused::NotLeader { leader: Some(address) })
+            | ManageOutcome::TransferRefused(TransferRefused::NotLeader { leader: Some(address) })
+                if redirections > 0 =>
+            {
+                let Some(leader) = server_at(&address) else { return Ok(()) };
+                self.dial_console(leader, action, redirections - 1);
+            }
+            ManageOutcome::ChangeRefused(_) => self.coverage.mark(Mark::ChangeRefused, 1),
+            _ => {}
         }
-    }
-
-    fn count_leader_removed(&mut self, asking: &Asking) {
-        let Request::Change(change) = &asking.request else { return };
-        let leader = self.servers[asking.server].id;
-        if self.swarm.has(Class::M4) && change.remove.iter().any(|id| Some(*id) == leader) {
-            self.coverage.fault(Class::M4);
-        }
+        Ok(())
     }
 }

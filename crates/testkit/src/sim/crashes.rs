@@ -2,15 +2,15 @@
 
 use atomix_storage::StorageError;
 
-use super::Profile;
 use super::checker::{Check, hold, id_of};
 use super::coverage::Mark;
-use super::faults::{Class, Target};
+use super::faults::Class;
 use super::loss::{Loss, Wear};
 use super::network::{Node, Reach};
 use super::random::{Component, Random, mix};
 use super::server::{Armed, Server, place_of};
 use super::settings::{MILLISECOND, SECOND, Time};
+use super::storage::LOG;
 use super::versions::attempt;
 use super::world::{Event, World};
 
@@ -21,50 +21,41 @@ impl World {
             self.coverage.fault(armed.class);
             // If too many servers would be without data, the operator restores the directory.
             let is_lost = armed.class == Class::D17 && self.is_member(server) && self.may_lose(server);
-            self.crash(server, armed.loss, armed.silent, &mut Random::of(armed.seed));
+            self.crash_for(armed.down, server, armed.loss, armed.silent, &mut Random::of(armed.seed));
             if is_lost {
                 self.wipe_directory(server);
             }
-            self.after(armed.down, Event::Boot(server));
         }
     }
 
     /// Ends a process. `loss` decides whether the machine loses power too.
     pub(super) fn crash(&mut self, server: Node, loss: Loss, silent: bool, random: &mut Random) {
-        let wear = self.wear();
-        let repairs = loss == Loss::Power && self.checker.abstains(server);
-        self.coverage.mark(Mark::CutInRepair, u64::from(repairs && self.servers[server].process.is_some()));
-        let at = &mut self.servers[server];
+        let (wear, at) = (self.wear(), &mut self.servers[server]);
         if at.process.is_none() {
             return;
         }
+        self.coverage
+            .mark(Mark::CutInRepair, u64::from(loss == Loss::Power && self.checker.abstains(server)));
         let damage = at.disk.crash(loss, wear, random);
         at.faults.gone();
         at.rising = Some(Random::of(random.next()));
         at.stop(if silent { Reach::Silent } else { Reach::Refuses });
         self.checker.stopped(server);
         self.trace.change(self.now, || format!("server {} is down ({loss:?}): {damage:?}", id_of(server)));
-        for (class, times) in [(Class::D2, damage.torn), (Class::D3, damage.recycled)] {
-            for _ in 0..times {
-                self.coverage.fault(class);
-            }
-        }
+        self.coverage.faults_of(Class::D2, damage.torn);
+        self.coverage.faults_of(Class::D3, damage.recycled);
         self.network.gone(self.now, server, silent);
         self.settle_network();
-        if self.profile == Profile::Core && !silent {
-            for other in (0..self.servers.len()).filter(|other| *other != server) {
-                let wait = self.network.delay();
-                self.after(wait, Event::Link { at: other, other: server, up: false });
-            }
+        if !silent {
+            self.other_servers(server).for_each(|other| self.report_link(other, server, false));
         }
         self.deaf.remove(&server);
     }
 
-    /// A start has failed.
-    fn crash_disk(&mut self, server: Node) {
-        let n = mix(self.events, server as u64);
-        let mut random = Random::stream(self.seed, Component::Decay, n);
-        self.servers[server].disk.crash(Loss::Process, Wear::default(), &mut random);
+    /// Ends a process, and starts the next one after a time.
+    pub(super) fn crash_for(&mut self, down: Time, server: Node, loss: Loss, silent: bool, r: &mut Random) {
+        self.crash(server, loss, silent, r);
+        self.after(down, Event::Boot(server));
     }
 
     fn wear(&self) -> Wear {
@@ -72,15 +63,12 @@ impl World {
     }
 
     /// An operator empties a data directory, but only if a majority remains without it.
-    pub(super) fn wipe(&mut self, victim: Target, down: Time, random: &mut Random) {
-        let server = self.victim(victim);
-        if !self.is_member(server) || !self.may_lose(server) {
-            return;
+    pub(super) fn wipe(&mut self, server: Node, down: Time, random: &mut Random) {
+        if self.is_member(server) && self.may_lose(server) {
+            self.coverage.fault(Class::M13);
+            self.crash_for(down, server, Loss::Process, false, random);
+            self.wipe_directory(server);
         }
-        self.coverage.fault(Class::M13);
-        self.crash(server, Loss::Process, false, random);
-        self.wipe_directory(server);
-        self.after(down, Event::Boot(server));
     }
 
     /// Moves a server to another address now and then. Each start gets the addresses of all servers.
@@ -110,21 +98,20 @@ impl World {
         if self.is_foreign(server) {
             return self.boot_foreign(server);
         }
-        let opened = self.servers[server].open_disk(&self.settings);
-        let place = || format!("server {} can't start", id_of(server));
-        let (threads, found, job) = match opened {
+        let id = id_of(server);
+        let failed = |why: &dyn std::fmt::Display| format!("server {id} can't start: {why}");
+        let (threads, found, job) = match self.servers[server].open_disk(&self.settings) {
             Ok(opened) => opened,
             Err(error) if self.forgets(server, &error) => return Ok(()),
             Err(StorageError::Full(_)) if self.checker.owes_nothing(server) => {
                 // The operator tries again until the start succeeds.
-                self.crash_disk(server);
+                let mut random = Random::stream(self.seed, Component::Decay, mix(self.events, server as u64));
+                self.servers[server].disk.crash(Loss::Process, Wear::default(), &mut random);
                 self.after(SECOND, Event::Boot(server));
                 return Ok(());
             }
-            Err(error @ StorageError::Full(_)) => {
-                return hold("L5", false, || format!("{}: {error}", place()));
-            }
-            Err(error) => return hold("I15", false, || format!("{}: {error}", place())),
+            Err(error @ StorageError::Full(_)) => return hold("L5", false, || failed(&error)),
+            Err(error) => return hold("I15", false, || failed(&error)),
         };
         self.coverage.mark(Mark::TornTail, u64::from(self.servers[server].disk.has_zeroed(job)));
         if let Some(mut random) = self.servers[server].rising.take()
@@ -133,9 +120,8 @@ impl World {
         {
             self.coverage.fault(Class::P2);
             self.servers[server].disk.crash(Loss::Power, self.wear(), &mut random);
-            let wait = random.range(1, 200) * MILLISECOND;
+            self.after(random.range(1, 200) * MILLISECOND, Event::Boot(server));
             self.servers[server].rising = Some(random);
-            self.after(wait, Event::Boot(server));
             return Ok(());
         }
         self.servers[server].disk.complete(job);
@@ -144,31 +130,28 @@ impl World {
         for mark in self.checker.take_marks() {
             self.coverage.mark(mark, 1);
         }
-        self.trace
-            .change(self.now, || format!("server {} starts: {hard_state:?} {snapshot:?}", id_of(server)));
+        self.trace.change(self.now, || format!("server {id} starts: {hard_state:?} {snapshot:?}"));
         let damage = found.recovered.damage.clone();
         let version = self.servers[server].version;
         self.checker.runs(server, version);
         self.move_server(server);
-        let (now, profile) = (self.now, self.profile);
-        let (at, settings) = (&mut self.servers[server], &self.settings);
-        match attempt(version, || at.start(now, profile, settings, threads, found)) {
+        let at = &mut self.servers[server];
+        match attempt(version, || at.start(self.now, self.profile, &self.settings, threads, found)) {
             Ok(Ok(())) => {}
-            Ok(Err(why)) => return self.unreadable(server, "I15", format!("{}: {why}", place())),
+            Ok(Err(why)) => return self.unreadable(server, "I15", failed(&why)),
             Err(panic) => return self.panicked(server, panic),
         }
         self.after_start(server, &damage);
         let full = self.servers[server].disk.take_refused() && self.servers[server].disk.is_limited();
         self.coverage.mark(Mark::StartedFull, u64::from(full));
-        self.look_for_room_from_now(server);
-        if self.profile == Profile::Core {
-            for other in (0..self.servers.len()).filter(|other| *other != server) {
-                if self.servers[other].process.is_some() {
-                    for (at, other) in [(server, other), (other, server)] {
-                        let wait = self.network.delay();
-                        self.after(wait, Event::Link { at, other, up: true });
-                    }
-                }
+        // If disks can be full, the server looks for room regularly.
+        if self.swarm.has(Class::D12) {
+            self.after(0, Event::Room { server, epoch: self.servers[server].epoch, lane: LOG });
+        }
+        for other in self.other_servers(server) {
+            if self.servers[other].process.is_some() {
+                self.report_link(server, other, true);
+                self.report_link(other, server, true);
             }
         }
         if self.servers[server].paused == 0 { self.step(server) } else { Ok(()) }

@@ -2,112 +2,110 @@
 
 use super::Profile;
 use super::checker::{Check, hold, id_of};
-use super::faults::{Class, Fault, Shape, Target, cut_links};
+use super::faults::{Class, Fault, Shape};
 use super::inject::Ending;
 use super::network::Node;
 use super::random::Random;
 use super::settings::{MILLISECOND, Time};
 use super::world::{Event, World};
 
+/// Links, each as sender and receiver.
+type Links = Vec<(Node, Node)>;
+
 impl World {
-    pub(super) fn cut(
-        &mut self,
-        class: Class,
-        shape: Shape,
-        victim: Target,
-        with_clients: bool,
-        lasts: Time,
-        random: &mut Random,
-    ) {
+    /// Returns the links of servers and clients that a partition cuts.
+    pub(super) fn partition(&self, shape: Shape, victim: Node, with_clients: bool, r: &mut Random) -> Links {
         let servers = self.servers.len();
-        let victim = self.victim(victim);
-        let mut pairs = cut_links(shape, servers, victim, random);
+        let mut pairs = cut_links(shape, servers, victim, r);
         if with_clients && matches!(shape, Shape::Isolate | Shape::Mute | Shape::Deaf) {
             for node in servers..servers + self.clients.len() {
-                pairs.extend((!matches!(shape, Shape::Deaf)).then_some((victim, node)));
-                pairs.extend((!matches!(shape, Shape::Mute)).then_some((node, victim)));
+                pairs.extend((shape != Shape::Deaf).then_some((victim, node)));
+                pairs.extend((shape != Shape::Mute).then_some((node, victim)));
             }
-        }
-        if pairs.is_empty() {
-            return;
-        }
-        if self.profile == Profile::Full && !with_clients {
-            self.take_clients_along(victim, &mut pairs, random);
-        }
-        self.coverage.fault(class);
-        if matches!(shape, Shape::Moving) {
-            let companion = (0..servers).find(|other| *other != victim && !pairs.contains(&(victim, *other)));
-            if let Some(victim) = companion {
-                self.end_later(lasts, Ending::Move { victim, lasts, seed: random.next() });
-            }
-            // The old leader gets more entries than the new one will have at first.
-            if self.profile == Profile::Core {
-                for n in 0..6 {
-                    self.after((1 + 8 * n) * MILLISECOND, Event::Burst(victim));
-                }
-            }
-        }
-        self.block(pairs, lasts, random);
-    }
-
-    /// Some clients are on the victim's side of a cut. They lose all servers that the victim loses.
-    fn take_clients_along(&self, victim: Node, pairs: &mut Vec<(Node, Node)>, random: &mut Random) {
-        let servers = self.servers.len();
-        let beyond: Vec<Node> = (0..servers).filter(|other| pairs.contains(&(victim, *other))).collect();
-        for node in servers..servers + self.settings.clients {
-            if random.chance(0.4) {
+        } else if !with_clients && !pairs.is_empty() {
+            // Some clients are on the victim's side. They lose all servers that the victim loses.
+            let beyond: Vec<Node> = (0..servers).filter(|other| pairs.contains(&(victim, *other))).collect();
+            for node in (servers..servers + self.settings.clients).filter(|_| r.chance(0.4)) {
                 pairs.extend(beyond.iter().flat_map(|server| [(*server, node), (node, *server)]));
             }
         }
+        pairs
     }
 
-    /// The partition moves: now another server is isolated, and the leader of the others is paused.
-    pub(super) fn move_cut(&mut self, victim: Node, lasts: Time, seed: u64) -> Check {
-        if !self.faults_on {
-            return Ok(());
+    /// Plans that a partition moves to another server on the victim's side.
+    pub(super) fn move_cut_later(&mut self, victim: Node, pairs: &Links, lasts: Time, random: &mut Random) {
+        if let Some(next) = self.other_servers(victim).find(|other| !pairs.contains(&(victim, *other))) {
+            let random = Random::of(random.next());
+            self.end_after(lasts, Class::N3, victim, move |world| world.move_cut(next, lasts, random));
         }
-        let mut random = Random::of(seed);
-        self.strike(Class::N3, Fault::isolate(victim, 2 * lasts), &mut random)?;
-        let wait = random.below(self.settings.longest_election());
-        self.end_later(wait, Ending::Sleep { lasts, seed: random.next() });
+        // The old leader gets more entries than the new one will have at first.
+        if self.profile == Profile::Core {
+            (0..6).for_each(|n| self.after((1 + 8 * n) * MILLISECOND, Event::Burst(victim)));
+        }
+    }
+
+    /// The partition moves: now another server is isolated, and soon the leader of the others is paused.
+    fn move_cut(&mut self, victim: Node, lasts: Time, mut random: Random) -> Check {
+        if self.faults_on {
+            self.strike(Class::N3, Fault::isolate(victim, 2 * lasts), &mut random)?;
+            self.end_after(random.below(self.settings.longest_election()), Class::N3, victim, move |world| {
+                let Some(leader) = world.leader().filter(|_| world.faults_on) else { return Ok(()) };
+                world.strike(Class::P3, Fault::pause(leader, false, lasts), &mut random)
+            });
+        }
         Ok(())
     }
 
-    pub(super) fn put_to_sleep(&mut self, lasts: Time, seed: u64) -> Check {
-        match self.leader().filter(|_| self.faults_on) {
-            Some(leader) => self.strike(Class::P3, Fault::pause(leader, false, lasts), &mut Random::of(seed)),
-            None => Ok(()),
-        }
+    /// All servers but one.
+    pub(super) fn other_servers(&self, server: Node) -> impl Iterator<Item = Node> + use<> {
+        (0..self.servers.len()).filter(move |other| *other != server)
     }
 
-    pub(super) fn clog(&mut self, victim: Target, lasts: Time, random: &mut Random) {
-        let from = self.victim(victim);
+    pub(super) fn clog(&mut self, from: Node, lasts: Time, random: &mut Random) {
         let to = random.below(self.servers.len() as u64) as usize;
         if from != to {
-            self.coverage.fault(Class::N10);
-            self.block(vec![(from, to)], lasts, random);
+            self.block(Class::N10, vec![(from, to)], lasts, random);
         }
     }
 
-    fn block(&mut self, pairs: Vec<(Node, Node)>, lasts: Time, random: &mut Random) {
+    pub(super) fn block(&mut self, class: Class, pairs: Links, lasts: Time, random: &mut Random) {
+        self.coverage.fault(class);
         for (from, to) in &pairs {
             self.network.block(*from, *to);
             // Some servers notice the broken link before the cut ends.
             if self.profile == Profile::Core && random.chance(0.3) {
-                let wait = random.below(lasts);
-                self.after(wait, Event::Link { at: *to, other: *from, up: false });
+                self.after(random.below(lasts), Event::Link { at: *to, other: *from, up: false });
             }
         }
         self.look_for_deaf();
         self.end_later(lasts, Ending::Cut(pairs));
     }
 
-    pub(super) fn reset(&mut self, victim: Target, half_open: bool, random: &mut Random) {
-        let server = self.victim(victim);
+    pub(super) fn unblock(&mut self, pairs: &Links) -> Check {
+        self.trace.change(self.now, || format!("ends Cut({pairs:?})"));
+        self.check_deaf()?;
+        for &(from, to) in pairs {
+            self.network.unblock(self.now, from, to);
+            if !self.network.is_blocked(from, to) {
+                self.report_link(from, to, true);
+            }
+        }
+        self.settle_network();
+        self.look_for_deaf();
+        Ok(())
+    }
+
+    /// Without whole servers, there are no connections. A server learns of a link's state after a network delay.
+    pub(super) fn report_link(&mut self, at: Node, other: Node, up: bool) {
+        if self.profile == Profile::Core {
+            let wait = self.network.delay();
+            self.after(wait, Event::Link { at, other, up });
+        }
+    }
+
+    pub(super) fn reset(&mut self, server: Node, half_open: bool, random: &mut Random) {
         if self.profile == Profile::Full {
-            let broken = self.reset_node(server, half_open, Some(random));
-            self.coverage.faults_of(Class::N9, u64::from(broken > 0));
-            return;
+            return self.reset_node(Class::N9, server, half_open, || random.chance(0.5));
         }
         let other = random.below(self.servers.len() as u64) as usize;
         if other != server {
@@ -118,38 +116,28 @@ impl World {
                 self.after(0, Event::Link { at: server, other, up: false });
             }
             for (at, other) in [(other, server), (server, other)] {
-                let wait = random.range(1, 50) * MILLISECOND;
-                self.after(wait, Event::Link { at, other, up: true });
+                self.after(random.range(1, 50) * MILLISECOND, Event::Link { at, other, up: true });
             }
         }
     }
 
-    /// Breaks all connections of a node, or a random part of them. Returns their number.
-    pub(super) fn reset_node(&mut self, node: Node, half_open: bool, mut some: Option<&mut Random>) -> usize {
-        let mut broken = 0;
-        for connection in self.network.connections_of(node) {
-            if some.as_mut().is_none_or(|random| random.chance(0.5)) {
-                self.network.reset(self.now, connection, half_open);
-                broken += 1;
-            }
-        }
+    /// Breaks each connection of a node for which `hit` returns true. If `half`, only one end notices.
+    pub(super) fn reset_node(&mut self, class: Class, node: Node, half: bool, mut hit: impl FnMut() -> bool) {
+        let broken: Vec<_> = self.network.connections_of(node).into_iter().filter(|_| hit()).collect();
+        self.coverage.faults_of(class, u64::from(!broken.is_empty()));
+        broken.into_iter().for_each(|connection| self.network.reset(self.now, connection, half));
         self.settle_network();
-        broken
     }
 
     /// Records which running servers receive no messages from now on.
     pub(super) fn look_for_deaf(&mut self) {
-        let servers = self.servers.len();
-        for server in 0..servers {
-            let hears = (0..servers).any(|other| other != server && !self.network.is_blocked(other, server));
-            let at = &self.servers[server];
-            match at.raft().filter(|_| !hears && !self.decides_alone(server) && at.is_running()) {
-                Some(raft) => {
-                    self.deaf.entry(server).or_insert((self.now, raft.term().0, at.epoch));
-                }
-                None => {
-                    self.deaf.remove(&server);
-                }
+        for (server, at) in self.servers.iter().enumerate() {
+            let hears = self.other_servers(server).any(|other| !self.network.is_blocked(other, server));
+            if let Some(raft) = at.raft().filter(|_| !hears && !self.decides_alone(server) && at.is_running())
+            {
+                self.deaf.entry(server).or_insert((self.now, raft.term().0, at.epoch));
+            } else {
+                self.deaf.remove(&server);
             }
         }
     }
@@ -161,27 +149,50 @@ impl World {
             let at = &self.servers[server];
             let Some(raft) = at.raft().filter(|_| at.epoch == epoch && at.is_running()) else { continue };
             let now = raft.term().0;
+            let deaf = || format!("server {} has received nothing since {since} us", id_of(server));
             // Messages that arrived before the cut may raise the term once.
-            hold("L7", now <= term + 2, || {
-                format!(
-                    "server {} heard nobody since {since} us, and went from term {term} to {now}",
-                    id_of(server)
-                )
-            })?;
+            hold("L7", now <= term + 2, || format!("{}, and went from term {term} to {now}", deaf()))?;
             let leads = raft.role() == atomix_raft::Role::Leader && !self.decides_alone(server);
             hold("L7", !leads || self.now - since < patience, || {
-                format!("server {} heard nobody since {since} us, and still leads term {now}", id_of(server))
+                format!("{}, and leads term {now}", deaf())
             })?;
         }
         Ok(())
     }
+}
 
-    /// Slows down all links of a server.
-    pub(super) fn slow_down(&mut self, class: Class, victim: Target, extra: Time, lasts: Time) {
-        // A leader with slow links soon loses leadership. The fault needs a follower that falls behind.
-        let (Target::Server(server) | Target::Leader(server)) = victim;
-        let server = server % self.servers.len();
-        self.network.slow(server, Some(extra));
-        self.end_later(lasts, Ending::Slow { class, server });
+/// Returns the links that a partition of this shape cuts, each as sender and receiver.
+fn cut_links(shape: Shape, servers: usize, victim: usize, random: &mut Random) -> Links {
+    let mut order: Vec<usize> = (0..servers).filter(|server| *server != victim).collect();
+    random.shuffle(&mut order);
+    order.insert(0, victim);
+    let place = |server: usize| order.iter().position(|at| *at == server).unwrap_or(0);
+    // The largest minority shows most, so half of the partitions have it.
+    let minority = (servers.max(3) - 1) / 2;
+    let others = minority.max(2) - 1;
+    let side =
+        if random.chance(0.5) { minority } else { random.range(1, (servers as u64).max(2) - 1) as usize };
+    let half = servers / 2;
+    let mut drawn: Vec<bool> = (0..servers * servers).map(|_| random.chance(0.3)).collect();
+    if !drawn.iter().any(|cut| *cut) {
+        drawn.fill(true);
     }
+    let is_cut = |from: usize, to: usize| {
+        let (a, b) = (place(from), place(to));
+        let (low, high) = (a.min(b), a.max(b));
+        match shape {
+            Shape::Isolate => low == 0,
+            Shape::Moving => (a <= others) != (b <= others),
+            Shape::Split => (a < side) != (b < side),
+            Shape::Mute => a == 0,
+            Shape::Deaf => b == 0,
+            Shape::Directed => drawn[from * servers + to],
+            Shape::Pairs => drawn[low * servers + high],
+            // The victim is the bridge.
+            Shape::Bridge => low != 0 && (a <= half) != (b <= half),
+            Shape::Ring => (high - low).min(servers - (high - low)) > servers.div_ceil(4),
+        }
+    };
+    let pairs = (0..servers).flat_map(|from| (0..servers).map(move |to| (from, to)));
+    pairs.filter(|(from, to)| from != to && is_cut(*from, *to)).collect()
 }

@@ -1,28 +1,26 @@
 //! Faults that damage a disk, and what follows. A server that has lost data abstains from votes until a leader has
 //! sent the data again. Meanwhile it may crash again or lose more.
 
-use atomix_engine::{Input as EngineInput, Output};
+use atomix_engine::Output;
 use atomix_storage::StorageError;
 
 use super::checker::{Check, hold, id_of};
 use super::coverage::Mark;
-use super::decay::{Harm, Part, When};
-use super::faults::{Class, Fault};
-use super::inject::Ending;
+use super::decay::{Harm, Part, Stray, When};
+use super::faults::{Class, Damage};
 use super::loss::Loss;
 use super::network::Node;
 use super::random::{Component, Random};
-use super::server::{Armed, Input, Machine};
+use super::server::{Armed, Machine, Server};
 use super::settings::Time;
-use super::storage::{READS, Task};
-use super::strays::{Stray, Way};
+use super::storage::{Moment, READS, Task};
 use super::world::{Event, World};
 
 /// Planned and existing damage of a server's disk.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DiskDamage {
-    /// The next write to such a file will go wrong.
-    astray: Option<Astray>,
+    /// The next write to such a file will go wrong. The process ends this much later.
+    astray: Option<(Stray, Time)>,
     /// Data will be damaged right before a server reads it.
     brittle: Option<Brittle>,
     /// Seed of the faults that follow the next start.
@@ -31,19 +29,10 @@ pub(super) struct DiskDamage {
     amnesia: bool,
     /// A segment of the log is missing.
     gap: bool,
-    /// One copy of the manifest is damaged.
+    /// A copy of the manifest is damaged.
     manifest: bool,
     /// The disk has too little room, and the server has not noticed yet.
-    filled: Option<Class>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Astray {
-    class: Class,
-    part: Part,
-    way: Way,
-    down: Time,
-    seed: u64,
+    pub(super) filled: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -55,95 +44,64 @@ struct Brittle {
     seed: u64,
 }
 
-impl DiskDamage {
-    /// Takes the fault that has filled the disk.
-    pub(super) fn take_filled(&mut self) -> Option<Class> {
-        self.filled.take()
-    }
-}
-
 impl World {
-    /// The faults that harm what a disk holds.
-    pub(super) fn strike_disk(&mut self, class: Class, fault: Fault, random: &mut Random) {
-        match fault {
-            Fault::Rot { victim, part, harm, when: When::Read, down, .. } => {
-                let server = self.victim(victim);
-                let seed = random.next();
-                self.servers[server].damage.brittle = Some(Brittle { class, part, harm, down, seed });
+    /// Damages a server's disk, now or at the next read or write.
+    pub(super) fn damage(&mut self, class: Class, server: Node, how: Damage, down: Time, r: &mut Random) {
+        let disk = self.servers[server].disk.clone();
+        match how {
+            Damage::Rot { part, harm, when: When::Read, .. } => {
+                self.servers[server].damage.brittle =
+                    Some(Brittle { class, part, harm, down, seed: r.next() });
             }
-            Fault::Rot { victim, part, harm, when, loss, down } => {
-                let server = self.victim(victim);
-                // With the power, the unsynced mark may be lost.
-                if self.may_harm(server) && self.servers[server].process.is_some() {
-                    let resting = (when == When::Down).then_some(loss);
-                    self.rot(class, server, (part, harm), resting, down, random);
-                }
+            Damage::Astray { part, way } => {
+                self.servers[server].damage.astray = Some((Stray { part, way, seed: r.next() }, down));
             }
-            Fault::Amnesia { victim, harm, down } => {
-                let server = self.victim(victim);
-                if !self.may_harm(server) || !self.may_lose(server) {
-                    return;
-                }
-                self.crash(server, Loss::Process, false, random);
-                if let Some(what) = self.servers[server].disk.rot_manifest(harm, random) {
-                    self.note_harm(class, server, &what);
-                    self.servers[server].damage.amnesia = true;
-                }
-                self.come_back(server, down, random);
+            _ if !self.may_harm(server) => {}
+            Damage::Rot { .. } if self.servers[server].process.is_none() => {}
+            Damage::Rot { part, harm, when: When::Running, .. } => {
+                disk.let_marks_settle();
+                self.note_harm(class, server, part, disk.rot(part, harm, r));
+                // The process ends later, so that the next start detects the damage.
+                self.relapse_after(down, server, r.next());
             }
-            Fault::Lose { victim, part, which, loss, down } => {
-                let server = self.victim(victim);
-                if !self.may_harm(server) {
-                    return;
-                }
-                self.servers[server].disk.let_marks_settle();
-                self.crash(server, loss, false, random);
-                if let Some(what) = self.servers[server].disk.lose(part, which, random) {
-                    self.note_harm(class, server, &what);
-                    let damage = &mut self.servers[server].damage;
-                    damage.gap |= part == Part::Log;
-                    damage.manifest |= part == Part::Manifest;
-                }
-                self.come_back(server, down, random);
+            Damage::Rot { part, harm, when: When::Down, loss } => {
+                // With the power, the unsynced mark could be lost.
+                disk.let_marks_settle();
+                self.crash(server, loss, false, r);
+                self.note_harm(class, server, part, disk.rot(part, harm, r));
+                self.come_back(server, down, r);
             }
-            Fault::Astray { victim, part, way, down } => {
-                let server = self.victim(victim);
-                let seed = random.next();
-                self.servers[server].damage.astray = Some(Astray { class, part, way, down, seed });
+            Damage::Lose { part, which, loss } => {
+                disk.let_marks_settle();
+                self.crash(server, loss, false, r);
+                let lost = self.note_harm(class, server, part, disk.lose(part, which, r));
+                self.servers[server].damage.gap |= lost && part == Part::Log;
+                self.come_back(server, down, r);
             }
-            Fault::Fill { victim, more, lasts } => {
-                let server = self.victim(victim);
-                self.servers[server].disk.limit(Some(more));
-                self.servers[server].damage.filled = Some(class);
-                self.end_later(lasts, Ending::Fill { server });
+            Damage::Amnesia { .. } if !self.may_lose(server) => {}
+            Damage::Amnesia { harm } => {
+                self.crash(server, Loss::Process, false, r);
+                let lost = self.note_harm(class, server, Part::Manifest, disk.rot_manifest(harm, r));
+                self.servers[server].damage.amnesia |= lost;
+                self.come_back(server, down, r);
             }
-            _ => {}
         }
     }
 
-    /// Damages a file. If the process runs, it ends later, so that the next start detects the damage.
-    fn rot(
-        &mut self,
-        class: Class,
-        server: Node,
-        (part, harm): (Part, Harm),
-        resting: Option<Loss>,
-        down: Time,
-        random: &mut Random,
-    ) {
-        self.servers[server].disk.let_marks_settle();
-        if let Some(loss) = resting {
-            self.crash(server, loss, false, random);
-        }
-        if let Some(what) = self.servers[server].disk.rot(part, harm, random) {
-            self.note_harm(class, server, &what);
-            self.servers[server].damage.manifest |= part == Part::Manifest;
-        }
-        if resting.is_some() {
-            return self.come_back(server, down, random);
-        }
-        let epoch = self.servers[server].epoch;
-        self.after(down, Event::Relapse { server, epoch, seed: random.next() });
+    /// Records the damage that a disk has described. Returns whether there is any.
+    fn note_harm(&mut self, class: Class, server: Node, part: Part, what: Option<String>) -> bool {
+        let Some(what) = what else { return false };
+        self.trace.change(self.now, || format!("disk of server {}: {what}", id_of(server)));
+        self.coverage.fault(class);
+        self.coverage.mark(Mark::RotAgain, u64::from(self.checker.abstains(server)));
+        self.checker.harmed(server);
+        self.servers[server].damage.manifest |= part == Part::Manifest;
+        true
+    }
+
+    /// Lets the running process crash after a while.
+    pub(super) fn relapse_after(&mut self, wait: Time, server: Node, seed: u64) {
+        self.after(wait, Event::Relapse { server, epoch: self.servers[server].epoch, seed });
     }
 
     /// Starts a stopped server again after a while. More faults may follow.
@@ -166,51 +124,34 @@ impl World {
         }
         self.crash(server, loss, false, random);
         // An abstaining server does not count for any quorum, so it may lose more.
-        if abstains
-            && self.faults_on
-            && random.chance(0.3)
-            && let Some(what) = self.servers[server].disk.rot(Part::Log, Harm::Bit, random)
-        {
-            self.note_harm(Class::D4, server, &what);
+        if abstains && self.faults_on && random.chance(0.3) {
+            let what = self.servers[server].disk.rot(Part::Log, Harm::Bit, random);
+            self.note_harm(Class::D4, server, Part::Log, what);
         }
-        let down = random.exponential(self.settings.longest_election() / 2);
-        self.come_back(server, down, random);
+        self.come_back(server, random.exponential(self.settings.longest_election() / 2), random);
     }
 
     /// A server has started.
     pub(super) fn after_start(&mut self, server: Node, reported: &[String]) {
-        let disk = self.servers[server].disk.clone();
+        let Server { disk, damage, armed, .. } = &mut self.servers[server];
         disk.looked_over();
-        let damage = &mut self.servers[server].damage;
         damage.amnesia = false;
-        if std::mem::take(&mut damage.manifest) && disk.has_whole_manifest() {
-            self.coverage.mark(Mark::ManifestMended, 1);
-        }
-        if std::mem::take(&mut damage.gap) && !reported.is_empty() {
-            self.coverage.mark(Mark::SegmentMissed, 1);
-        }
+        let (manifest, gap) = (std::mem::take(&mut damage.manifest), std::mem::take(&mut damage.gap));
+        self.coverage.mark(Mark::ManifestMended, u64::from(manifest && disk.has_whole_manifest()));
+        self.coverage.mark(Mark::SegmentMissed, u64::from(gap && !reported.is_empty()));
         for what in reported {
             self.trace.change(self.now, || format!("server {}: {what}", id_of(server)));
         }
-        let Some(seed) = self.servers[server].damage.relapse.take() else { return };
-        if !self.faults_on || !self.checker.abstains(server) {
-            return;
-        }
-        let mut random = Random::of(seed);
-        let epoch = self.servers[server].epoch;
+        let relapse = damage.relapse.take().filter(|_| self.faults_on && self.checker.abstains(server));
+        let Some(mut random) = relapse.map(Random::of) else { return };
+        let delay = self.settings.write_time(1);
         match random.below(10) {
             0..=2 => {
-                let moment = super::storage::Moment::Write;
-                let down = random.exponential(self.settings.longest_election());
-                let (loss, seed) = (Loss::Power, random.next());
-                self.servers[server].armed =
-                    Some(Armed { class: Class::D1, moment, loss, silent: false, down, seed });
+                let (down, seed) = (random.exponential(self.settings.longest_election()), random.next());
+                let (moment, loss) = (Moment::Write, Loss::Power);
+                *armed = Some(Armed { class: Class::D1, moment, loss, silent: false, down, seed });
             }
-            3..=5 => {
-                let (disk, link) = (self.settings.disk_latency, self.settings.latency);
-                let wait = random.exponential(8 * (disk.0 + disk.1 + link.0 + link.1));
-                self.after(wait, Event::Relapse { server, epoch, seed: random.next() });
-            }
+            3..=5 => self.relapse_after(random.exponential(8 * delay), server, random.next()),
             _ => {}
         }
     }
@@ -232,58 +173,35 @@ impl World {
     /// Damages data that a server is about to read.
     pub(super) fn may_damage_read(&mut self, server: Node, lane: usize) {
         let at = &self.servers[server];
-        let task = at.process.as_ref().and_then(|process| process.threads.next(lane));
-        let read = match task {
-            Some(Task::Fetch { .. }) => Part::Log,
-            Some(Task::ReadChunk { .. } | Task::LoadSnapshot(_) | Task::Restore(..)) => Part::Snapshot,
+        let Some(Brittle { class, part, harm, down, seed }) = at.damage.brittle else { return };
+        let read = match at.process.as_ref().and_then(|process| process.threads.next(lane)) {
+            Some(Task::Read(Output::Fetch { .. })) => Part::Log,
+            Some(Task::Read(Output::ReadChunk { .. } | Output::LoadSnapshot(_) | Output::Restore(..))) => {
+                Part::Snapshot
+            }
             _ => return,
         };
-        let Some(brittle) = at.damage.brittle.filter(|brittle| self.faults_on && brittle.part == read) else {
-            return;
-        };
-        if self.may_harm(server) {
-            let Brittle { class, part, harm, down, seed } = brittle;
+        if self.faults_on && part == read && self.may_harm(server) {
             self.servers[server].damage.brittle = None;
-            self.rot(class, server, (part, harm), None, down, &mut Random::of(seed));
+            let how = Damage::Rot { part, harm, when: When::Running, loss: Loss::Process };
+            self.damage(class, server, how, down, &mut Random::of(seed));
         }
     }
 
     /// Lets the next write go wrong, if that is planned.
     pub(super) fn may_misdirect(&mut self, server: Node, lane: usize) {
-        let astray = self.servers[server].damage.astray.filter(|_| self.faults_on && lane != READS);
-        let stray = astray.filter(|_| self.may_harm(server));
-        let stray = stray.map(|Astray { part, way, seed, .. }| Stray { part, way, seed });
+        let stray = self.servers[server].damage.astray.map(|(stray, _)| stray);
+        let stray = stray.filter(|_| self.faults_on && lane != READS && self.may_harm(server));
         self.servers[server].disk.stray_next(stray);
     }
 
     /// A write has gone wrong.
     pub(super) fn look_for_stray(&mut self, server: Node) {
-        let Some(what) = self.servers[server].disk.take_strayed() else { return };
-        let Some(Astray { class, part, down, seed, .. }) = self.servers[server].damage.astray.take() else {
-            return;
-        };
-        self.note_harm(class, server, &what);
-        self.servers[server].damage.manifest |= part == Part::Manifest;
-        let epoch = self.servers[server].epoch;
-        self.after(down, Event::Relapse { server, epoch, seed });
-    }
-
-    /// A running server has read damaged data. Returns `false` if nothing was damaged.
-    pub(super) fn meets_harm(&mut self, server: Node, error: &StorageError) -> bool {
-        if !self.checker.is_harmed(server)
-            || !matches!(error, StorageError::Corrupt(_) | StorageError::BadSnapshot(_))
-        {
-            return false;
+        let what = self.servers[server].disk.take_strayed();
+        if let Some((stray, down)) = self.servers[server].damage.astray.take_if(|_| what.is_some()) {
+            self.note_harm(Class::D6, server, stray.part, what);
+            self.relapse_after(down, server, stray.seed);
         }
-        self.trace.change(self.now, || format!("server {} stops: {error}", id_of(server)));
-        self.coverage.mark(Mark::ReadRefused, 1);
-        let epoch = self.servers[server].epoch;
-        let wait = self.settings.longest_election();
-        self.after(
-            wait,
-            Event::Relapse { server, epoch, seed: super::random::mix(u64::from(epoch), server as u64) },
-        );
-        true
     }
 
     /// Whether a server is the only voter and has lost data.
@@ -296,17 +214,7 @@ impl World {
         self.trace.change(self.now, || format!("server {} can't be repaired by anybody", id_of(server)));
         self.coverage.mark(Mark::BeyondRepair, 1);
         let n = super::random::mix(u64::from(self.servers[server].epoch), server as u64);
-        let mut random = Random::stream(self.seed, Component::Decay, n);
-        self.crash(server, Loss::Process, false, &mut random);
-    }
-
-    /// Informs a server that its disk has failed. The server hands over leadership and no longer uses the disk.
-    pub(super) fn tell_of_failure(&mut self, server: Node, error: &StorageError) -> Check {
-        self.servers[server].faults.broken = true;
-        let failed = EngineInput::DiskFailed(error.to_string());
-        self.servers[server].inbox.push_back(Input::Common(failed));
-        self.late(server);
-        Ok(())
+        self.crash(server, Loss::Process, false, &mut Random::stream(self.seed, Component::Decay, n));
     }
 
     /// A server does not use a disk that has failed.

@@ -3,15 +3,14 @@
 //! Each damage also makes the file `mark` durable, now and at the next power cut. Otherwise a storage could not distinguish
 //! the damage from a torn write.
 
-use std::io;
+use serde::{Deserialize, Serialize};
 
-use super::disk::{Image, Inode, Open, Operation, Recorded, SimDisk};
+use super::disk::{Image, Inode, Operation, Recorded, SimDisk};
 use super::file::File;
 use super::random::Random;
-use super::strays::Stray;
 
 /// Purpose of a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Part {
     Log,
     Snapshot,
@@ -22,7 +21,7 @@ pub(super) enum Part {
 }
 
 /// Damage of stored bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Harm {
     /// One bit flips.
     Bit,
@@ -33,7 +32,7 @@ pub(super) enum Harm {
 }
 
 /// When the damage happens.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum When {
     /// While the process is down.
     Down,
@@ -44,11 +43,30 @@ pub(super) enum When {
 }
 
 /// Selects one of several files.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Which {
     First,
     Middle,
     Last,
+}
+
+/// How a write goes wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Way {
+    /// Stored at another place.
+    Elsewhere,
+    /// Not stored.
+    Nowhere,
+    /// Stored without one sector.
+    InPart,
+}
+
+/// The next write to a file of this kind goes wrong.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stray {
+    pub(super) part: Part,
+    pub(super) way: Way,
+    pub(super) seed: u64,
 }
 
 /// State of a damaged disk.
@@ -75,26 +93,16 @@ pub(super) struct Decay {
 impl Part {
     /// Returns the purpose of a file by its name.
     pub(super) fn of(name: &str) -> Option<Part> {
-        if name.starts_with("log-") {
-            Some(Part::Log)
-        } else if name.starts_with("snapshot") {
-            Some(Part::Snapshot)
-        } else if name.starts_with("manifest") {
-            Some(Part::Manifest)
-        } else if name == "mark" {
-            Some(Part::Mark)
-        } else {
-            None
-        }
+        use Part::{Log, Manifest, Mark, Snapshot};
+        let prefixes = [("log-", Log), ("snapshot", Snapshot), ("manifest", Manifest), ("mark", Mark)];
+        prefixes.into_iter().find(|(prefix, _)| name.starts_with(prefix)).map(|(_, part)| part)
     }
 }
 
 impl SimDisk {
     /// Makes the mark durable, also at later power cuts until the next start.
     pub(super) fn let_marks_settle(&self) {
-        let mut image = self.image.lock();
-        image.decay.harmed = true;
-        image.settle_marks();
+        self.image.lock().settle_marks();
     }
 
     /// Damages a random file of this kind. Returns a description, or `None` if there is no such file.
@@ -105,21 +113,19 @@ impl SimDisk {
         }
         let name = image.victim(part, random)?;
         image.harm(&name, part);
-        let inode = *image.names.get(&name)?;
-        let file = image.files.get_mut(&inode)?;
-        Some(format!("{harm:?} in {name} at {:?}", file.rot(harm, random)?))
+        Some(format!("{harm:?} in {name} at {:?}", image.file(&name)?.rot(harm, random)?))
     }
 
     /// Damages all copies of the manifest.
     pub(super) fn rot_manifest(&self, harm: Harm, random: &mut Random) -> Option<String> {
         let mut image = self.image.lock();
-        if image.names_of(Part::Manifest).count() < 2 {
+        if image.names_of(Part::Manifest).len() < 2 {
             // With only one copy, a storage can't distinguish the damage from an incomplete first write.
             return None;
         }
         let mut done = String::new();
-        for (name, inode) in image.names_of(Part::Manifest) {
-            let file = image.files.get_mut(&inode)?;
+        for name in image.names_of(Part::Manifest) {
+            let file = image.file(&name)?;
             // Bytes after the end of the copy don't count, nor do zeros that replace zeros.
             let whole = file.manifest();
             file.data.truncate(whole.len());
@@ -130,35 +136,27 @@ impl SimDisk {
             done.push_str(&format!("{harm:?} in {name} at {at:?}; "));
         }
         image.decay.harmed = true;
-        (!done.is_empty()).then_some(done)
+        Some(done)
     }
 
     /// Removes a file of this kind.
     pub(super) fn lose(&self, part: Part, which: Which, random: &mut Random) -> Option<String> {
         let mut image = self.image.lock();
-        // Storages detect a missing segment without the mark.
-        if part == Part::Mark && !image.may_harm(part) {
-            return None;
-        }
-        let name = match part {
-            Part::Manifest => image.victim(part, random)?,
-            _ => {
-                let all: Vec<String> = image.names_of(part).map(|(name, _)| name).collect();
-                let at = match which {
-                    Which::First => 0,
-                    Which::Middle => all.len() / 2,
-                    Which::Last => all.len().checked_sub(1)?,
-                };
-                all.get(at)?.clone()
-            }
+        let all = image.names_of(part);
+        let name = match (part, which) {
+            // Storages detect a missing segment without the mark.
+            (Part::Mark, _) if !image.may_harm(part) => return None,
+            (Part::Manifest, _) => image.victim(part, random)?,
+            (_, Which::First) => all.first()?.clone(),
+            (_, Which::Middle) => all.get(all.len() / 2)?.clone(),
+            (_, Which::Last) => all.last()?.clone(),
         };
         image.harm(&name, part);
         image.names.remove(&name);
         image.durable_names.remove(&name);
-        image.pending.retain(|recorded| match &recorded.operation {
-            Operation::Link { name: to, .. } | Operation::Rename { to, .. } => *to != name,
-            _ => true,
-        });
+        image
+            .pending
+            .retain(|one| !matches!(&one.operation, Operation::Link { name: to, .. } if *to == name));
         image.drop_unnamed();
         Some(format!("{name} is gone"))
     }
@@ -183,8 +181,7 @@ impl SimDisk {
     /// Limits the room to this number of further bytes, or removes the limit.
     pub(super) fn limit(&self, more: Option<u64>) {
         let mut image = self.image.lock();
-        let quota = more.map(|more| image.used() + more);
-        image.decay.quota = quota;
+        image.decay.quota = more.map(|more| image.used() + more);
     }
 
     /// Whether there is a limit.
@@ -199,22 +196,18 @@ impl SimDisk {
 }
 
 impl Image {
-    pub(super) fn names_of(&self, part: Part) -> impl Iterator<Item = (String, Inode)> + use<> {
-        let of: Vec<(String, Inode)> = self
-            .names
-            .iter()
-            .filter(|(name, _)| Part::of(name) == Some(part))
-            .map(|(name, inode)| (name.clone(), *inode))
-            .collect();
-        of.into_iter()
+    pub(super) fn names_of(&self, part: Part) -> Vec<String> {
+        self.names.keys().filter(|name| Part::of(name) == Some(part)).cloned().collect()
+    }
+
+    fn file(&mut self, name: &str) -> Option<&mut File> {
+        self.files.get_mut(self.names.get(name)?)
     }
 
     /// Whether both copies of the manifest are there, with the same in them.
     fn manifests_agree(&self) -> bool {
-        let copies = self.names_of(Part::Manifest);
-        let mut copies = copies.filter_map(|(_, inode)| self.files.get(&inode).map(File::manifest));
-        let (first, second) = (copies.next(), copies.next());
-        first.is_some() && first == second
+        let content = |name: &String| self.files.get(&self.names[name]).map(File::manifest);
+        matches!(&self.names_of(Part::Manifest)[..], [first, second, ..] if content(first) == content(second))
     }
 
     /// Selects a file to damage. For the manifest, it is the same copy until the next start.
@@ -223,7 +216,7 @@ impl Image {
             // The crash may have torn one copy just now, so the other must stay whole.
             return None;
         }
-        let all: Vec<String> = self.names_of(part).map(|(name, _)| name).collect();
+        let all = self.names_of(part);
         let drawn = all.get(random.below(all.len() as u64) as usize)?;
         let spoilt = self.decay.manifest.as_ref().filter(|_| part == Part::Manifest);
         let named = spoilt.unwrap_or(drawn);
@@ -240,7 +233,6 @@ impl Image {
     }
 
     pub(super) fn harm(&mut self, name: &str, part: Part) {
-        self.decay.harmed = true;
         self.decay.mark |= part == Part::Mark;
         self.decay.log |= part == Part::Log;
         if part == Part::Manifest {
@@ -249,48 +241,25 @@ impl Image {
         self.settle_marks();
     }
 
-    /// Whether a power cut must not undo the operation, because that would be a second loss beside the damage.
-    pub(super) fn is_steady(&self, operation: &Operation) -> bool {
-        let mark = self.names.get("mark").filter(|_| self.decay.harmed);
-        let is = |file: Option<&Inode>| {
-            matches!(operation,
-                Operation::Allocate { inode, .. } | Operation::Write { inode, .. } | Operation::Link { inode, .. }
-                if Some(inode) == file)
-        };
-        is(mark) || self.other_copy().is_some_and(|copy| is(Some(&copy)))
+    /// Files whose changes a power cut must not undo, because that would be a second loss beside the damage.
+    pub(super) fn steady_files(&self) -> Vec<Inode> {
+        let mark = self.names.get("mark").copied().filter(|_| self.decay.harmed);
+        mark.into_iter().chain(self.other_copy()).collect()
     }
 
     /// The copy of the manifest that must stay whole.
-    fn other_copy(&self) -> Option<Inode> {
+    pub(super) fn other_copy(&self) -> Option<Inode> {
         let bad = self.decay.manifest.as_ref()?;
-        self.names_of(Part::Manifest).find(|(name, _)| name != bad).map(|(_, inode)| inode)
-    }
-
-    /// If a crash interrupts the job, the whole copy of the manifest is written nevertheless.
-    pub(super) fn spare_other_copy(&self, open: &mut Open) {
-        let Some(copy) = self.other_copy() else { return };
-        let of_copy = |recorded: &&Recorded| {
-            recorded.job == Some(open.job)
-                && matches!(recorded.operation, Operation::Write { inode, .. } | Operation::Link { inode, .. } if inode == copy)
-        };
-        let last = self.pending.iter().filter(of_copy).map(|recorded| recorded.number).max();
-        open.floor = open.floor.max(last.unwrap_or(0));
+        self.names_of(Part::Manifest).iter().find(|name| *name != bad).map(|name| self.names[name])
     }
 
     /// Makes all writes to the mark durable.
     fn settle_marks(&mut self) {
+        self.decay.harmed = true;
         let Some(mark) = self.names.get("mark").copied() else { return };
-        let (decay, mut settled) = (&self.decay, false);
-        self.pending.retain(|recorded| {
-            let of_mark = matches!(recorded.operation,
-                Operation::Allocate { inode, .. } | Operation::Write { inode, .. } | Operation::Link { inode, .. }
-                if inode == mark);
-            let settles = decay.harmed && of_mark && recorded.job.is_none() && !recorded.clean;
-            settled |= settles && matches!(recorded.operation, Operation::Link { .. });
-            !settles
-        });
-        if settled {
-            self.durable_names.insert("mark".into(), mark);
+        let settles = |one: &mut Recorded| one.changes(mark) && one.job.is_none() && !one.clean;
+        for recorded in self.pending.extract_if(.., settles) {
+            recorded.operation.apply_name(&mut self.durable_names);
         }
     }
 
@@ -299,34 +268,25 @@ impl Image {
         self.names.values().map(length).sum()
     }
 
-    fn room(&self) -> u64 {
+    pub(super) fn room(&self) -> u64 {
         self.decay.quota.map_or(u64::MAX, |quota| quota.saturating_sub(self.used()))
-    }
-
-    pub(super) fn has_room(&self, more: u64) -> bool {
-        self.room() >= more
     }
 
     /// Returns how many of these bytes have room. If some do not, the write is refused.
     pub(super) fn room_for(&mut self, more: u64) -> u64 {
-        self.decay.refused |= !self.has_room(more);
+        self.decay.refused |= self.room() < more;
         self.room().min(more)
     }
-}
-
-/// The error of a full disk.
-pub(super) fn full() -> io::Error {
-    io::ErrorKind::StorageFull.into()
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
+    use std::io;
 
     use atomix_storage_file::Disk;
 
     use super::super::loss::{Loss, SECTOR, Wear};
-    use super::super::strays::Way;
     use super::*;
 
     /// A disk with two synced files of the log. Each is filled with its own byte.

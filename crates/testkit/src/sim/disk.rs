@@ -14,7 +14,8 @@ use std::sync::Arc;
 use atomix_storage_file::Disk;
 use parking_lot::Mutex;
 
-use super::decay::{Decay, full};
+use self::Operation::{Allocate, Link, Prepare, Sync, SyncDir, Unlink, Write};
+use super::decay::Decay;
 use super::file::File;
 
 /// Limit of pending writes of one file. When it is exceeded, the oldest write becomes durable, as an operating system
@@ -41,7 +42,9 @@ pub(super) struct Image {
     /// Operations that no completed sync covers, in order.
     pub(super) pending: Vec<Recorded>,
     pub(super) current: Option<Job>,
-    pub(super) open: Vec<Open>,
+    /// Jobs in progress. Their operations up to this number have certainly happened, because a sync of another job
+    /// covered them.
+    pub(super) open: BTreeMap<Job, u64>,
     pub(super) recorded: u64,
     /// The next call of this kind fails.
     pub(super) failing: Option<Call>,
@@ -58,14 +61,6 @@ pub(super) enum Call {
     Sync,
 }
 
-/// A job in progress.
-#[derive(Clone, Debug)]
-pub(super) struct Open {
-    pub(super) job: Job,
-    /// Operations up to this number have certainly happened, because a sync of another job covered them.
-    pub(super) floor: u64,
-}
-
 #[derive(Clone, Debug)]
 pub(super) struct Recorded {
     pub(super) number: u64,
@@ -78,37 +73,18 @@ pub(super) struct Recorded {
 #[derive(Clone, Debug)]
 pub(super) enum Operation {
     /// A file of this length was created.
-    Allocate {
-        inode: Inode,
-        length: u64,
-    },
-    Write {
-        inode: Inode,
-        offset: u64,
-        data: Vec<u8>,
-        before: Vec<u8>,
-        length_before: u64,
-    },
-    Link {
-        name: String,
-        inode: Inode,
-    },
-    Rename {
-        from: String,
-        to: String,
-        inode: Inode,
-    },
-    Unlink {
-        name: String,
-    },
+    Allocate { inode: Inode, length: u64 },
+    /// `data` has replaced the bytes `before`.
+    Write { inode: Inode, offset: u64, data: Vec<u8>, before: Vec<u8>, length_before: u64 },
+    /// A file has got a name. If it was renamed, it has lost the name `from`.
+    Link { name: String, inode: Inode, from: Option<String> },
+    /// A name was removed.
+    Unlink { name: String },
     /// A file may be created in the background.
-    Prepare {
-        name: String,
-        length: u64,
-    },
-    Sync {
-        inode: Inode,
-    },
+    Prepare { name: String, length: u64 },
+    /// The content of a file was synced.
+    Sync { inode: Inode },
+    /// All names were synced.
     SyncDir,
 }
 
@@ -122,7 +98,7 @@ impl SimDisk {
     pub(super) fn begin(&self, job: Job) {
         let mut image = self.image.lock();
         image.current = Some(job);
-        image.open.push(Open { job, floor: 0 });
+        image.open.insert(job, 0);
     }
 
     /// The job has made all its calls, but is not complete.
@@ -133,12 +109,10 @@ impl SimDisk {
     /// Completes the job. Its syncs take effect.
     pub(super) fn complete(&self, job: Job) {
         let mut image = self.image.lock();
-        image.open.retain(|open| open.job != job);
+        image.open.remove(&job);
         image.settle(Some(job));
         for recorded in &mut image.pending {
-            if recorded.job == Some(job) {
-                recorded.job = None;
-            }
+            recorded.job.take_if(|of| *of == job);
         }
     }
 
@@ -164,19 +138,13 @@ impl SimDisk {
 
     /// Whether a job in progress has created a file.
     pub(super) fn has_allocated(&self, job: Job) -> bool {
-        let allocates = |recorded: &Recorded| {
-            recorded.job == Some(job) && matches!(recorded.operation, Operation::Allocate { .. })
-        };
-        self.image.lock().pending.iter().any(allocates)
+        self.image.lock().of_job(job).any(|recorded| matches!(recorded.operation, Allocate { .. }))
     }
 
     /// Whether a job in progress has overwritten data with zeros. A recovery does so with a torn end of the log.
     pub(super) fn has_zeroed(&self, job: Job) -> bool {
-        let zeroes = |recorded: &Recorded| match &recorded.operation {
-            Operation::Write { data, .. } => recorded.job == Some(job) && data.iter().all(|byte| *byte == 0),
-            _ => false,
-        };
-        self.image.lock().pending.iter().any(zeroes)
+        let zeroes = |done: &_| matches!(done, Write { data, .. } if data.iter().all(|byte| *byte == 0));
+        self.image.lock().of_job(job).any(|recorded| zeroes(&recorded.operation))
     }
 
     /// Empties the disk.
@@ -186,71 +154,39 @@ impl SimDisk {
 }
 
 impl Image {
-    fn record(&mut self, operation: Operation) {
-        let job = self.current;
-        let written = match operation {
-            Operation::Write { inode, .. } => Some(inode),
-            _ => None,
-        };
-        self.recorded += 1;
-        self.pending.push(Recorded { number: self.recorded, job, operation, clean: false });
-        if job.is_none() {
-            self.settle(None);
-        }
-        if let Some(inode) = written {
-            self.write_back(inode);
-        }
+    /// Pending operations of a job.
+    pub(super) fn of_job(&self, job: Job) -> impl Iterator<Item = &Recorded> {
+        self.pending.iter().filter(move |recorded| recorded.job == Some(job))
     }
 
-    /// Makes the oldest writes of a file durable, if it is never synced.
-    fn write_back(&mut self, inode: Inode) {
-        let is_write = |recorded: &Recorded| matches!(recorded.operation, Operation::Write { inode: of, .. } if of == inode);
-        if self.pending.len() > WRITE_BACK
-            && self.pending.iter().filter(|r| is_write(r)).count() > WRITE_BACK
-            && let Some(oldest) = self.pending.iter().position(|r| is_write(r) && r.job.is_none() && !r.clean)
-        {
-            self.pending.remove(oldest);
-            let makes =
-                |r: &Recorded| matches!(r.operation, Operation::Allocate { inode: of, .. } if of == inode);
-            self.pending.retain(|recorded| !makes(recorded));
+    fn record(&mut self, operation: Operation) {
+        operation.apply_name(&mut self.names);
+        self.recorded += 1;
+        self.pending.push(Recorded { number: self.recorded, job: self.current, operation, clean: false });
+        if self.current.is_none() {
+            self.settle(None);
         }
     }
 
     /// Lets the syncs of a job take effect, or those without a job.
-    fn settle(&mut self, job: Option<Job>) {
-        let is_sync = |recorded: &Recorded| {
-            recorded.job == job && matches!(recorded.operation, Operation::Sync { .. } | Operation::SyncDir)
-        };
+    pub(super) fn settle(&mut self, job: Option<Job>) {
+        let is_sync = |one: &Recorded| one.job == job && matches!(one.operation, Sync { .. } | SyncDir);
         while let Some(at) = self.pending.iter().position(is_sync) {
             match self.pending.remove(at).operation {
-                Operation::Sync { inode } => self.settle_file(at, inode),
+                Sync { inode } => self.settle_file(at, inode),
                 _ => self.settle_names(at),
             }
         }
     }
 
-    pub(super) fn settle_all(&mut self) {
-        for recorded in &mut self.pending {
-            recorded.job = None;
-        }
-        self.settle(None);
-    }
-
     /// Makes a file durable, up to this pending operation.
     fn settle_file(&mut self, before: usize, synced: Inode) {
-        let mut at = 0;
-        let settled = self.pending.extract_if(.., |recorded| {
-            let of_file = matches!(recorded.operation,
-                Operation::Allocate { inode, .. } | Operation::Write { inode, .. } if inode == synced);
-            at += 1;
-            at <= before && of_file && !recorded.clean
-        });
-        let settled: Vec<Recorded> = settled.collect();
-        // A durable write also covers what a failed sync has left at the same place.
-        for left in self.pending.iter_mut().filter(|left| left.clean) {
-            for over in settled.iter().filter(|over| over.number > left.number) {
-                left.operation.is_overwritten(&over.operation);
-            }
+        let settles = |one: &mut Recorded| (one.allocates(synced) || one.writes(synced)) && !one.clean;
+        for over in self.pending.extract_if(..before, settles).collect::<Vec<_>>() {
+            // A durable write also covers what a failed sync has left at the same place.
+            let left = self.pending.iter_mut().filter(|left| left.clean && left.number < over.number);
+            left.filter(|left| left.writes(synced))
+                .for_each(|left| left.operation.overwrite(&over.operation));
         }
     }
 
@@ -263,38 +199,22 @@ impl Image {
         Err(io::Error::other(format!("the device failed: {call:?}")))
     }
 
-    /// A sync has failed. The system considers the writes complete.
-    fn mark_clean(&mut self, synced: Inode) {
-        for recorded in &mut self.pending {
-            if matches!(recorded.operation, Operation::Write { inode, .. } if inode == synced) {
-                recorded.clean = true;
-            }
-        }
-    }
-
     /// Makes the names durable, up to this pending operation.
     fn settle_names(&mut self, before: usize) {
-        let mut kept = Vec::with_capacity(self.pending.len());
-        for (at, recorded) in std::mem::take(&mut self.pending).into_iter().enumerate() {
-            if at < before && recorded.operation.is_name() {
-                recorded.operation.apply_name(&mut self.durable_names);
-                for open in self.open.iter_mut().filter(|open| Some(open.job) == recorded.job) {
-                    open.floor = recorded.number;
-                }
-            } else {
-                kept.push(recorded);
+        let is_name = |one: &mut Recorded| matches!(one.operation, Link { .. } | Unlink { .. });
+        for recorded in self.pending.extract_if(..before, is_name) {
+            recorded.operation.apply_name(&mut self.durable_names);
+            if let Some(floor) = recorded.job.and_then(|job| self.open.get_mut(&job)) {
+                *floor = recorded.number;
             }
         }
-        self.pending = kept;
         self.drop_unnamed();
     }
 
     pub(super) fn drop_unnamed(&mut self) {
-        let (names, durable) = (&self.names, &self.durable_names);
-        let pending = &self.pending;
         self.files.retain(|inode, _| {
-            names.values().chain(durable.values()).any(|named| named == inode)
-                || pending.iter().any(|recorded| recorded.operation.names() == Some(*inode))
+            self.names.values().chain(self.durable_names.values()).any(|named| named == inode)
+                || self.pending.iter().any(|recorded| recorded.links(*inode))
         });
     }
 
@@ -306,24 +226,31 @@ impl Image {
 
     /// Creates a file and replaces an existing one. The existing one is removed even if there is no room.
     fn make(&mut self, name: &str, length: u64) -> io::Result<()> {
-        if self.names.remove(name).is_some() {
-            self.record(Operation::Unlink { name: name.to_owned() });
+        if self.names.contains_key(name) {
+            self.record(Unlink { name: name.to_owned() });
         }
         if self.room_for(length) < length {
-            return Err(full());
+            return Err(io::ErrorKind::StorageFull.into());
         }
         let inode = self.create(length);
-        self.names.insert(name.to_owned(), inode);
-        self.record(Operation::Allocate { inode, length });
-        self.record(Operation::Link { name: name.to_owned(), inode });
+        self.record(Allocate { inode, length });
+        self.record(Link { name: name.to_owned(), inode, from: None });
         Ok(())
     }
 
-    fn put(&mut self, inode: Inode, offset: u64, data: Vec<u8>) {
+    pub(super) fn put(&mut self, inode: Inode, offset: u64, data: Vec<u8>) {
         let file = self.files.entry(inode).or_default();
         let (before, length_before) = (file.bytes(offset, data.len()), file.length);
         file.put(offset, &data);
-        self.record(Operation::Write { inode, offset, data, before, length_before });
+        self.record(Write { inode, offset, data, before, length_before });
+        // If the file is never synced, its oldest write becomes durable.
+        let is_complete = |one: &Recorded| one.writes(inode) && one.job.is_none() && !one.clean;
+        if self.pending.iter().filter(|recorded| recorded.writes(inode)).count() > WRITE_BACK
+            && let Some(oldest) = self.pending.iter().position(is_complete)
+        {
+            self.pending.remove(oldest);
+            self.pending.retain(|recorded| !recorded.allocates(inode));
+        }
     }
 
     fn inode(&self, name: &str) -> io::Result<Inode> {
@@ -331,52 +258,44 @@ impl Image {
     }
 }
 
+impl Recorded {
+    pub(super) fn allocates(&self, file: Inode) -> bool {
+        matches!(self.operation, Allocate { inode, .. } if inode == file)
+    }
+
+    pub(super) fn writes(&self, file: Inode) -> bool {
+        matches!(self.operation, Write { inode, .. } if inode == file)
+    }
+
+    pub(super) fn links(&self, file: Inode) -> bool {
+        matches!(self.operation, Link { inode, .. } if inode == file)
+    }
+
+    pub(super) fn changes(&self, file: Inode) -> bool {
+        self.allocates(file) || self.writes(file) || self.links(file)
+    }
+}
+
 impl Operation {
-    fn is_name(&self) -> bool {
-        matches!(self, Operation::Link { .. } | Operation::Rename { .. } | Operation::Unlink { .. })
-    }
-
-    /// The file that this operation gives a name.
-    fn names(&self) -> Option<Inode> {
-        match self {
-            Operation::Link { inode, .. } | Operation::Rename { inode, .. } => Some(*inode),
-            _ => None,
-        }
-    }
-
     /// A later write of the same file is durable. An undo of this operation must not change it.
-    fn is_overwritten(&mut self, by: &Operation) {
-        let Operation::Write { inode, offset, data, before, length_before } = self else { return };
-        let Operation::Write { inode: file, offset: from, data: new, .. } = by else { return };
-        if inode != file {
-            return;
-        }
-        *length_before = (*length_before).max(from + new.len() as u64);
+    fn overwrite(&mut self, by: &Operation) {
+        let Write { offset, data, before, length_before, .. } = self else { return };
+        let Write { offset: from, data: new, .. } = by else { return };
+        let end = from + new.len() as u64;
+        *length_before = end.max(*length_before);
         before.resize(data.len(), 0);
-        let (start, end) = ((*offset).max(*from), (*offset + data.len() as u64).min(from + new.len() as u64));
-        if start < end {
-            let (here, there) = ((start - *offset) as usize, (start - from) as usize);
-            let length = (end - start) as usize;
-            before[here..here + length].copy_from_slice(&new[there..there + length]);
-            data[here..here + length].copy_from_slice(&new[there..there + length]);
+        for at in *from.max(offset)..end.min(*offset + data.len() as u64) {
+            let (here, byte) = ((at - *offset) as usize, new[(at - from) as usize]);
+            (before[here], data[here]) = (byte, byte);
         }
     }
 
     pub(super) fn apply_name(&self, names: &mut BTreeMap<String, Inode>) {
-        match self {
-            Operation::Link { name, inode } => {
-                names.insert(name.clone(), *inode);
-            }
-            Operation::Rename { from, to, inode } => {
-                if names.get(from) == Some(inode) {
-                    names.remove(from);
-                }
-                names.insert(to.clone(), *inode);
-            }
-            Operation::Unlink { name } => {
-                names.remove(name);
-            }
-            _ => {}
+        if let Link { name, inode, from } = self {
+            names.retain(|old, named| Some(old) != from.as_ref() || named != inode);
+            names.insert(name.clone(), *inode);
+        } else if let Unlink { name } = self {
+            names.remove(name);
         }
     }
 }
@@ -401,14 +320,13 @@ impl Disk for SimDisk {
     fn prepare(&mut self, name: &str, length: u64) {
         let mut image = self.image.lock();
         image.take_prepared();
-        image.record(Operation::Prepare { name: name.to_owned(), length });
+        image.record(Prepare { name: name.to_owned(), length });
     }
 
     fn read_at(&mut self, name: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let mut image = self.image.lock();
         image.may_fail(Call::Read)?;
-        let file = image.inode(name).map(|inode| image.files.get(&inode))?;
-        let Some(file) = file else { return Ok(0) };
+        let Some(file) = image.files.get(&image.inode(name)?) else { return Ok(0) };
         let length = buffer.len().min(file.length.saturating_sub(offset) as usize);
         file.copy_to(offset, &mut buffer[..length]);
         Ok(length)
@@ -424,42 +342,40 @@ impl Disk for SimDisk {
         let more = (offset + wanted as u64).saturating_sub(length.max(offset));
         let lacking = more - image.room_for(more);
         data.truncate(wanted - lacking as usize);
-        if let Some((place, at, landed)) = image.astray(name, inode, offset, &mut data) {
-            image.put(place, at, landed);
-        }
+        image.astray(name, inode, offset, &mut data);
         image.put(inode, offset, data);
-        if lacking > 0 { Err(full()) } else { Ok(()) }
+        if lacking > 0 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     fn sync(&mut self, name: &str) -> io::Result<()> {
         let mut image = self.image.lock();
         let inode = image.inode(name)?;
-        image.may_fail(Call::Sync).inspect_err(|_| image.mark_clean(inode))?;
-        image.record(Operation::Sync { inode });
+        image.may_fail(Call::Sync).inspect_err(|_| {
+            // After a failed sync, the system considers the writes complete.
+            image.pending.iter_mut().for_each(|recorded| recorded.clean |= recorded.writes(inode));
+        })?;
+        image.record(Sync { inode });
         Ok(())
     }
 
     fn sync_dir(&mut self) -> io::Result<()> {
         let mut image = self.image.lock();
         image.may_fail(Call::Sync)?;
-        image.record(Operation::SyncDir);
+        image.record(SyncDir);
         Ok(())
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         let mut image = self.image.lock();
         let inode = image.inode(from)?;
-        image.names.remove(from);
-        image.names.insert(to.to_owned(), inode);
-        image.record(Operation::Rename { from: from.to_owned(), to: to.to_owned(), inode });
+        image.record(Link { name: to.to_owned(), inode, from: Some(from.to_owned()) });
         Ok(())
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
         let mut image = self.image.lock();
         image.inode(name)?;
-        image.names.remove(name);
-        image.record(Operation::Unlink { name: name.to_owned() });
+        image.record(Unlink { name: name.to_owned() });
         Ok(())
     }
 

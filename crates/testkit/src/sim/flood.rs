@@ -1,15 +1,14 @@
 //! Lets the log outgrow a snapshot during its transfer, and be compacted right after it.
 
 use atomix_protocol::Index;
-use atomix_raft::{Raft, Role};
+use atomix_raft::Role;
 
 use super::Profile;
 use super::checker::Check;
 use super::faults::Class;
 use super::network::Node;
-use super::operator::Step;
 use super::settings::{MILLISECOND, Time};
-use super::world::{Event, World};
+use super::world::World;
 
 /// Number of commands at once, number of repetitions, and the pause between them.
 const AT_ONCE: u64 = 6;
@@ -20,7 +19,7 @@ const LOOKS: u32 = 40;
 
 /// A transfer whose snapshot is to be outgrown.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Flood {
+struct Flood {
     sender: Node,
     receiver: Node,
     /// Last index of the sender's log at the beginning, and index up to which it could be compacted.
@@ -38,33 +37,26 @@ impl World {
         let Some(sender) = self.leader().filter(|leader| *leader != receiver) else { return };
         let Some((last, compactable)) = self.log_of(sender) else { return };
         let flood = Flood { sender, receiver, last, compactable, grew: false, times: TIMES, looks: LOOKS };
-        self.after(0, Event::Operate(Step::Flood(flood)));
+        self.operate_after(0, move |world| world.flood(flood));
     }
 
     /// Continues the flood during the transfer. The fault counts if the log grew and was compacted afterwards.
-    pub(super) fn flood(&mut self, mut flood: Flood) -> Check {
-        let on_its_way =
-            |world: &World| world.servers[flood.receiver].raft().is_some_and(Raft::is_installing);
-        let receives = on_its_way(self);
-        if flood.grew || receives && flood.times > 0 {
+    fn flood(&mut self, mut flood: Flood) -> Check {
+        let receives = self.is_installing(flood.receiver) && flood.times > 0;
+        if flood.grew || receives {
             self.write_much(flood.sender)?;
         }
         let Some((last, compactable)) = self.log_of(flood.sender) else { return Ok(()) };
-        flood.grew |= on_its_way(self) && last > flood.last;
+        flood.grew |= self.is_installing(flood.receiver) && last > flood.last;
         if flood.grew && compactable > flood.compactable {
             self.coverage.fault(Class::M11);
-            return Ok(());
-        }
-        let wait = if receives && flood.times > 0 {
+        } else if receives {
             flood.times -= 1;
-            BETWEEN
+            self.operate_after(BETWEEN, move |world| world.flood(flood));
         } else if flood.grew && flood.looks > 0 {
             flood.looks -= 1;
-            self.settings.longest_election() / 4
-        } else {
-            return Ok(());
-        };
-        self.after(wait, Event::Operate(Step::Flood(flood)));
+            self.operate_after(self.settings.longest_election() / 4, move |world| world.flood(flood));
+        }
         Ok(())
     }
 

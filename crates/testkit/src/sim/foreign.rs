@@ -5,30 +5,26 @@
 //! which `impostor` tests. No server can detect an old backup of its own directory. Therefore an operator must empty
 //! the directory and let the server join again.
 
-use atomix_protocol::{
-    ClusterId, Configuration, Entry, EntryId, EntryKind, HardState, Identity, Incarnation, Index, Term,
-    WriteBatch,
-};
-use atomix_protocol::{ClusterTime, ServerId};
+use atomix_protocol::{ClusterId, Configuration, HardState, Identity, Incarnation, WriteBatch};
 use atomix_storage::Storage;
-use atomix_storage_file::FileStorage;
 use bytes::Bytes;
 
-use super::checker::{Broken, Check, hold, id_of};
+use super::aged::no_op;
+use super::checker::{Check, hold, id_of};
 use super::coverage::Mark;
-use super::disk::{Image, SimDisk};
+use super::disk::Image;
 use super::faults::{Class, Target};
-use super::inject::Ending;
 use super::loss::Loss;
 use super::network::Node;
-use super::random::Random;
+use super::random::{Random, mix};
 use super::server::configuration;
+use super::server_faults::storage_failed;
 use super::settings::Time;
-use super::storage::file_options;
-use super::world::{Event, World};
+use super::storage::recover;
+use super::world::World;
 
 /// Kinds of frames for consensus.
-const CONSENSUS: std::ops::RangeInclusive<u8> = 16..=31;
+pub(super) const CONSENSUS: std::ops::RangeInclusive<u8> = 16..=31;
 
 /// State of a server with another cluster's directory.
 #[derive(Debug)]
@@ -50,14 +46,7 @@ impl World {
     }
 
     /// Starts a server with the directory of another cluster.
-    pub(super) fn exchange(
-        &mut self,
-        class: Class,
-        victim: Target,
-        lasts: Time,
-        down: Time,
-        random: &mut Random,
-    ) -> Check {
+    pub(super) fn exchange(&mut self, victim: Target, lasts: Time, down: Time, random: &mut Random) -> Check {
         let server = self.victim(victim);
         // It is always the same address. A server stops if most of its peers belong to another cluster.
         let members = self.checker.membership.latest().map_or(0, |latest| latest.members.len());
@@ -68,46 +57,43 @@ impl World {
         if looks || !place || !runs || !self.belongs(server) {
             return Ok(());
         }
-        self.coverage.fault(class);
-        self.crash(server, Loss::Process, false, random);
-        let own = std::mem::take(&mut *self.servers[server].disk.image.lock());
-        fill(&self.servers[server].disk, server, &self.settings, random)?;
-        self.servers[server].foreign = Some(Box::new(Foreign { own, stopped: false }));
-        self.after(down, Event::Boot(server));
-        self.end_later(lasts + self.settings.longest_election(), Ending::Exchange { server, down });
-        Ok(())
-    }
-
-    /// Gives a server its own directory back.
-    pub(super) fn give_back(&mut self, server: Node, down: Time) {
-        if self.servers[server].foreign.is_none() {
-            // The directory was emptied in the meantime.
-            return;
-        }
-        let n = self.next_ending;
-        self.crash(server, Loss::Process, false, &mut Random::of(super::random::mix(self.seed, n)));
-        if let Some(foreign) = self.servers[server].foreign.take() {
-            *self.servers[server].disk.image.lock() = foreign.own;
+        self.coverage.fault(Class::D16);
+        self.crash_for(down, server, Loss::Process, false, random);
+        let at = &mut self.servers[server];
+        at.foreign =
+            Some(Box::new(Foreign { own: std::mem::take(&mut *at.disk.image.lock()), stopped: false }));
+        let batch = foreign_data(server, self.settings.servers, random);
+        let opened = recover(&at.disk, self.settings.segment_bytes);
+        opened
+            .and_then(|(mut storage, _)| storage.write(&batch))
+            .map_err(|why| storage_failed(server, why))?;
+        let lasts = lasts + self.settings.longest_election();
+        self.end_after(lasts, Class::D16, server, move |world| {
+            // The server gets its own directory back, unless an operator has emptied the directory since.
+            let Some(foreign) = &mut world.servers[server].foreign else { return Ok(()) };
+            let own = std::mem::take(&mut foreign.own);
+            let mut random = Random::of(mix(world.seed, world.next_ending));
+            world.crash_for(down, server, Loss::Process, false, &mut random);
+            let at = &mut world.servers[server];
+            (at.foreign, *at.disk.image.lock()) = (None, own);
             // The disk may have room again.
-            self.servers[server].disk.limit(None);
-        }
-        self.after(down, Event::Boot(server));
+            at.disk.limit(None);
+            Ok(())
+        });
+        Ok(())
     }
 
     /// Starts a server with another cluster's directory. The checkers ignore its data.
     pub(super) fn boot_foreign(&mut self, server: Node) -> Check {
-        let stopped = self.servers[server].foreign.as_ref().is_none_or(|foreign| foreign.stopped);
-        if stopped || self.servers[server].process.is_some() {
+        let at = &mut self.servers[server];
+        if at.foreign.as_ref().is_none_or(|foreign| foreign.stopped) {
             return Ok(());
         }
-        let failed =
-            |error: String| Broken { name: "storage", detail: format!("foreign {}: {error}", id_of(server)) };
-        let opened = self.servers[server].open_disk(&self.settings);
-        let (threads, found, job) = opened.map_err(|error| failed(error.to_string()))?;
-        self.servers[server].disk.complete(job);
-        let (now, profile) = (self.now, self.profile);
-        let (at, settings) = (&mut self.servers[server], &self.settings);
-        at.start(now, profile, settings, threads, found).map_err(failed)?;
+        let (threads, found, job) =
+            at.open_disk(&self.settings).map_err(|why| storage_failed(server, why))?;
+        at.disk.complete(job);
+        let started = at.start(self.now, self.profile, &self.settings, threads, found);
+        started.map_err(|why| storage_failed(server, why))?;
         self.step(server)
     }
 
@@ -126,38 +112,22 @@ impl World {
         if let Some(foreign) = &mut self.servers[server].foreign {
             foreign.stopped = true;
         }
-        let n = self.next_ending;
-        self.crash(server, Loss::Process, false, &mut Random::of(super::random::mix(self.seed, n)));
+        self.crash(server, Loss::Process, false, &mut Random::of(mix(self.seed, self.next_ending)));
     }
 }
 
-/// Writes the directory of a server that had the same address in another cluster.
-fn fill(disk: &SimDisk, server: Node, settings: &super::settings::Settings, random: &mut Random) -> Check {
-    let mut configuration =
-        Configuration { cluster: ClusterId(random.token()), ..configuration(settings.servers) };
+/// Draws the data of a server that had the same address in another cluster.
+fn foreign_data(server: Node, servers: usize, random: &mut Random) -> WriteBatch {
+    let mut configuration = Configuration { cluster: ClusterId(random.token()), ..configuration(servers) };
     for member in &mut configuration.members {
         member.incarnation = Incarnation(random.token());
     }
-    let incarnation = configuration.member(ServerId(server as u64 + 1)).map(|member| member.incarnation);
-    let term = Term(random.range(1, 9));
-    let entry = Entry {
-        id: EntryId::new(term, Index(1)),
-        time: ClusterTime::ZERO,
-        kind: EntryKind::NoOp,
-        payload: Bytes::new(),
-    };
-    let batch = WriteBatch {
-        identity: incarnation.map(|incarnation| Identity { incarnation }),
+    let entry = no_op(random.range(1, 9), 1);
+    WriteBatch {
+        identity: Some(Identity { incarnation: configuration.members[server].incarnation }),
         configuration: Some(configuration),
-        hard_state: Some(HardState { term, voted_for: None }),
+        hard_state: Some(HardState { term: entry.id.term, voted_for: None }),
         entries: vec![entry],
         ..WriteBatch::default()
-    };
-    let filled = FileStorage::open(Box::new(disk.clone()), file_options(settings.segment_bytes)).and_then(
-        |mut storage| {
-            storage.recover(&mut |_| {})?;
-            storage.write(&batch)
-        },
-    );
-    filled.map_err(|error| Broken { name: "storage", detail: error.to_string() })
+    }
 }

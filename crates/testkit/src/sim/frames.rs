@@ -36,7 +36,7 @@ pub(super) struct Parcel {
 impl World {
     /// Whether the message arrives damaged. Then the message and its connection are lost.
     pub(super) fn is_damaged(&mut self, parcel: &Parcel) -> Result<bool, super::checker::Broken> {
-        if !self.may_damage() || damaged(&mut self.randoms.frames, &parcel.bytes).is_none() {
+        if self.may_damage(&parcel.bytes).is_none() {
             return Ok(false);
         }
         self.coverage.fault(Class::X2);
@@ -50,54 +50,32 @@ impl World {
         Ok(true)
     }
 
-    fn may_damage(&mut self) -> bool {
-        self.faults_on && self.swarm.has(Class::X2) && self.randoms.frames.chance(PROBABILITY)
+    /// Now and then, returns a damaged copy of the frame.
+    fn may_damage(&mut self, frame: &Bytes) -> Option<Bytes> {
+        let strikes = self.faults_on && self.swarm.has(Class::X2) && self.randoms.frames.chance(PROBABILITY);
+        if strikes { damaged(&mut self.randoms.frames, frame) } else { None }
     }
 
     /// Delivers a frame to a server or a client, perhaps damaged. The receiver must then close the connection.
-    pub(super) fn deliver(&mut self, node: Node, told: Told) -> Check {
+    pub(super) fn deliver(&mut self, node: Node, mut told: Told) -> Check {
         let mut broken = None;
-        let told = match told {
-            Told::Frame(link, frame) if self.may_damage() => {
-                match damaged(&mut self.randoms.frames, &frame) {
-                    Some(damaged) => {
-                        broken = Some(link);
-                        self.trace
-                            .change(self.now, || format!("damaged on its way to node {node}, link {link}"));
-                        Told::Frame(link, damaged)
-                    }
-                    None => Told::Frame(link, frame),
-                }
-            }
-            other => other,
+        if let Told::Frame(link, frame) = &mut told
+            && let Some(damaged) = self.may_damage(frame)
+        {
+            self.trace.change(self.now, || format!("damaged on its way to node {node}, link {link}"));
+            (broken, *frame) = (Some(*link), damaged);
+        }
+        let is_handled = match node.checked_sub(self.servers.len()) {
+            _ if node == self.console_node() => return self.tell_console(told),
+            _ if node == self.impostor_node() => return self.tell_impostor(told),
+            Some(client) => self.tell_client(client, told).map(|()| self.clients[client].paused == 0)?,
+            None => self.tell_server(node, told).map(|()| self.servers[node].inbox.is_empty())?,
         };
-        if node == self.console_node() {
-            return self.tell_console(told);
-        }
-        if node > self.console_node() {
-            return self.tell_impostor(told);
-        }
-        if node >= self.servers.len() {
-            let client = node - self.servers.len();
-            self.tell_client(client, told)?;
-            if let Some(link) = broken.filter(|_| self.clients[client].paused == 0) {
-                self.expect_given_up(node, link)?;
-            }
-            return Ok(());
-        }
-        self.tell_server(node, told)?;
-        match broken.filter(|_| self.servers[node].inbox.is_empty()) {
-            Some(link) => self.expect_given_up(node, link),
-            None => Ok(()),
-        }
-    }
-
-    fn expect_given_up(&mut self, node: Node, link: atomix_protocol::LinkId) -> Check {
+        let Some(link) = broken.filter(|_| is_handled) else { return Ok(()) };
         self.coverage.fault(Class::X2);
         self.coverage.mark(Mark::DamageRefused, 1);
-        hold("X2", self.network.other_end(node, link).is_none(), || {
-            format!("node {node} was sent a damaged frame on link {link}, and goes on with it")
-        })
+        let closed = self.network.other_end(node, link).is_none();
+        hold("X2", closed, || format!("node {node} got a damaged frame on link {link}, and goes on with it"))
     }
 }
 
@@ -114,9 +92,7 @@ fn damaged(random: &mut Random, bytes: &Bytes) -> Option<Bytes> {
         _ => {
             // With a wrong bit in the header.
             let at = random.below((bytes.len() as u64).min(24)) as usize;
-            if let Some(byte) = damaged.get_mut(at) {
-                *byte ^= 1 << random.below(8);
-            }
+            damaged[at] ^= 1 << random.below(8);
         }
     }
     let damaged = damaged.freeze();

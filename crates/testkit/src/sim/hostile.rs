@@ -18,7 +18,7 @@ use super::checker::Check;
 use super::faults::Class;
 use super::network::Node;
 use super::random::Random;
-use super::server::Input;
+use super::server::{Input, Server};
 use super::settings::MILLISECOND;
 use super::world::{Event, World};
 
@@ -30,24 +30,9 @@ const NOBODY: ServerId = ServerId(1 << 40);
 /// Numbers that may overflow, or that a reader must not trust.
 const ABSURD: [u64; 6] = [0, 1, 1 << 32, (1 << 63) - 1, u64::MAX - 1, u64::MAX];
 
-/// State of the server that gets the messages.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Mark {
-    pub(super) term: Term,
-    pub(super) last: EntryId,
-    pub(super) snapshot: Index,
-}
-
-impl Mark {
-    pub(super) fn of(raft: &Raft) -> Mark {
-        Mark { term: raft.term(), last: raft.last(), snapshot: raft.snapshot_index() }
-    }
-}
-
 impl World {
     pub(super) fn start_hostile(&mut self) {
-        let full = self.profile == Profile::Full;
-        if self.swarm.has(Class::X3) || full && (self.swarm.has(Class::O2) || self.swarm.has(Class::N12)) {
+        if [Class::X3, Class::O2, Class::N12].into_iter().any(|class| self.swarm.has(class)) {
             self.after(MEAN, Event::Hostile);
         }
     }
@@ -59,36 +44,40 @@ impl World {
         }
         let wait = self.randoms.hostile.exponential(MEAN) + MILLISECOND;
         self.after(wait, Event::Hostile);
-        match self.profile {
-            Profile::Core => self.speak_to_bare(),
-            Profile::Full => self.send_impostor(),
+        if self.profile == Profile::Core {
+            return self.speak_to_bare();
         }
+        self.send_impostor();
+        Ok(())
     }
 
-    /// Stopped members with their last ids.
-    pub(super) fn absent(&self) -> Vec<(Node, ServerId)> {
+    /// The servers that meet a condition.
+    pub(super) fn servers_that(&self, condition: impl Fn(&Server) -> bool) -> Vec<Node> {
+        (0..self.servers.len()).filter(|node| condition(&self.servers[*node])).collect()
+    }
+
+    /// Draws the last id of a stopped member.
+    pub(super) fn draw_absent(&mut self) -> Option<ServerId> {
         let down =
-            |server: &&super::server::Server| server.process.is_none() && self.is_member(server.number);
-        let ids = self.servers.iter().filter(down).filter_map(|server| Some((server.number, server.id?)));
-        ids.collect()
+            self.servers_that(|at| at.process.is_none() && at.id.is_some() && self.is_member(at.number));
+        self.servers[self.randoms.hostile.pick(&down)?].id
     }
 
     fn speak_to_bare(&mut self) -> Check {
-        let absent = self.absent();
-        let Some((_, from)) = self.randoms.hostile.pick(&absent) else { return Ok(()) };
-        let up: Vec<Node> = self.servers.iter().filter(|s| s.is_running()).map(|s| s.number).collect();
-        let Some(to) = self.randoms.hostile.pick(&up) else { return Ok(()) };
+        let Some(absent) = self.draw_absent() else { return Ok(()) };
+        let Some(to) = self.randoms.hostile.pick(&self.servers_that(Server::is_running)) else {
+            return Ok(());
+        };
         for _ in 0..self.randoms.hostile.range(1, 8) {
             let Some(raft) = self.servers[to].raft() else { return Ok(()) };
-            let (mark, own) = (Mark::of(raft), raft.server());
             let from = match self.randoms.hostile.below(8) {
-                0 => own,
+                0 => raft.server(),
                 1 => NOBODY,
-                _ => from,
+                _ => absent,
             };
-            let message = absurd(&mut self.randoms.hostile, mark);
+            let message = absurd(&mut self.randoms.hostile, raft);
             self.coverage.fault(Class::X3);
-            self.trace.change(self.now, || format!("somebody says as {from} to server {own}: {message:?}"));
+            self.trace.change(self.now, || format!("impostor as {from} to {}: {message:?}", raft.server()));
             self.give(to, Input::Raft(RaftInput::Received { from, message }))?;
         }
         Ok(())
@@ -96,21 +85,31 @@ impl World {
 }
 
 /// Draws an invalid message.
-pub(super) fn absurd(r: &mut Random, mark: Mark) -> PeerMessage {
+pub(super) fn absurd(r: &mut Random, receiver: &Raft) -> PeerMessage {
+    let (current, last) = (receiver.term(), receiver.last());
     let number = r.pick(&ABSURD).unwrap_or(0);
     let other = r.pick(&ABSURD).unwrap_or(0);
     // The term is either past, or too high to be accepted.
-    let past = Term(mark.term.0.saturating_sub(1 + r.below(3)));
-    let future =
-        Term(r.pick(&[u64::MAX, u64::MAX - 1, 1 << 63, mark.term.0 + (1 << 33)]).unwrap_or(u64::MAX));
+    let past = Term(current.0.saturating_sub(1 + r.below(3)));
+    let future = Term(r.pick(&[u64::MAX, u64::MAX - 1, 1 << 63, current.0 + (1 << 33)]).unwrap_or(u64::MAX));
     let term = if r.chance(0.5) { past } else { future };
     let any = EntryId::new(Term(number), Index(other));
     let time = ClusterTime(number);
+    let either_term = |r: &mut Random| if r.chance(0.5) { current } else { term };
+    let append_reply = |term, round, outcome| {
+        let reply = AppendEntriesReply { term, round: Round(round), room: true, abstains: false, outcome };
+        PeerMessage::AppendEntriesReply(reply)
+    };
+    // No log can reach this index before the message arrives, so the leader must ignore its acknowledgement.
+    let unreachable = Index(last.index.0.saturating_add(1 << 32).max(number));
+    let hint = EntryId::new(Term(other), Index(number));
+    let refusals = [AppendOutcome::Mismatch { prev: any, hint }, AppendOutcome::StaleTerm];
+    let configuration = Configuration::default();
     match r.below(12) {
-        0 => PeerMessage::PreVote(PreVote { term: if r.chance(0.5) { mark.term } else { term }, last: any }),
+        0 => PeerMessage::PreVote(PreVote { term: either_term(r), last: any }),
         1 => PeerMessage::PreVoteReply(PreVoteReply {
             asked: Term(number),
-            granted: number != mark.term.0 + 1,
+            granted: number != current.0 + 1,
             current: term,
             sticky: r.chance(0.5),
         }),
@@ -126,60 +125,27 @@ pub(super) fn absurd(r: &mut Random, mark: Mark) -> PeerMessage {
             round: Round(other),
             entries: entries(r, any),
         }),
-        // No log can reach this index before the message arrives, so the leader must ignore the acknowledgement.
-        5 => PeerMessage::AppendEntriesReply(AppendEntriesReply {
-            term: mark.term,
-            round: Round(u64::MAX),
-            room: true,
-            abstains: false,
-            outcome: AppendOutcome::Durable(Index(mark.last.index.0.saturating_add(1 << 32).max(number))),
-        }),
-        6 => PeerMessage::AppendEntriesReply(AppendEntriesReply {
-            term: if r.chance(0.5) { mark.term } else { term },
-            round: Round(u64::MAX),
-            room: true,
-            abstains: false,
-            outcome: match r.below(2) {
-                0 => AppendOutcome::Mismatch { prev: any, hint: EntryId::new(Term(other), Index(number)) },
-                _ => AppendOutcome::StaleTerm,
-            },
-        }),
-        7 => absurd_chunk(term, any, r.chance(0.5)),
+        5 => append_reply(current, u64::MAX, AppendOutcome::Durable(unreachable)),
+        6 => append_reply(either_term(r), u64::MAX, refusals[r.below(2) as usize].clone()),
+        // A chunk after the end of any snapshot.
+        7 => {
+            let meta = SnapshotMeta { last: any, time, configuration, size: other, checksum: 0 };
+            let (offset, data, done, round) = (number, Bytes::from("absurd"), r.chance(0.5), Round(other));
+            PeerMessage::InstallSnapshot(InstallSnapshot { term, meta, offset, data, done, time, round })
+        }
         8 => PeerMessage::InstallSnapshotReply(InstallSnapshotReply {
-            term: if r.chance(0.5) { mark.term } else { term },
+            term: either_term(r),
             round: Round(u64::MAX),
-            last: if r.chance(0.5) { any } else { EntryId::new(mark.last.term, mark.snapshot) },
+            last: if r.chance(0.5) { any } else { EntryId::new(last.term, receiver.snapshot_index()) },
             outcome: match r.below(2) {
                 0 => InstallOutcome::Next(number.max(1 << 32)),
                 _ => InstallOutcome::StaleTerm,
             },
         }),
         9 => PeerMessage::TimeoutNow(TimeoutNow { term, round: Round(number) }),
-        10 => PeerMessage::Configure(Configure { term, configuration: Configuration::default() }),
-        _ => PeerMessage::AppendEntriesReply(AppendEntriesReply {
-            term,
-            round: Round(number),
-            room: true,
-            abstains: false,
-            outcome: AppendOutcome::Durable(Index(other)),
-        }),
+        10 => PeerMessage::Configure(Configure { term, configuration }),
+        _ => append_reply(term, number, AppendOutcome::Durable(Index(other))),
     }
-}
-
-/// A chunk after the end of any snapshot.
-fn absurd_chunk(term: Term, last: EntryId, done: bool) -> PeerMessage {
-    let (size, offset) = (last.index.0, last.term.0);
-    let time = ClusterTime(offset);
-    let configuration = Configuration::default();
-    PeerMessage::InstallSnapshot(InstallSnapshot {
-        term,
-        meta: SnapshotMeta { last, time, configuration, size, checksum: 0 },
-        offset,
-        data: Bytes::from_static(b"absurd"),
-        done,
-        time,
-        round: Round(size),
-    })
 }
 
 /// Draws entries that can't follow each other, or that have extreme indexes.

@@ -8,29 +8,29 @@ use atomix_protocol::client::{
     Attach, ClientRequest, Consistency, KeepAlive, Manage, ManageAction, QueryHeader,
 };
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{FEATURE_LEVEL, Hello, MAGIC, RefusalReason, Role, VERSIONS};
+use atomix_protocol::handshake::{Hello, RefusalReason, Role};
 use atomix_protocol::{
-    BootNonce, ClusterId, GroupId, Index, LinkId, Member, Sequence, ServerId, SessionId, SessionKey,
+    BootNonce, ClusterId, GroupId, Index, LinkId, Sequence, ServerId, SessionId, SessionKey,
 };
 use bytes::Bytes;
 
 use super::checker::{Check, hold};
-use super::coverage::Mark as Met;
+use super::coverage::Mark;
 use super::faults::Class;
-use super::hostile::{Mark, absurd};
+use super::foreign::CONSENSUS;
+use super::hostile::absurd;
 use super::network::{Node, Told};
 use super::random::Random;
 use super::rivals::Rival;
+use super::server::Server;
 use super::world::World;
 
-/// Kinds of frames for consensus.
-const CONSENSUS: std::ops::RangeInclusive<u8> = 16..=31;
 /// Limit of frames for each connection.
 const WORDS: u64 = 8;
 
 /// The false identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Guise {
+pub(super) enum Guise {
     /// A stopped member.
     Absent,
     /// A running member.
@@ -45,32 +45,28 @@ enum Guise {
 #[derive(Debug, Default)]
 pub(super) struct Impostor {
     links: u64,
-    at: Option<Visit>,
+    pub(super) at: Option<Visit>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Visit {
-    link: LinkId,
-    guise: Guise,
-    hello: Option<ServerId>,
-    server: Node,
+pub(super) struct Visit {
+    pub(super) link: LinkId,
+    pub(super) server: Node,
+    pub(super) guise: Guise,
+    /// The id that the impostor claims.
+    pub(super) id: Option<ServerId>,
     /// Whether a server has dialled this node instead of a member.
-    called: bool,
+    pub(super) called: bool,
     /// The real member, while that one is reachable.
-    rival: Option<Rival>,
+    pub(super) rival: Option<Rival>,
 }
 
-impl Impostor {
-    /// Returns the connection to a server as a running member that is reachable.
-    pub(super) fn rival_at(&self, server: Node) -> Option<(LinkId, Rival)> {
-        let visit = self.at.filter(|visit| visit.server == server)?;
-        visit.rival.map(|rival| (visit.link, rival))
-    }
-
-    /// The real member was not reachable for a while.
-    pub(super) fn forget_rival(&mut self) {
-        if let Some(visit) = &mut self.at {
-            visit.rival = None;
+impl Guise {
+    fn class(self) -> Class {
+        match self {
+            Guise::Absent | Guise::Client => Class::X3,
+            Guise::Double => Class::O2,
+            Guise::Foreign => Class::N12,
         }
     }
 }
@@ -88,63 +84,38 @@ impl World {
 
     /// Ends all connections of this node.
     pub(super) fn end_impostor(&mut self) {
-        let node = self.impostor_node();
         self.impostor.at = None;
-        self.network.gone(self.now, node, false);
+        self.network.gone(self.now, self.impostor_node(), false);
         self.settle_network();
     }
 
-    /// Connects to a server with a false identity.
-    pub(super) fn send_impostor(&mut self) -> Check {
+    /// Connects to a server with a false identity. Returns `None` if there is no server or no such identity.
+    pub(super) fn send_impostor(&mut self) -> Option<()> {
         self.leave();
-        let up: Vec<Node> = self.servers.iter().filter(|s| s.is_running()).map(|s| s.number).collect();
-        let Some(server) = self.randoms.hostile.pick(&up) else { return Ok(()) };
-        let mut guises = Vec::new();
-        for (class, guise) in [
-            (Class::X3, Guise::Absent),
-            (Class::X3, Guise::Client),
-            (Class::O2, Guise::Double),
-            (Class::N12, Guise::Foreign),
-        ] {
-            guises.extend(self.swarm.has(class).then_some(guise));
-        }
-        let Some(guise) = self.randoms.hostile.pick(&guises) else { return Ok(()) };
+        let server = self.randoms.hostile.pick(&self.servers_that(Server::is_running))?;
+        let others = self.servers_that(|other| other.is_running() && other.number != server);
+        let mut guises = vec![Guise::Absent, Guise::Client, Guise::Double, Guise::Foreign];
+        guises.retain(|guise| self.swarm.has(guise.class()));
+        let guise = self.randoms.hostile.pick(&guises)?;
         let id = match guise {
             Guise::Client => None,
-            Guise::Absent => {
-                let absent: Vec<ServerId> = self.absent().into_iter().map(|(_, id)| id).collect();
-                match self.randoms.hostile.pick(&absent) {
-                    Some(id) => Some(id),
-                    None => return Ok(()),
-                }
-            }
-            Guise::Double | Guise::Foreign => {
-                let other = up.iter().copied().filter(|other| *other != server).collect::<Vec<_>>();
-                match self.randoms.hostile.pick(&other).and_then(|other| self.servers[other].id) {
-                    Some(id) => Some(id),
-                    None => return Ok(()),
-                }
-            }
+            Guise::Absent => Some(self.draw_absent()?),
+            Guise::Double | Guise::Foreign => Some(self.servers[self.randoms.hostile.pick(&others)?].id?),
         };
         self.impostor.links += 1;
         let link = LinkId(self.impostor.links);
-        self.impostor.at = Some(Visit { link, guise, hello: id, server, called: false, rival: None });
+        self.impostor.at = Some(Visit { link, guise, id, server, called: false, rival: None });
         self.network.dial(self.now, self.impostor_node(), link, server);
         self.settle_network();
-        Ok(())
+        Some(())
     }
 
     /// Whether a dial to a stopped member reaches this node instead.
     pub(super) fn is_deceived(&mut self, to: Node) -> bool {
         // It is always the same address. A server stops if most of its peers belong to another cluster.
-        let place = self.settings.servers - 1;
-        self.faults_on
-            && self.swarm.has(Class::N12)
-            && self.settings.servers > 2
-            && to == place
-            && self.servers[to].process.is_none()
-            && self.impostor.at.is_none()
-            && self.randoms.hostile.chance(0.3)
+        let is_place = self.settings.servers > 2 && to == self.settings.servers - 1;
+        let is_free = is_place && self.servers[to].process.is_none() && self.impostor.at.is_none();
+        self.faults_on && self.swarm.has(Class::N12) && is_free && self.randoms.hostile.chance(0.3)
     }
 
     /// The node that answers the dial.
@@ -153,90 +124,66 @@ impl World {
     }
 
     pub(super) fn tell_impostor(&mut self, told: Told) -> Check {
-        match told {
-            Told::Accepted(connection) => {
+        match (told, self.impostor.at) {
+            (Told::Accepted(connection), _) => {
                 self.leave();
                 self.impostor.links += 1;
                 let link = LinkId(self.impostor.links);
                 self.network.accepted(connection, link);
                 let server = self.network.other_end(self.impostor_node(), link).unwrap_or(0);
-                let id = self.servers.get(self.settings.servers - 1).and_then(|server| server.id);
-                let guise = Guise::Foreign;
-                self.impostor.at = Some(Visit { link, guise, hello: id, server, called: true, rival: None });
-                Ok(())
+                let (guise, id) = (Guise::Foreign, self.servers[self.settings.servers - 1].id);
+                self.impostor.at = Some(Visit { link, guise, id, server, called: true, rival: None });
             }
-            Told::Dialed(link) => {
-                self.greet(link);
-                Ok(())
-            }
-            Told::Closed(link) => {
-                if self.impostor.at.is_some_and(|visit| visit.link == link) {
-                    self.impostor.at = None;
-                }
-                Ok(())
-            }
-            Told::Frame(link, frame) => self.hear(link, &frame),
+            (Told::Dialed(link), Some(visit)) if link == visit.link => self.greet(visit),
+            (Told::Closed(link), Some(visit)) if link == visit.link => self.impostor.at = None,
+            (Told::Frame(link, frame), Some(visit)) if link == visit.link => self.hear(visit, &frame)?,
+            _ => {}
         }
+        Ok(())
     }
 
-    fn greet(&mut self, link: LinkId) {
-        let Some(visit) = self.impostor.at.filter(|visit| visit.link == link) else { return };
-        let nonce = BootNonce(self.randoms.hostile.next());
-        let member = visit.hello.and_then(|id| self.checker.membership.latest()?.member(id).cloned());
-        let hello = match (visit.guise, member) {
-            (Guise::Client, _) => Hello::of_client(None, nonce),
-            (guise, Some(member)) => {
-                let own = self.checker.membership.latest().map(|c| c.cluster).unwrap_or_default();
-                let cluster = if guise == Guise::Foreign { ClusterId(own.0 ^ 1) } else { own };
-                as_member(&member, cluster, nonce)
-            }
-            (_, None) => return self.leave(),
-        };
-        let class = match visit.guise {
-            Guise::Absent | Guise::Client => Class::X3,
-            Guise::Double => Class::O2,
-            Guise::Foreign => Class::N12,
-        };
-        self.coverage.fault(class);
-        let rival = visit.hello.filter(|_| visit.guise == Guise::Double);
-        let rival = rival.and_then(|id| self.rival_of(visit.server, id));
-        self.impostor.at = Some(Visit { rival, ..visit });
-        let node = self.impostor_node();
-        self.send_frame(node, link, Frame::Hello(hello).encode(GroupId::DEFAULT));
+    fn greet(&mut self, visit: Visit) {
+        let mut hello = Hello::of_client(None, BootNonce(self.randoms.hostile.next()));
+        if visit.guise != Guise::Client {
+            let Some(latest) = self.checker.membership.latest() else { return self.leave() };
+            let Some(member) = visit.id.and_then(|id| latest.member(id)) else { return self.leave() };
+            let cluster = Some(ClusterId(latest.cluster.0 ^ u128::from(visit.guise == Guise::Foreign)));
+            let incarnation = member.incarnation;
+            hello = Hello { role: Role::Peer, cluster, server: visit.id, incarnation, ..hello };
+        }
+        self.coverage.fault(visit.guise.class());
+        let double = visit.id.filter(|_| visit.guise == Guise::Double);
+        self.impostor.at =
+            Some(Visit { rival: double.and_then(|id| self.rival_of(visit.server, id)), ..visit });
+        self.send_frame(self.impostor_node(), visit.link, Frame::Hello(hello).encode(GroupId::DEFAULT));
         self.settle_network();
     }
 
-    fn hear(&mut self, link: LinkId, frame: &Bytes) -> Check {
-        let Some(visit) = self.impostor.at.filter(|visit| visit.link == link) else { return Ok(()) };
-        let foreign = visit.guise == Guise::Foreign;
+    fn hear(&mut self, visit: Visit, frame: &Bytes) -> Check {
+        let (same_cluster, server) = (visit.guise != Guise::Foreign, visit.server + 1);
         // Damaged frames don't count.
-        let consensus =
-            frame.first().is_some_and(|kind| CONSENSUS.contains(kind)) && Frame::decode(frame).is_ok();
-        hold("I14", !(foreign && consensus), || {
-            format!("server {} speaks of consensus to a server of another cluster", visit.server + 1)
+        let allowed = same_cluster || Frame::decode(frame).is_err() || !CONSENSUS.contains(&frame[0]);
+        hold("I14", allowed, || {
+            format!("server {server} speaks of consensus to a server of another cluster")
         })?;
         match Frame::decode(frame) {
             Ok(Frame::Hello(_)) if visit.called => {
                 // The server has dialled and speaks first.
-                self.greet(link);
+                self.greet(visit);
                 self.say_absurd(visit);
             }
             Ok(Frame::Hello(answer)) => {
                 // A server without a cluster accepts any peer, but only to form a cluster. By now it may belong to
                 // one.
-                hold("I14", !foreign || answer.cluster.is_none(), || {
-                    format!("server {} lets in a server of another cluster", visit.server + 1)
-                })?;
+                let allowed = same_cluster || answer.cluster.is_none();
+                hold("I14", allowed, || format!("server {server} lets in a server of another cluster"))?;
                 self.say_absurd(visit);
             }
             Ok(Frame::Refusal(refusal)) => {
-                let met = match refusal.reason {
-                    RefusalReason::ForeignCluster => Some(Met::ForeignRefused),
-                    RefusalReason::DuplicateIdentity => Some(Met::DuplicateRefused),
-                    _ => None,
-                };
-                if let Some(met) = met {
-                    self.coverage.mark(met, 1);
+                match refusal.reason {
+                    RefusalReason::ForeignCluster => self.coverage.mark(Mark::ForeignRefused, 1),
+                    RefusalReason::DuplicateIdentity => self.coverage.mark(Mark::DuplicateRefused, 1),
+                    _ => {}
                 }
                 self.leave();
             }
@@ -247,33 +194,18 @@ impl World {
     }
 
     fn say_absurd(&mut self, visit: Visit) {
-        let node = self.impostor_node();
         // A running member would be responsible for these messages.
         if visit.guise == Guise::Double {
             return self.leave();
         }
         for _ in 0..self.randoms.hostile.range(1, WORDS) {
-            let frame = match (visit.guise, self.servers[visit.server].raft().map(Mark::of)) {
+            let frame = match (visit.guise, self.servers[visit.server].raft()) {
                 (Guise::Client, _) => Frame::Request(nonsense(&mut self.randoms.hostile)),
-                (_, Some(mark)) => Frame::Peer(absurd(&mut self.randoms.hostile, mark)),
+                (_, Some(raft)) => Frame::Peer(absurd(&mut self.randoms.hostile, raft)),
                 _ => break,
             };
-            self.send_frame(node, visit.link, frame.encode(GroupId::DEFAULT));
+            self.send_frame(self.impostor_node(), visit.link, frame.encode(GroupId::DEFAULT));
         }
-    }
-}
-
-fn as_member(member: &Member, cluster: ClusterId, boot_nonce: BootNonce) -> Hello {
-    Hello {
-        magic: MAGIC,
-        versions: VERSIONS,
-        role: Role::Peer,
-        cluster: Some(cluster),
-        group: GroupId::DEFAULT,
-        server: Some(member.id),
-        incarnation: member.incarnation,
-        boot_nonce,
-        feature_level: FEATURE_LEVEL,
     }
 }
 
@@ -281,38 +213,28 @@ fn as_member(member: &Member, cluster: ClusterId, boot_nonce: BootNonce) -> Hell
 fn nonsense(r: &mut Random) -> ClientRequest {
     let number = r.pick(&[0, 1, 1 << 32, u64::MAX - 1, u64::MAX]).unwrap_or(0);
     let (session, key) = (SessionId(number), SessionKey(r.token()));
+    let (index, sequence, server) = (Index(number), Sequence(number), ServerId(number));
+    let manage = |action| ClientRequest::Manage(Manage { ticket: number, action });
     match r.below(8) {
         0 => ClientRequest::Command(Bytes::from_static(b"\xFF\xFF\xFF\xFF\xFF")),
-        1 => ClientRequest::Attach(Attach {
-            session,
-            key,
-            last_event: Index(number),
-            read_only: r.chance(0.5),
-        }),
+        1 => ClientRequest::Attach(Attach { session, key, last_event: index, read_only: r.chance(0.5) }),
         2 => {
-            let header = QueryHeader {
-                ticket: number,
-                consistency: Consistency::Linearizable,
-                after_index: Index(number),
-                after_sequence: Sequence(number),
-            };
+            let (ticket, consistency) = (number, Consistency::Linearizable);
+            let header = QueryHeader { ticket, consistency, after_index: index, after_sequence: sequence };
             ClientRequest::Query(header, Bytes::from_static(b"\xFF"))
         }
         3 => ClientRequest::KeepAlive(KeepAlive {
             contact: number,
-            acknowledged_event: Index(number),
-            lowest_unanswered: Sequence(number),
+            acknowledged_event: index,
+            lowest_unanswered: sequence,
         }),
-        4 => ClientRequest::Acknowledge { event: Index(number) },
+        4 => ClientRequest::Acknowledge { event: index },
         5 => ClientRequest::Close,
-        6 => {
-            let change =
-                Change { expected: Index(number), remove: vec![ServerId(number)], ..Change::default() };
-            ClientRequest::Manage(Manage { ticket: number, action: ManageAction::Change(change) })
-        }
-        _ => ClientRequest::Manage(Manage {
-            ticket: number,
-            action: ManageAction::Transfer(Some(ServerId(number))),
-        }),
+        6 => manage(ManageAction::Change(Change {
+            expected: index,
+            remove: vec![server],
+            ..Change::default()
+        })),
+        _ => manage(ManageAction::Transfer(Some(server))),
     }
 }

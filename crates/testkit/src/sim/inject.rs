@@ -1,69 +1,28 @@
 //! Begins and ends faults.
 
-use super::Profile;
 use super::checker::Check;
 use super::client::Client;
-use super::faults::{Class, Fault, Planned, Target};
+use super::faults::{Class, ClientFault, DiskFault, Fault, Planned, Shape, Target};
 use super::loss::Loss;
 use super::network::Node;
 use super::random::{Component, Random};
 use super::server::Armed;
 use super::settings::Time;
-use super::storage::Moment;
+use super::storage::{LANES, Moment};
 use super::world::{Event, World};
 
 /// What happens when a fault ends.
-#[derive(Clone, Debug)]
 pub(super) enum Ending {
+    /// These links work again.
     Cut(Vec<(Node, Node)>),
-    /// The partition moves to another server.
-    Move {
-        victim: Node,
-        lasts: Time,
-        seed: u64,
-    },
-    /// The current leader is paused.
-    Sleep {
-        lasts: Time,
-        seed: u64,
-    },
-    Pause {
-        server: Node,
-        machine: bool,
-    },
-    Disk {
-        server: Node,
-        hung: bool,
-    },
-    PauseClient(usize),
-    Slow {
-        class: Class,
-        server: Node,
-    },
-    /// A storage thread works at normal speed again.
-    Lane {
-        server: Node,
-        lane: usize,
-    },
-    /// A server can open files again.
-    Shortage {
-        server: Node,
-    },
-    /// The disk has room again.
-    Fill {
-        server: Node,
-    },
-    /// A server gets its own directory back.
-    Exchange {
-        server: Node,
-        down: Time,
-    },
-    /// The current leader is lost.
-    Depose {
-        class: Class,
-        seed: u64,
-    },
+    /// The function ends a fault of this class and node, or begins its next part.
+    Call(Class, Node, Box<dyn Later>),
 }
+
+/// Work that is scheduled for later.
+pub(super) trait Later: FnOnce(&mut World) -> Check + 'static {}
+
+impl<F: FnOnce(&mut World) -> Check + 'static> Later for F {}
 
 impl World {
     /// Schedules the first fault of each source.
@@ -74,7 +33,7 @@ impl World {
     }
 
     fn schedule_fault(&mut self, source: usize) {
-        let next = self.sources[source].next(&self.settings);
+        let next = self.sources[source](&self.settings);
         if let Some(fault) = &next {
             self.schedule(fault.at, Event::Fault(source));
         }
@@ -85,131 +44,160 @@ impl World {
         let Some(planned) = self.next_faults[source].take().filter(|_| self.faults_on) else { return Ok(()) };
         self.schedule_fault(source);
         let Planned { class, fault, seed, .. } = planned.clone();
-        self.trace.change(self.now, || format!("{}: {}", class.row(), fault.say()));
+        self.trace.change(self.now, || format!("{class:?}: {fault:?}"));
         self.struck.push(planned);
         self.strike(class, fault, &mut Random::of(seed))
     }
 
     pub(super) fn victim(&self, target: Target) -> Node {
-        let (Target::Server(server) | Target::Leader(server)) = target;
         // The plan may be for more servers.
-        let server = server % self.servers.len();
         match target {
-            Target::Server(_) => server,
-            Target::Leader(_) => self.leader().unwrap_or(server),
+            Target::Server(server) => server % self.servers.len(),
+            Target::Leader(otherwise) => self.leader().unwrap_or(otherwise % self.servers.len()),
         }
     }
 
     pub(super) fn strike(&mut self, class: Class, fault: Fault, random: &mut Random) -> Check {
         match fault {
             Fault::Cut { shape, victim, with_clients, lasts } => {
-                self.cut(class, shape, victim, with_clients, lasts, random);
+                let victim = self.victim(victim);
+                let pairs = self.partition(shape, victim, with_clients, random);
+                if !pairs.is_empty() {
+                    if shape == Shape::Moving {
+                        self.move_cut_later(victim, &pairs, lasts, random);
+                    }
+                    self.block(class, pairs, lasts, random);
+                }
             }
-            Fault::Clog { victim, lasts } => self.clog(victim, lasts, random),
-            Fault::Reset { victim, half_open } => self.reset(victim, half_open, random),
-            Fault::Crash { victim, loss, silent, armed, down } => {
+            Fault::Clog { victim, lasts } => self.clog(self.victim(victim), lasts, random),
+            Fault::Reset { victim, half_open } => self.reset(self.victim(victim), half_open, random),
+            Fault::Slow { victim, extra, lasts } => {
                 let server = self.victim(victim);
-                if self.servers[server].process.is_none() {
-                    return Ok(());
-                }
-                if armed {
-                    let (moment, seed) = (Moment::Write, random.next());
-                    self.servers[server].armed = Some(Armed { class, moment, loss, silent, down, seed });
-                    return Ok(());
-                }
+                self.network.slow(server, Some(extra));
+                self.end_after(lasts, class, server, move |world| {
+                    world.network.slow(server, None);
+                    Ok(())
+                });
+            }
+            Fault::Crash { victim, .. } if self.servers[self.victim(victim)].process.is_none() => {}
+            Fault::Crash { victim, loss, silent, armed: true, down } => {
+                let (server, moment, seed) = (self.victim(victim), Moment::Write, random.next());
+                self.servers[server].armed = Some(Armed { class, moment, loss, silent, down, seed });
+            }
+            Fault::Crash { victim, loss, silent, armed: false, down } => {
                 self.coverage.fault(class);
-                self.crash(server, loss, silent, random);
-                self.after(down, Event::Boot(server));
+                self.crash_for(down, self.victim(victim), loss, silent, random);
             }
             Fault::CrashAll { loss, down, stagger } => {
                 let up = self.servers.iter().any(|server| server.process.is_some());
                 self.coverage.faults_of(class, u64::from(up));
                 for server in 0..self.servers.len() {
                     self.crash(server, loss, loss == Loss::Power, random);
-                    let wait = down + random.below(stagger + 1);
-                    self.after(wait, Event::Boot(server));
+                    self.after(down + random.below(stagger + 1), Event::Boot(server));
                 }
             }
-            Fault::Pause { victim, machine, lasts } => {
-                let server = self.victim(victim);
-                // A stopped server starts paused. That does not count as a fault.
-                self.coverage.faults_of(class, u64::from(self.servers[server].is_running()));
-                self.servers[server].paused += 1;
-                let asleep = self.servers[server].clock.read(self.now);
-                self.servers[server].asleep.get_or_insert(asleep);
-                self.servers[server].hung += u32::from(machine);
-                self.end_later(lasts, Ending::Pause { server, machine });
-            }
-            Fault::Disk { victim, slower, lasts } => {
-                let server = self.victim(victim);
-                self.coverage.faults_of(class, u64::from(self.servers[server].process.is_some()));
-                match slower {
-                    Some(slower) => self.servers[server].slower = slower,
-                    None => self.servers[server].hung += 1,
-                }
-                self.end_later(lasts, Ending::Disk { server, hung: slower.is_none() });
-            }
+            Fault::Pause { victim, machine, lasts } => self.pause(class, self.victim(victim), machine, lasts),
             Fault::Drift { victim, rate } => {
                 let server = self.victim(victim);
                 self.coverage.fault(class);
                 self.servers[server].clock.drift(self.now, rate);
                 self.set_server_timer(server);
             }
-            Fault::Wipe { victim, down } => self.wipe(victim, down, random),
-            Fault::CutClient { .. }
-            | Fault::KillClient { .. }
-            | Fault::PauseClient { .. }
-            | Fault::NearExpiry { .. } => self.strike_client(class, fault, random),
-            Fault::Rot { .. }
-            | Fault::Amnesia { .. }
-            | Fault::Lose { .. }
-            | Fault::Astray { .. }
-            | Fault::Fill { .. } => self.strike_disk(class, fault, random),
-            Fault::Exchange { victim, lasts, down } => {
-                return self.exchange(class, victim, lasts, down, random);
+            Fault::Wipe { victim, down } => self.wipe(self.victim(victim), down, random),
+            Fault::Exchange { victim, lasts, down } => self.exchange(victim, lasts, down, random)?,
+            Fault::Restart { victim, how, down } => self.restart(class, victim, how, down, random)?,
+            Fault::Disk { victim, how, lasts } => {
+                let server = self.victim(victim);
+                // A full disk counts when it refuses a write.
+                let counts = self.servers[server].process.is_some() && class != Class::D12;
+                self.coverage.faults_of(class, u64::from(counts));
+                self.hinder_disk(class, server, how, lasts);
             }
-            other => return self.strike_rarer(class, other, random),
+            Fault::Damage { victim, how, down } => self.damage(class, self.victim(victim), how, down, random),
+            Fault::Client { client, how } => self.strike_client(class, client, how, random),
         }
         Ok(())
     }
 
-    fn strike_client(&mut self, class: Class, fault: Fault, random: &mut Random) {
-        let clients = self.settings.clients.max(1);
-        match fault {
-            Fault::CutClient { client } => {
-                let node = self.servers.len() + client % clients;
-                let broken = self.reset_node(node, false, None);
-                self.coverage.faults_of(class, u64::from(broken > 0));
+    fn pause(&mut self, class: Class, server: Node, machine: bool, lasts: Time) {
+        let at = &mut self.servers[server];
+        // A stopped server starts paused. That does not count as a fault.
+        self.coverage.faults_of(class, u64::from(at.is_running()));
+        at.paused += 1;
+        at.hung += u32::from(machine);
+        at.asleep.get_or_insert(at.clock.read(self.now));
+        self.end_after(lasts, class, server, move |world| {
+            world.servers[server].paused -= 1;
+            world.servers[server].hung -= u32::from(machine);
+            world.release_disk(server);
+            world.wake_server(server)
+        });
+    }
+
+    /// Lets a disk work badly for a while.
+    pub(super) fn hinder_disk(&mut self, class: Class, server: Node, how: DiskFault, lasts: Time) {
+        let at = &mut self.servers[server];
+        match how {
+            DiskFault::Hang => at.hung += 1,
+            DiskFault::Slow { slower } => at.slower = slower,
+            DiskFault::Lane { lane, slower } => at.faults.lanes[lane % LANES] = slower,
+            DiskFault::Shortage => at.faults.shortages += 1,
+            DiskFault::Fill { more } => at.disk.limit(Some(more)),
+        }
+        let fills = matches!(how, DiskFault::Fill { .. });
+        at.damage.filled |= fills;
+        self.end_after(lasts, class, server, move |world| {
+            let at = &mut world.servers[server];
+            match how {
+                DiskFault::Hang => at.hung -= 1,
+                DiskFault::Slow { .. } => at.slower = 1,
+                DiskFault::Lane { lane, .. } => at.faults.lanes[lane % LANES] = 1,
+                DiskFault::Shortage => at.faults.shortages -= 1,
+                DiskFault::Fill { .. } => at.disk.limit(None),
             }
-            Fault::KillClient { client, down } => {
-                let client = client % clients;
-                if self.clients[client].core.is_some() {
-                    self.coverage.fault(class);
-                    self.stop_client(client);
-                    self.start_client_after(down, client);
-                }
+            if !fills {
+                world.release_disk(server);
             }
-            Fault::PauseClient { client, lasts } => {
-                let client = self.someone_with_a_lock(random).unwrap_or(client % clients);
+            Ok(())
+        });
+    }
+
+    fn strike_client(&mut self, class: Class, client: usize, how: ClientFault, random: &mut Random) {
+        let client = client % self.settings.clients.max(1);
+        match how {
+            ClientFault::Cut => self.reset_node(class, self.servers.len() + client, false, || true),
+            ClientFault::Kill { .. } if self.clients[client].core.is_none() => {}
+            ClientFault::Kill { down } => {
+                self.coverage.fault(class);
+                self.stop_client(client);
+                self.start_client_after(down, client);
+            }
+            ClientFault::Pause { lasts } => {
+                let holds = |one: &&Client| one.paused == 0 && one.contender.guards().next().is_some();
+                let holders: Vec<usize> = self.clients.iter().filter(holds).map(|one| one.number).collect();
+                let client =
+                    if random.chance(0.5) { random.pick(&holders).unwrap_or(client) } else { client };
                 self.coverage.faults_of(class, u64::from(self.clients[client].core.is_some()));
-                self.clients[client].paused += 1;
-                self.end_later(lasts, Ending::PauseClient(client));
+                self.pause_client(client, lasts);
             }
-            Fault::NearExpiry { client, after, lasts } => {
-                let client = client % clients;
-                self.clients[client].paused += 1;
-                self.end_later(lasts, Ending::PauseClient(client));
-                self.end_later(after, Ending::Depose { class, seed: random.next() });
+            ClientFault::NearExpiry { after, lasts } => {
+                self.pause_client(client, lasts);
+                let seed = random.next();
+                self.end_after(after, class, self.servers.len() + client, move |world| {
+                    let Some(leader) = world.leader().filter(|_| world.faults_on) else { return Ok(()) };
+                    world.coverage.fault(class);
+                    world.remove_leader(leader, seed)
+                });
             }
-            _ => {}
         }
     }
 
-    /// In half of the cases, selects a client that holds a lock.
-    fn someone_with_a_lock(&mut self, random: &mut Random) -> Option<usize> {
-        let holds = |client: &&Client| client.paused == 0 && client.contender.guards().next().is_some();
-        let holders: Vec<usize> = self.clients.iter().filter(holds).map(|client| client.number).collect();
-        if random.chance(0.5) { random.pick(&holders) } else { None }
+    fn pause_client(&mut self, client: usize, lasts: Time) {
+        self.clients[client].paused += 1;
+        self.end_after(lasts, Class::S8, self.servers.len() + client, move |world| {
+            world.clients[client].paused -= 1;
+            if world.clients[client].paused == 0 { world.wake_client(client) } else { Ok(()) }
+        });
     }
 
     pub(super) fn end_later(&mut self, lasts: Time, ending: Ending) {
@@ -218,65 +206,23 @@ impl World {
         self.after(lasts, Event::End(self.next_ending));
     }
 
+    /// Calls `end` after a time, or earlier if all faults end.
+    pub(super) fn end_after(&mut self, lasts: Time, class: Class, node: Node, end: impl Later) {
+        self.end_later(lasts, Ending::Call(class, node, Box::new(end)));
+    }
+
     pub(super) fn on_end(&mut self, ending: u64) -> Check {
-        match self.active.remove(&ending) {
-            Some(ending) => self.end(ending),
-            None => Ok(()),
-        }
+        self.active.remove(&ending).map_or(Ok(()), |ending| self.end(ending))
     }
 
     fn end(&mut self, ending: Ending) -> Check {
-        self.trace.change(self.now, || format!("ends {ending:?}"));
         match ending {
-            Ending::Move { victim, lasts, seed } => return self.move_cut(victim, lasts, seed),
-            Ending::Sleep { lasts, seed } => return self.put_to_sleep(lasts, seed),
-            Ending::Depose { class, seed } => return self.depose(class, seed),
-            Ending::Slow { server, .. } => self.network.slow(server, None),
-            Ending::Fill { server } => self.servers[server].disk.limit(None),
-            Ending::Shortage { server } => {
-                self.servers[server].faults.shortages -= 1;
-                self.release_disk(server);
-            }
-            Ending::Exchange { server, down } => self.give_back(server, down),
-            Ending::Lane { server, lane } => {
-                self.servers[server].faults.lanes[lane] = 1;
-                self.release_disk(server);
-            }
-            Ending::Cut(pairs) => {
-                self.check_deaf()?;
-                for (from, to) in &pairs {
-                    self.network.unblock(self.now, *from, *to);
-                    if self.profile == Profile::Core && !self.network.is_blocked(*from, *to) {
-                        let wait = self.network.delay();
-                        self.after(wait, Event::Link { at: *from, other: *to, up: true });
-                    }
-                }
-                self.settle_network();
-                self.look_for_deaf();
-            }
-            Ending::Pause { server, machine } => {
-                self.servers[server].paused -= 1;
-                self.servers[server].hung -= u32::from(machine);
-                self.release_disk(server);
-                return self.wake_server(server);
-            }
-            Ending::Disk { server, hung } => {
-                let at = &mut self.servers[server];
-                if hung {
-                    at.hung -= 1;
-                } else {
-                    at.slower = 1;
-                }
-                self.release_disk(server);
-            }
-            Ending::PauseClient(client) => {
-                self.clients[client].paused -= 1;
-                if self.clients[client].paused == 0 {
-                    return self.wake_client(client);
-                }
+            Ending::Cut(pairs) => self.unblock(&pairs),
+            Ending::Call(class, node, end) => {
+                self.trace.change(self.now, || format!("ends {class:?} at node {node}"));
+                end(self)
             }
         }
-        Ok(())
     }
 
     pub(super) fn wake_server(&mut self, server: Node) -> Check {

@@ -1,14 +1,14 @@
 //! What a crash leaves on a disk.
 
-use std::collections::BTreeSet;
+use serde::{Deserialize, Serialize};
 
-use super::disk::{Image, Inode, Open, Operation, Recorded, SimDisk};
+use super::disk::{Image, Inode, Job, Operation, Recorded, SimDisk};
 use super::random::Random;
 
 pub(super) const SECTOR: usize = 512;
 
 /// Kind of a crash.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Loss {
     /// The process was killed. The operating system keeps all its writes.
     Process,
@@ -43,12 +43,11 @@ impl SimDisk {
     pub(super) fn crash(&self, loss: Loss, wear: Wear, random: &mut Random) -> Damage {
         let mut image = self.image.lock();
         let mut damage = Damage::default();
-        let mut open = std::mem::take(&mut image.open);
-        for open in &mut open {
-            image.spare_other_copy(open);
-            image.cut(open, random, &mut damage);
+        for (job, floor) in std::mem::take(&mut image.open) {
+            damage.cut += u64::from(image.cut(job, floor, random));
         }
-        image.settle_all();
+        image.pending.iter_mut().for_each(|recorded| recorded.job = None);
+        image.settle(None);
         let prepared = image.take_prepared();
         if loss == Loss::Power {
             image.lose(wear, random, &mut damage);
@@ -56,88 +55,65 @@ impl SimDisk {
         if let Some((name, length)) = prepared {
             image.leave_prepared(name, length, random);
         }
-        image.current = None;
-        image.failing = None;
-        image.decay.stray = None;
-        image.make_durable(loss);
+        (image.current, image.failing, image.decay.stray) = (None, None, None);
+        // Writes of a failed sync exist only in the memory of the operating system.
+        image.pending.retain(|recorded| recorded.clean);
+        image.durable_names = image.names.clone();
+        image.drop_unnamed();
         damage
     }
 }
 
 impl Image {
-    /// A crash interrupts a job after a random operation.
-    fn cut(&mut self, open: &Open, random: &mut Random, damage: &mut Damage) {
-        let may_miss = |recorded: &Recorded| recorded.job == Some(open.job) && recorded.number > open.floor;
-        let count = self.pending.iter().filter(|recorded| may_miss(recorded)).count() as u64;
-        let keep = random.below(count + 1);
-        damage.cut += u64::from(keep < count);
-        let mut place = 0;
-        let happened: Vec<bool> = self
-            .pending
-            .iter()
-            .map(|recorded| {
-                if !may_miss(recorded) {
-                    return true;
-                }
-                place += 1;
-                place <= keep
-            })
-            .collect();
-        for at in (0..happened.len()).rev().filter(|at| !happened[*at]) {
-            self.undo(at);
+    /// A crash interrupts a job after a random operation, but not before number `floor`. Returns whether any is missing.
+    fn cut(&mut self, job: Job, floor: u64, random: &mut Random) -> bool {
+        // If one copy of the manifest is damaged, the other one is written nevertheless.
+        let copy = self.other_copy();
+        let spared = self.of_job(job).filter(|recorded| copy.is_some_and(|copy| recorded.changes(copy)));
+        let floor = spared.map(|recorded| recorded.number).fold(floor, u64::max);
+        let may_miss = |at: &usize| self.pending[*at].job == Some(job) && self.pending[*at].number > floor;
+        let places: Vec<usize> = (0..self.pending.len()).filter(may_miss).collect();
+        let missing = &places[random.below(places.len() as u64 + 1) as usize..];
+        for at in missing.iter().rev() {
+            self.undo(*at);
+            self.pending.remove(*at);
         }
-        let mut happened = happened.into_iter();
-        self.pending.retain(|_| happened.next().unwrap_or(true));
-        self.rebuild_names();
+        self.names = self.durable_names.clone();
+        self.pending.iter().for_each(|recorded| recorded.operation.apply_name(&mut self.names));
+        !missing.is_empty()
     }
 
     fn undo(&mut self, at: usize) {
-        match &self.pending[at].operation {
-            Operation::Write { inode, offset, before, length_before, .. } => {
-                if let Some(file) = self.files.get_mut(inode) {
-                    file.put(*offset, before);
-                    file.set_length(*length_before);
-                }
-            }
-            Operation::Allocate { inode, .. } => {
-                if let Some(file) = self.files.get_mut(inode) {
-                    file.set_length(0);
-                }
-            }
-            _ => {}
-        }
-    }
-
-    fn rebuild_names(&mut self) {
-        self.names = self.durable_names.clone();
-        for recorded in &self.pending {
-            recorded.operation.apply_name(&mut self.names);
-        }
+        let operation = &self.pending[at].operation;
+        let (Operation::Write { inode, .. } | Operation::Allocate { inode, .. }) = operation else { return };
+        let Some(file) = self.files.get_mut(inode) else { return };
+        let Operation::Write { offset, before, length_before, .. } = operation else {
+            return file.set_length(0);
+        };
+        file.put(*offset, before);
+        file.set_length(*length_before);
     }
 
     /// The power fails. Each pending operation survives with a random probability.
     fn lose(&mut self, wear: Wear, random: &mut Random, damage: &mut Damage) {
         // Some power cuts come before all write-backs, and some after them.
         let keep = random.pick(&[0.0, 0.5, 0.5, 0.9, 1.0]).unwrap_or(0.5);
-        let steady = self.pending.iter().filter(|recorded| self.is_steady(&recorded.operation));
-        let steady: BTreeSet<u64> = steady.map(|recorded| recorded.number).collect();
-        for at in (0..self.pending.len()).rev() {
-            self.undo(at);
-        }
+        let steady = self.steady_files();
+        (0..self.pending.len()).rev().for_each(|at| self.undo(at));
         self.names = self.durable_names.clone();
         if wear.recycling && random.chance(0.5) {
             damage.recycled += self.recycle(random);
         }
         for recorded in std::mem::take(&mut self.pending) {
-            if !random.chance(keep) && !steady.contains(&recorded.number) {
-                damage.dropped += 1;
-                if wear.tearing {
-                    self.tear(&recorded.operation, random, damage);
-                }
+            if random.chance(keep) || steady.iter().any(|file| recorded.changes(*file)) {
+                self.redo(&recorded.operation);
                 continue;
             }
-            self.redo(&recorded.operation);
-            recorded.operation.apply_name(&mut self.names);
+            damage.dropped += 1;
+            // Half of the lost operations are torn instead.
+            if wear.tearing && !random.chance(0.5) {
+                self.tear(&recorded.operation, random, damage);
+            }
         }
     }
 
@@ -175,63 +151,38 @@ impl Image {
             Operation::Write { inode, offset, data, .. } => {
                 self.files.entry(*inode).or_default().put(*offset, data)
             }
-            _ => {}
+            other => other.apply_name(&mut self.names),
         }
     }
 
-    /// Half of the lost operations are torn instead.
+    /// Carries out a part of an operation.
     fn tear(&mut self, operation: &Operation, random: &mut Random, damage: &mut Damage) {
-        if random.chance(0.5) {
-            return;
+        if let Operation::Allocate { inode, length } = *operation {
+            self.redo(&Operation::Allocate { inode, length: random.below(length + 1) });
         }
-        match operation {
-            Operation::Allocate { inode, length } => {
-                let length = random.below(*length + 1);
-                self.redo(&Operation::Allocate { inode: *inode, length });
-            }
-            Operation::Write { inode, offset, data, .. } => {
-                damage.torn += 1;
-                let file = self.files.entry(*inode).or_default();
-                if random.chance(0.5) {
-                    let cut = random.below(data.len() as u64 + 1) as usize;
-                    file.put(*offset, &data[..cut]);
-                    return;
-                }
-                for (start, sector) in sectors(*offset, data) {
-                    if random.chance(0.5) {
-                        file.put(start, sector);
-                    }
-                }
-            }
-            _ => {}
+        let Operation::Write { inode, offset, data, .. } = operation else { return };
+        damage.torn += 1;
+        let file = self.files.entry(*inode).or_default();
+        if random.chance(0.5) {
+            return file.put(*offset, &data[..random.below(data.len() as u64 + 1) as usize]);
+        }
+        for (start, sector) in sectors(*offset, data).filter(|_| random.chance(0.5)) {
+            file.put(start, sector);
         }
     }
 
     pub(super) fn take_prepared(&mut self) -> Option<(String, u64)> {
-        let mut prepared = None;
-        self.pending.retain(|recorded| match &recorded.operation {
-            Operation::Prepare { name, length } => {
-                prepared = Some((name.clone(), *length));
-                false
-            }
-            _ => true,
-        });
-        prepared
+        let prepared = self.pending.extract_if(.., |one| matches!(one.operation, Operation::Prepare { .. }));
+        let Operation::Prepare { name, length } = prepared.last()?.operation else { return None };
+        Some((name, length))
     }
 
     /// A file that was created in the background may exist, completely or in part.
     fn leave_prepared(&mut self, name: String, length: u64, random: &mut Random) {
-        if !self.names.contains_key(&name) && random.chance(0.5) && self.has_room(length) {
+        if !self.names.contains_key(&name) && random.chance(0.5) && self.room() >= length {
             let inode = self.create(if random.chance(0.5) { length } else { random.below(length + 1) });
             self.names.insert(name, inode);
         }
-    }
-
-    fn make_durable(&mut self, loss: Loss) {
-        // Writes of a failed sync exist only in the memory of the operating system.
-        self.pending.retain(|recorded| recorded.clean && loss == Loss::Process);
-        self.durable_names = self.names.clone();
-        self.drop_unnamed();
     }
 }
 
@@ -245,6 +196,8 @@ fn sectors(offset: u64, data: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use atomix_storage_file::Disk;
 
     use super::super::disk::Call;

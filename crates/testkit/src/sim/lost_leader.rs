@@ -1,10 +1,10 @@
 //! A leader is lost while it expires a session. The next leader must commit or undo the expiry.
 
 use atomix_protocol::session::SessionEntry;
-use atomix_protocol::{EntryKind, SessionId, WriteBatch};
+use atomix_protocol::{EntryKind, WriteBatch};
 
 use super::checker::Check;
-use super::faults::{Class, Fault};
+use super::faults::{Class, DiskFault, Fault};
 use super::inject::Ending;
 use super::loss::Loss;
 use super::network::Node;
@@ -29,11 +29,15 @@ impl World {
         }
         self.coverage.fault(Class::S9);
         self.lost_leader = Some(random.next());
-        let election = self.settings.longest_election();
         let wait = random.exponential(2 * (self.settings.latency.0 + self.settings.latency.1));
         self.after(wait, Event::LoseLeader(server, random.next()));
-        let wait = random.below(2 * election);
-        self.wake_after(session, wait);
+        // If the client of that session is paused, it continues in the middle of this.
+        let wait = random.below(2 * self.settings.longest_election());
+        let owns = |node: &Node| self.clients[node - self.servers.len()].session() == Some(session);
+        let pauses = |id: &u64| matches!(&self.active[id], Ending::Call(Class::S8, node, _) if owns(node));
+        for pause in self.active.keys().copied().filter(pauses).collect::<Vec<_>>() {
+            self.after(wait, Event::End(pause));
+        }
     }
 
     /// A server has become leader. After an interrupted expiry all disks hang, so for a while it can't commit its log.
@@ -41,21 +45,7 @@ impl World {
         let Some(seed) = self.lost_leader.take().filter(|_| self.faults_on) else { return };
         let lasts = Random::of(seed).range(0, 3 * self.settings.longest_election());
         for server in 0..self.servers.len() {
-            self.servers[server].hung += 1;
-            self.end_later(lasts, Ending::Disk { server, hung: true });
-        }
-    }
-
-    /// If the client of that session is paused, it continues in the middle of this.
-    fn wake_after(&mut self, session: SessionId, wait: u64) {
-        let sleeps = |ending: &Ending| match ending {
-            Ending::PauseClient(client) => self.clients[*client].session() == Some(session),
-            _ => false,
-        };
-        let pauses: Vec<u64> =
-            self.active.iter().filter(|(_, ending)| sleeps(ending)).map(|(id, _)| *id).collect();
-        for pause in pauses {
-            self.after(wait, Event::End(pause));
+            self.hinder_disk(Class::S9, server, DiskFault::Hang, lasts);
         }
     }
 

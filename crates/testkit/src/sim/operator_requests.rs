@@ -1,15 +1,17 @@
 //! Requests of the operator, drawn from the leader's configuration.
 
+use atomix_protocol::MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::change::{Change, NewMember};
-use atomix_protocol::{Configuration, MemberKind, ServerId};
+use atomix_protocol::client::ManageAction;
+use atomix_protocol::{Configuration, Member, ServerId};
+use serde::{Deserialize, Serialize};
 
 use super::Profile;
-use super::checker::{Broken, Check};
+use super::checker::Check;
 use super::faults::Class;
 use super::loss::Loss;
 use super::network::Node;
 use super::random::{Component, Random};
-use super::server::server_at;
 use super::settings::{MILLISECOND, Time};
 use super::world::World;
 
@@ -17,7 +19,7 @@ use super::world::World;
 const VOTERS: usize = 7;
 
 /// Behaviour of the operator in a run.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct OperatorSettings {
     /// Number of servers that can be added.
     pub(super) spares: usize,
@@ -35,13 +37,6 @@ impl OperatorSettings {
     }
 }
 
-/// A request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Request {
-    Change(Change),
-    Transfer(Option<ServerId>),
-}
-
 /// A kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -57,21 +52,18 @@ enum Kind {
 }
 
 impl World {
-    pub(super) fn draw_request(
-        &mut self,
-        configuration: &Configuration,
-        leader: Node,
-    ) -> Result<Option<Request>, Broken> {
-        let of = |kind: MemberKind| {
-            let members = configuration.members.iter().filter(move |member| member.kind == kind);
-            members.map(|member| member.id).collect::<Vec<ServerId>>()
+    /// Draws a request and sends it to the leader.
+    pub(super) fn ask(&mut self) -> Check {
+        let leader = self.leader().filter(|leader| self.servers[*leader].is_running());
+        let Some(leader) = leader else { return Ok(()) };
+        let Some(configuration) = &self.servers[leader].configuration().cloned() else { return Ok(()) };
+        let members = |condition: &dyn Fn(&Member) -> bool| -> Vec<ServerId> {
+            configuration.members.iter().filter(|member| condition(member)).map(|member| member.id).collect()
         };
-        let (voters, learners, reserves) =
-            (of(MemberKind::Voter), of(MemberKind::Learner), of(MemberKind::Reserve));
+        let [voters, learners, reserves] = [Voter, Learner, Reserve].map(|kind| members(&|m| m.kind == kind));
         let own = self.servers[leader].id;
         let others: Vec<ServerId> = voters.iter().copied().filter(|id| Some(*id) != own).collect();
-        let lost: Vec<ServerId> =
-            configuration.members.iter().filter(|member| !self.is_whole(member)).map(|m| m.id).collect();
+        let lost = members(&|member| !self.is_whole(member));
         let outsiders = self.outsiders(configuration);
         let mut kinds = Vec::new();
         let mut may = |kind: Kind, weight: usize, possible: bool| {
@@ -88,96 +80,75 @@ impl World {
         may(Kind::Priority, 1, true);
         may(Kind::Transfer, 4, !others.is_empty());
         let random = &mut self.randoms.operator;
-        let Some(kind) = random.pick(&kinds) else { return Ok(None) };
+        let Some(kind) = random.pick(&kinds) else { return Ok(()) };
         let mut change = Change { expected: configuration.index, ..Change::default() };
         let learner = random.pick(&learners);
         match kind {
             Kind::Add => {
-                let Some(node) = random.pick(&outsiders) else { return Ok(None) };
-                if self.profile == Profile::Full {
-                    return self.start_newcomer(node).map(|()| None);
-                }
-                change.add.push(self.newcomer(node));
+                let Some(node) = random.pick(&outsiders) else { return Ok(()) };
+                return self.add_server(leader, node, change);
             }
-            Kind::Promote => change.set_kind.extend(learner.map(|id| (id, MemberKind::Voter))),
-            Kind::Demote => change.set_kind.extend(random.pick(&others).map(|id| (id, MemberKind::Learner))),
-            Kind::Remove => {
-                let all: Vec<ServerId> = others.iter().chain(&learners).chain(&reserves).copied().collect();
-                change.remove.extend(random.pick(&all));
-            }
+            Kind::Promote => change.set_kind.extend(learner.map(|id| (id, Voter))),
+            Kind::Demote => change.set_kind.extend(random.pick(&others).map(|id| (id, Learner))),
+            Kind::Remove => change.remove.extend(random.pick(&[others, learners, reserves].concat())),
             Kind::RemoveLeader => change.remove.extend(own),
             Kind::Replace => {
                 change.remove.extend(random.pick(&lost));
-                change.set_kind.extend(learner.map(|id| (id, MemberKind::Voter)));
-                if learner.is_some_and(|id| change.remove.contains(&id)) {
-                    change.set_kind.clear();
-                }
+                change
+                    .set_kind
+                    .extend(learner.filter(|id| !change.remove.contains(id)).map(|id| (id, Voter)));
             }
             Kind::Reserve => {
-                let wake = random.pick(&reserves).map(|id| (id, MemberKind::Learner));
-                change.set_kind.extend(wake.or(learner.map(|id| (id, MemberKind::Reserve))));
+                let wake = random.pick(&reserves).map(|id| (id, Learner));
+                change.set_kind.extend(wake.or(learner.map(|id| (id, Reserve))));
             }
             Kind::Priority => {
-                let id = random.pick(&configuration.members.iter().map(|m| m.id).collect::<Vec<_>>());
-                let priority = random.below(3) as u8;
-                change.set_priority.extend(id.map(|id| (id, priority)));
+                change.set_priority.extend(random.pick(&members(&|_| true)).zip(Some(random.below(3) as u8)));
             }
             Kind::Transfer => {
                 let to = if random.chance(0.6) { random.pick(&others) } else { None };
-                return Ok(Some(Request::Transfer(to)));
+                return self.request(leader, ManageAction::Transfer(to));
             }
         }
-        Ok(Some(Request::Change(change)))
+        self.request(leader, ManageAction::Change(change))
     }
 
-    /// Servers that belong neither to this configuration nor to the last committed one.
+    /// Servers that do not belong to this configuration. There are none while a change is in progress.
     fn outsiders(&self, configuration: &Configuration) -> Vec<Node> {
-        let Some(latest) = self.checker.membership.latest() else { return Vec::new() };
-        let named = |node: &Node| {
-            let at = |c: &Configuration| {
-                let directory = self.checker.directory_of(*node);
-                c.members.iter().any(|member| {
-                    let same = self.checker.membership.directory(member.incarnation) == directory;
-                    same || server_at(&member.peer_address) == Some(*node) && self.is_whole(member)
-                })
-            };
-            at(configuration) || at(latest)
+        let membership = &self.checker.membership;
+        let settled = configuration.outgoing_voters.is_none() && membership.latest() == Some(configuration);
+        let is_at = |member: &Member, node| {
+            membership.directory(member.incarnation) == self.checker.directory_of(node)
         };
-        let settled = latest.outgoing_voters.is_none() && *latest == *configuration;
-        (0..self.servers.len()).filter(|node| settled && !named(node)).collect()
+        self.servers_that(|at| {
+            settled && !configuration.members.iter().any(|member| is_at(member, at.number))
+        })
     }
 
-    /// Prepares a server as a new member. A former member gets an empty directory.
-    fn newcomer(&mut self, node: Node) -> NewMember {
-        if self.servers[node].given.is_some() {
-            let mut random = Random::of(self.randoms.operator.next());
-            self.crash(node, Loss::Process, false, &mut random);
-            self.wipe_directory(node);
-        }
-        let random = &mut self.randoms.operator;
-        let kind = if random.chance(0.15) { MemberKind::Reserve } else { MemberKind::Learner };
-        let priority = if random.chance(0.8) { 0 } else { random.below(3) as u8 };
-        let address = self.servers[node].address();
-        NewMember {
-            incarnation: self.servers[node].incarnation,
-            peer_address: address.clone(),
-            client_address: address,
-            kind,
-            priority,
-        }
-    }
-
-    /// Starts a whole server, which joins by itself.
-    fn start_newcomer(&mut self, node: Node) -> Check {
+    /// Adds a server to the cluster. A former member gets an empty directory. A whole server joins by itself.
+    fn add_server(&mut self, leader: Node, node: Node, mut change: Change) -> Check {
         if self.has_foreign() {
             return Ok(());
         }
-        if self.servers[node].id.is_some() {
+        let (at, whole) = (&self.servers[node], self.profile == Profile::Full);
+        let was_member = if whole { at.id.is_some() } else { at.given.is_some() };
+        if was_member {
             let mut random = Random::of(self.randoms.operator.next());
             self.crash(node, Loss::Process, false, &mut random);
             self.wipe_directory(node);
         }
-        self.boot(node)
+        if whole {
+            return self.boot(node);
+        }
+        let (at, random) = (&self.servers[node], &mut self.randoms.operator);
+        change.add.push(NewMember {
+            incarnation: at.incarnation,
+            peer_address: at.address(),
+            client_address: at.address(),
+            kind: if random.chance(0.15) { Reserve } else { Learner },
+            priority: if random.chance(0.8) { 0 } else { random.below(3) as u8 },
+        });
+        self.request(leader, ManageAction::Change(change))
     }
 
     /// Empties a server's directory. From now on this is a new server.

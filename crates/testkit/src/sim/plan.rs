@@ -1,22 +1,23 @@
 //! The faults of a run as a list, which can be written, reduced and repeated.
 //!
-//! The text begins with profile, seed, length, settings, and rates of permanent faults. One line for each single fault
-//! follows, by time. All other decisions depend on the seed. Lines that begin with `#` are ignored. Durations are in
-//! microseconds.
+//! The text is a [`Plan`] in RON, a notation like Rust's, with one line for each setting and fault. All other decisions
+//! depend on the seed. Lines that begin with `#` are ignored. Times are in microseconds.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
-use super::faults::{Class, Fault, Planned, Source, Swarm, Words};
-use super::settings::{MOST_GRANTED, SECOND, Settings, Time};
+use serde::{Deserialize, Serialize};
+
+use super::faults::{Class, Planned, Source, Swarm};
+use super::settings::{Settings, Time};
 use super::{Options, Profile};
 
-/// First line of every plan. The number changes when older plans would get another meaning.
-const TITLE: &str = "simulation plan 1";
-
 /// The faults of a run.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Plan {
+    #[serde(with = "ProfileName")]
     pub(super) profile: Profile,
     pub(super) seed: u64,
     /// Minimum number of events.
@@ -24,17 +25,24 @@ pub struct Plan {
     /// Time at which all faults end.
     pub(super) until: Time,
     /// Settings by name. All others depend on the seed.
-    pub(super) settings: Vec<(String, u64)>,
-    pub(super) rates: Vec<(Class, f64)>,
+    pub(super) settings: BTreeMap<String, ron::Value>,
+    pub(super) rates: BTreeMap<Class, f64>,
     /// Ordered by time.
     pub(super) faults: Vec<Planned>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Profile")]
+enum ProfileName {
+    Full,
+    Core,
 }
 
 /// An invalid plan.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {problem}")]
 pub struct NoPlan {
-    /// Line number, from one.
+    /// Line number, from one. For a wrong setting, the line where the settings begin.
     pub line: usize,
     /// The problem.
     pub problem: String,
@@ -42,18 +50,18 @@ pub struct NoPlan {
 
 /// Returns the settings and faults of a run, from its plan or its seed.
 pub(super) fn begin(seed: u64, options: &Options) -> (Settings, Swarm, Vec<Source>) {
-    let (mut settings, swarm, sources) = match &options.plan {
-        Some(plan) => {
-            let swarm = Swarm::given(&plan.rates, &plan.faults);
-            (plan.settings(), swarm, Source::given(&plan.faults))
-        }
-        None => {
-            let settings = Settings::draw(seed, options.profile);
-            let swarm = Swarm::draw(seed, options.profile, &settings, &options.without);
-            let sources = swarm.sources(seed);
-            (settings, swarm, sources)
-        }
-    };
+    let mut settings = Settings::draw(seed, options.profile);
+    let (swarm, sources);
+    if let Some(plan) = &options.plan {
+        settings = plan.settings().expect("the parser has checked the settings");
+        // Additional clients must not get the roles of missing ones.
+        settings.demand.roles.truncate(settings.clients);
+        swarm = Swarm::new(plan.rates.clone(), plan.classes());
+        sources = swarm.classes.iter().map(|class| plan.source(*class)).collect();
+    } else {
+        swarm = Swarm::draw(seed, options.profile, &settings, &options.without);
+        sources = swarm.sources(seed);
+    }
     for role in &mut settings.demand.roles {
         role.slow &= swarm.has(Class::S18);
     }
@@ -87,55 +95,32 @@ impl Plan {
     /// All classes of faults.
     #[must_use]
     pub fn classes(&self) -> Vec<Class> {
-        let of_rates = self.rates.iter().map(|(class, _)| *class);
-        let mut classes: Vec<Class> = of_rates.chain(self.faults.iter().map(|fault| fault.class)).collect();
-        classes.sort_unstable();
-        classes.dedup();
-        classes
+        let all = self.rates.keys().copied().chain(self.faults.iter().map(|fault| fault.class));
+        BTreeSet::from_iter(all).into_iter().collect()
     }
 
     /// Returns the plan without some classes.
     #[must_use]
     pub fn without(mut self, classes: &[Class]) -> Plan {
-        self.rates.retain(|(class, _)| !classes.contains(class));
+        self.rates.retain(|class, _| !classes.contains(class));
         self.faults.retain(|fault| !classes.contains(&fault.class));
         self
     }
 
-    pub(super) fn settings(&self) -> Settings {
-        let mut settings = Settings::draw(self.seed, self.profile);
-        // Plans without versions are older than the second version.
-        settings.versions.servers = 0;
-        // These settings are also newer than some plans.
-        (settings.demand.handles, settings.demand.current) = (false, false);
-        settings.longest_granted = MOST_GRANTED;
-        for (name, value) in &self.settings {
-            // The parser has already refused unknown names.
-            settings.set(name, *value);
-        }
-        // Additional clients must not get the roles of missing ones.
-        settings.demand.roles.truncate(settings.clients);
-        settings
+    pub(super) fn settings(&self) -> Result<Settings, String> {
+        Settings::draw(self.seed, self.profile).with(&self.settings)
+    }
+
+    fn source(&self, class: Class) -> Source {
+        let mut faults = self.faults.clone().into_iter();
+        Box::new(move |_| faults.find(|fault| fault.class == class))
     }
 }
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{TITLE}")?;
-        writeln!(f, "profile {}", self.profile.as_str())?;
-        writeln!(f, "seed {}", self.seed)?;
-        writeln!(f, "events {}", self.events)?;
-        writeln!(f, "until {}", Moment(self.until))?;
-        for (name, value) in &self.settings {
-            writeln!(f, "set {name} {value}")?;
-        }
-        for (class, rate) in &self.rates {
-            writeln!(f, "rate {} {rate}", class.row())?;
-        }
-        for Planned { at, class, seed, fault } in &self.faults {
-            writeln!(f, "fault {} {} {seed:016x} {}", Moment(*at), class.row(), fault.say())?;
-        }
-        Ok(())
+        let layout = ron::ser::PrettyConfig::new().depth_limit(2);
+        writeln!(f, "{}", ron::ser::to_string_pretty(self, layout).map_err(|_| fmt::Error)?)
     }
 }
 
@@ -143,102 +128,13 @@ impl FromStr for Plan {
     type Err = NoPlan;
 
     fn from_str(text: &str) -> Result<Plan, NoPlan> {
-        let mut plan = Plan {
-            profile: Profile::Full,
-            seed: 0,
-            events: 0,
-            until: 0,
-            settings: Vec::new(),
-            rates: Vec::new(),
-            faults: Vec::new(),
-        };
-        let mut titled = false;
-        for (at, line) in text.lines().enumerate() {
-            let line = line.trim();
-            let wrong = |problem| NoPlan { line: at + 1, problem };
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
-            if !titled {
-                titled = line == TITLE;
-                if !titled {
-                    return Err(wrong(format!("`{line}` is not `{TITLE}`")));
-                }
-                continue;
-            }
-            plan.read(line).map_err(wrong)?;
-        }
-        if !titled {
-            return Err(NoPlan { line: 1, problem: "nothing is there".into() });
-        }
+        let mut plan: Plan = ron::from_str(&text.replace('#', "//"))
+            .map_err(|error| NoPlan { line: error.span.end.line, problem: error.code.to_string() })?;
+        let line = 1 + text.lines().take_while(|line| !line.contains("settings:")).count();
+        plan.settings().map_err(|problem| NoPlan { line, problem })?;
+        plan.rates.retain(|_, rate| *rate > 0.0);
         plan.faults.sort_by_key(|fault| fault.at);
         Ok(plan)
-    }
-}
-
-impl Plan {
-    fn read(&mut self, line: &str) -> Result<(), String> {
-        let mut words = Words::of(line);
-        match words.next("what it is about")? {
-            "profile" => {
-                let name = words.next("the profile")?;
-                let named = [Profile::Full, Profile::Core].into_iter().find(|p| p.as_str() == name);
-                self.profile = named.ok_or(format!("no profile is called `{name}`"))?;
-            }
-            "seed" => self.seed = number(words.next("the seed")?)?,
-            "events" => self.events = number(words.next("the number")?)?,
-            "until" => self.until = words.next("the time")?.parse::<Moment>()?.0,
-            "set" => {
-                let (name, value) = (words.next("the name")?, number(words.next("the value")?)?);
-                if !Settings::draw(0, self.profile).set(name, value) {
-                    return Err(format!("no setting is called `{name}`"));
-                }
-                self.settings.push((name.to_owned(), value));
-            }
-            "rate" => {
-                let class = class(words.next("the class")?)?;
-                let rate = words.next("the rate")?;
-                self.rates.push((class, rate.parse().map_err(|_| format!("`{rate}` is no rate"))?));
-            }
-            "fault" => {
-                let at = words.next("the time")?.parse::<Moment>()?.0;
-                let class = class(words.next("the class")?)?;
-                let seed = words.next("the seed")?;
-                let seed = u64::from_str_radix(seed, 16).map_err(|_| format!("`{seed}` is no seed"))?;
-                self.faults.push(Planned { at, class, seed, fault: Fault::read(&mut words)? });
-            }
-            other => return Err(format!("nothing is called `{other}`")),
-        }
-        words.end()
-    }
-}
-
-fn number(word: &str) -> Result<u64, String> {
-    word.parse().map_err(|_| format!("`{word}` is no number"))
-}
-
-fn class(word: &str) -> Result<Class, String> {
-    Class::named(word).ok_or(format!("no class is called `{word}`"))
-}
-
-/// A time in seconds with six decimal places.
-struct Moment(Time);
-
-impl fmt::Display for Moment {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{:06}", self.0 / SECOND, self.0 % SECOND)
-    }
-}
-
-impl FromStr for Moment {
-    type Err = String;
-
-    fn from_str(word: &str) -> Result<Self, String> {
-        let wrong = || format!("`{word}` is no time in seconds with six places");
-        let (seconds, rest) = word.split_once('.').filter(|(_, rest)| rest.len() == 6).ok_or_else(wrong)?;
-        let (seconds, rest): (u64, u64) =
-            (seconds.parse().map_err(|_| wrong())?, rest.parse().map_err(|_| wrong())?);
-        Ok(Moment(seconds.checked_mul(SECOND).and_then(|whole| whole.checked_add(rest)).ok_or_else(wrong)?))
     }
 }
 
@@ -246,55 +142,64 @@ impl FromStr for Moment {
 mod tests {
     use super::*;
 
-    fn plan(text: &str) -> Result<Plan, NoPlan> {
-        text.parse()
-    }
+    const TEXT: &str = r#"(
+    profile: Core,
+    seed: 17,
+    events: 5000,
+    until: 12000345,
+    settings: {
+        "latency": [30, 289],
+        "servers": 3,
+    },
+    rates: {
+        N1: 0.002,
+        D2: 1.0,
+    },
+    faults: [
+        (at: 100000, class: N3, seed: 255, fault: Cut(shape: Moving, victim: Leader(2), with_clients: false, lasts: 700000)),
+        (at: 1000007, class: S7, seed: 18446744073709551615, fault: Client(client: 1, how: Kill(down: 20000))),
+        (at: 3500000, class: C2, seed: 1, fault: Drift(victim: Server(0), rate: 1.0123456789)),
+    ],
+)
+"#;
 
     #[test]
     fn a_plan_is_read_back_as_it_was_written() {
-        let text = "\
-simulation plan 1
-profile core
-seed 17
-events 5000
-until 12.000345
-set servers 3
-set heartbeat 20000
-rate N1 0.002
-rate D2 1
-fault 0.100000 N3 00000000000000ff Cut shape=moving victim=leader/2 with_clients=false lasts=700000
-fault 1.000007 D13 0123456789abcdef Disk victim=1 slower=none lasts=20000
-fault 3.500000 C2 0000000000000001 Drift victim=0 rate=1.0123456789
-";
-        let read = plan(text).unwrap();
-        assert_eq!(read.to_string(), text);
-        assert_eq!(plan(&read.to_string()), Ok(read));
+        assert_eq!(TEXT.parse::<Plan>().unwrap().to_string(), TEXT);
     }
 
     #[test]
     fn whatever_is_wrong_is_named_with_its_line() {
-        let wrong = |lines: &str| {
-            let NoPlan { line, problem } = plan(&format!("{TITLE}\n# a word\n{lines}\n")).unwrap_err();
-            format!("{line}: {problem}")
-        };
-        assert_eq!(wrong("profile half"), "3: no profile is called `half`");
-        assert_eq!(wrong("set nothing 3"), "3: no setting is called `nothing`");
-        assert_eq!(wrong("until 12"), "3: `12` is no time in seconds with six places");
-        assert_eq!(wrong("seed 1 2"), "3: what is `2`?");
-        assert_eq!(wrong("fault 0.000001 N3 00 Cut shape=round"), "3: `shape=round` is no shape");
-        assert_eq!(wrong("fault 0.000001 P9 00 CrashAll loss=power"), "3: down is missing");
-        assert_eq!(plan("").unwrap_err().problem, "nothing is there");
-        assert_eq!(plan("seed 3").unwrap_err().problem, format!("`seed 3` is not `{TITLE}`"));
+        for (right, wrong, line, named) in [
+            ("Core", "Half", 3, "Half"),
+            ("seed: 17", "seed: 1 2", 4, "comma"),
+            ("12000345", "soon", 6, "integer"),
+            ("servers", "nothing", 7, "no setting is called `nothing`"),
+            ("[30, 289]", "true", 7, "true"),
+            ("Moving", "Round", 16, "Round"),
+            ("down: 20000", "", 17, "down"),
+            (TEXT, "", 2, "Plan"),
+            (TEXT, "seed 3", 2, "Plan"),
+        ] {
+            let error = format!("# a word\n{}", TEXT.replace(right, wrong)).parse::<Plan>().unwrap_err();
+            assert!(error.line == line && error.problem.contains(named), "{wrong}: {error}");
+        }
     }
 
     #[test]
     fn every_setting_that_is_said_can_be_set() {
         for profile in [Profile::Full, Profile::Core] {
-            let (drawn, mut other) = (Settings::draw(1, profile), Settings::draw(2, profile));
-            for (name, value) in drawn.numbers() {
-                assert!(other.set(name, value), "{name}");
-            }
-            assert_eq!(other.numbers(), drawn.numbers());
+            let drawn = Settings::draw(1, profile);
+            let other = Settings::draw(2, profile).with(&drawn.numbers()).unwrap();
+            assert_eq!(format!("{other:?}"), format!("{drawn:?}"));
         }
+    }
+
+    #[test]
+    fn a_shorter_fault_has_half_the_duration() {
+        let faults =
+            |text: &str| text.parse::<Plan>().unwrap().faults.into_iter().map(|planned| planned.fault);
+        let halved = faults(&TEXT.replace("700000", "350000").replace("down: 20000", "down: 10000"));
+        assert!(faults(TEXT).filter_map(|fault| fault.shorter()).eq(halved.take(2)));
     }
 }

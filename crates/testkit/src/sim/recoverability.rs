@@ -8,17 +8,14 @@
 
 use std::mem;
 
-use atomix_protocol::{Configuration, Member};
+use atomix_protocol::Member;
 
 use super::Profile;
 use super::checker::{Broken, Check, hold, id_of};
-use super::coverage::Mark;
-use super::faults::Class;
 use super::majority::promoted;
 use super::membership::{has_quorum, holds_log};
 use super::network::Node;
 use super::server::{Server, server_at};
-use super::settings::Settings;
 use super::world::World;
 
 impl World {
@@ -29,29 +26,20 @@ impl World {
 
     /// Whether each configuration in use still has a quorum without this server.
     pub(super) fn may_do_without(&self, server: Node) -> bool {
+        let membership = &self.checker.membership;
+        let Some(latest) = membership.latest().filter(|_| !self.console.is_asking()) else { return false };
         let directory = self.checker.directory_of(server);
-        let counts = |member: &Member| {
-            let is_it = self.checker.membership.directory(member.incarnation) == directory;
-            !is_it && self.is_sound(member)
-        };
-        let remains = |configuration: &Configuration| {
-            has_quorum(configuration, |member| self.is_whole(member) && counts(member))
-        };
+        let stays = |member: &Member| membership.directory(member.incarnation) != directory;
+        let counts = |member: &Member| self.is_whole(member) && self.is_sound(member) && stays(member);
         // A learner that has lost data may be promoted before a start detects the loss.
         let loses = |member: &Member| self.is_whole(member) && !counts(member);
-        let remains = |used: &Configuration| remains(used) && remains(&promoted(used, loses));
-        let Some(latest) = self.checker.membership.latest() else { return false };
-        if self.console.is_asking() {
-            return false;
-        }
+        let remains = |used| has_quorum(used, counts) && has_quorum(&promoted(used, loses), counts);
         // The log of a stopped server may have another configuration.
-        let up = latest.members.iter().filter(|member| self.is_whole(member) && holds_log(member));
-        let all_up = up.clone().all(|member| self.node_of(member.id).is_some());
-        let used = self.servers.iter().filter_map(Server::configuration);
-        let committed = self.checker.ledger.last();
-        let used = used.chain(self.checker.membership.proposed_behind(committed));
-        let others: Vec<Node> = (0..self.servers.len()).filter(|other| *other != server).collect();
-        all_up && remains(latest) && used.into_iter().all(remains) && self.can_elect(&others)
+        let mut with_log = latest.members.iter().filter(|member| self.is_whole(member) && holds_log(member));
+        let all_up = with_log.all(|member| self.node_of(member.id).is_some());
+        let used = self.servers.iter().filter_map(Server::configuration).chain([latest]);
+        let mut used = used.chain(membership.proposed_behind(self.checker.ledger.last()));
+        all_up && used.all(remains) && self.can_elect(&Vec::from_iter(self.other_servers(server)))
     }
 
     /// Whether the disk of a server may be damaged now.
@@ -62,13 +50,10 @@ impl World {
 
     /// Whether a leader can still be elected, in every configuration in use.
     fn is_recoverable(&self) -> bool {
-        let enough = |configuration: &Configuration| {
-            has_quorum(configuration, |member| self.is_whole(member) && self.is_sound(member))
-        };
+        let enough = |used| has_quorum(used, |member| self.is_whole(member) && self.is_sound(member));
+        let used = self.servers.iter().filter_map(Server::configuration);
         let all: Vec<Node> = (0..self.servers.len()).collect();
-        self.checker.membership.latest().is_none_or(enough)
-            && self.servers.iter().filter_map(Server::configuration).all(enough)
-            && self.can_elect(&all)
+        used.chain(self.checker.membership.latest()).all(enough) && self.can_elect(&all)
     }
 
     /// Ends the run with checks of safety only, if too much data is lost to elect a leader. Returns whether it did.
@@ -87,17 +72,9 @@ impl World {
         Ok(true)
     }
 
-    /// Records damage of a server's disk.
-    pub(super) fn note_harm(&mut self, class: Class, server: Node, what: &str) {
-        self.trace.change(self.now, || format!("disk of server {}: {what}", server + 1));
-        self.coverage.fault(class);
-        self.coverage.mark(Mark::RotAgain, u64::from(self.checker.abstains(server)));
-        self.checker.harmed(server);
-    }
-
     /// Each server that lost its data or its disk space, or was slow, recovers by itself.
     pub(super) fn expect_cured(&mut self) -> Check {
-        let is_cured = |world: &World| world.not_cured().next().is_none();
+        let is_cured = |world: &World| world.servers.iter().all(|server| world.problem_of(server).is_none());
         let mut cured = self.run(self.progress_deadline(), is_cured)?;
         if !cured {
             // If the leader sends only one small message at a time, users may write as fast as it sends. The server
@@ -105,43 +82,24 @@ impl World {
             let active: Vec<bool> =
                 self.clients.iter_mut().map(|client| mem::take(&mut client.active)).collect();
             // The leader may send one entry at a time.
-            let Settings { latency, disk_latency, .. } = &self.settings;
-            let round = 2 * (latency.0 + latency.1) + disk_latency.0 + disk_latency.1;
-            let catch_up = self.checker.ledger.last().0 * round;
+            let catch_up = self.checker.ledger.last().0 * self.settings.write_time(2);
             cured = self.run(self.progress_deadline() + catch_up, is_cured)?;
             self.clients.iter_mut().zip(active).for_each(|(client, active)| client.active = active);
         }
-        hold("L5", cured, || {
-            let all: Vec<String> =
-                self.not_cured().map(|(server, why)| format!("{} {why}", id_of(server))).collect();
-            format!("servers are not in order again: {all:?}; {}", self.describe())
-        })
+        let problem = |server: &Server| Some((id_of(server.number), self.problem_of(server)?));
+        let all: Vec<_> = self.servers.iter().filter_map(problem).collect();
+        hold("L5", cured, || format!("servers are not in order again: {all:?}; {}", self.describe()))
     }
 
-    /// Servers that have not recovered, with the reason.
-    fn not_cured(&self) -> impl Iterator<Item = (Node, &'static str)> + '_ {
-        let why = |server: &Server| {
-            let process = server.process.as_ref();
-            let full = process.is_some_and(|process| !process.threads.has_room());
-            if self.belongs(server.number) && self.checker.abstains(server.number) {
-                Some("abstains")
-            } else if full {
-                Some("has no room")
-            } else if self.waits_for_a_place(server) {
-                Some("has no place in the cluster")
-            } else {
-                None
-            }
-        };
-        self.servers.iter().filter_map(move |server| Some((server.number, why(server)?)))
-    }
-
-    /// Whether a server with an emptied directory waits to join again.
-    fn waits_for_a_place(&self, server: &Server) -> bool {
-        self.profile == Profile::Full
-            && server.wiped
-            && server.id.is_none()
-            && server.process.is_some()
-            && !self.is_member(server.number)
+    /// Returns the reason why a server has not recovered.
+    fn problem_of(&self, server: &Server) -> Option<&'static str> {
+        if self.belongs(server.number) && self.checker.abstains(server.number) {
+            return Some("abstains");
+        }
+        if !server.process.as_ref()?.threads.room {
+            return Some("has no room");
+        }
+        let joins_again = self.profile == Profile::Full && server.wiped && server.id.is_none();
+        (joins_again && !self.is_member(server.number)).then_some("has no place in the cluster")
     }
 }

@@ -5,8 +5,10 @@
 //! of a quorum. Both have a server in common. That server has its copy, or has recovered it before it voted again, or
 //! gives no vote.
 
+use std::fmt::Debug;
+
 use atomix_protocol::peer::PeerMessage;
-use atomix_protocol::{Entry, EntryId, HardState, Index};
+use atomix_protocol::{Entry, EntryId, HardState, Index, ServerId};
 use atomix_raft::Role;
 use atomix_storage::Recovered;
 
@@ -16,7 +18,7 @@ use super::ledger::{LogImage, Shadow, Write, chain};
 
 /// The result of a recovery.
 struct Start<'a> {
-    server: usize,
+    server: ServerId,
     found: &'a Recovered,
     base: EntryId,
     log: LogImage,
@@ -73,7 +75,7 @@ impl Checker {
             })?;
             log.push(entry.id.term, chain(log.last_chain(), entry));
         }
-        let start = Start { server, found, base, log };
+        let start = Start { server: id_of(server), found, base, log };
         let shadow = self.shadow(server);
         start.check_settings(shadow)?;
         let missing = start.missing(shadow);
@@ -82,27 +84,18 @@ impl Checker {
         if shadow.abstains.is_some() && found.abstention.is_none() {
             self.check_has_everything(server, &start.log, base)?;
         }
-        let mut marks = Vec::new();
-        start.met(self.shadow(server), &mut marks);
-        self.marks.append(&mut marks);
         let shadow = &mut self.shadows[self.directories[server]];
+        self.marks.extend(start.met(shadow));
         start.begin_anew(shadow, missing);
         Ok(())
     }
 
     /// An entry that is read from a disk or sent to another server has its original content.
     pub(super) fn check_entry(&self, server: usize, how: &str, entry: &Entry) -> Check {
-        let known = self.known.find(entry.id);
-        hold("I15", known.is_some(), || {
-            format!("server {}: {} was {how}, and never written", id_of(server), entry.id)
-        })?;
-        hold("I16", known.is_some_and(|(_, known)| known == entry), || {
-            format!(
-                "server {}: {} was {how} with another content than it was written with",
-                id_of(server),
-                entry.id
-            )
-        })
+        let (server, id) = (id_of(server), entry.id);
+        let known = self.known.find(id).map(|(_, known)| known);
+        hold("I15", known.is_some(), || format!("server {server}: {id} was {how}, and never written"))?;
+        hold("I16", known == Some(entry), || format!("server {server}: {id} was {how} with another content"))
     }
 
     /// Before a server votes again, it has all committed data that it had acknowledged.
@@ -123,12 +116,8 @@ impl Checker {
                 || log.base().index >= last
                 || log.at(last).is_some_and(|(_, chain)| Some(chain) == committed(last));
             hold("I22", held, || {
-                format!(
-                    "server {} abstains no more: it had acknowledged {last}, which is committed, and has a log through {} \
-                     behind a snapshot of {snapshot}",
-                    id_of(server),
-                    log.last()
-                )
+                let has = format!("a log through {} behind a snapshot of {snapshot}", log.last());
+                format!("server {} votes again with {has}, but acknowledged committed {last}", id_of(server))
             })?;
         }
         Ok(())
@@ -154,20 +143,19 @@ impl Checker {
         hold("I22", !takes_part || until.is_none(), || {
             format!("server {} must abstain until {until:?}, and says {message:?}", id_of(server))
         })?;
-        match message {
-            PeerMessage::AppendEntries(append) => {
-                // A leader sends new entries before it writes them.
-                let mut known = append.entries.iter().filter(|entry| self.known.find(entry.id).is_some());
-                known.try_for_each(|entry| self.check_entry(server, "sent", entry))
-            }
-            _ => Ok(()),
-        }
+        let PeerMessage::AppendEntries(append) = message else { return Ok(()) };
+        // A leader sends new entries before it writes them.
+        let mut known = append.entries.iter().filter(|entry| self.known.find(entry.id).is_some());
+        known.try_for_each(|entry| self.check_entry(server, "sent", entry))
     }
 }
 
 impl Start<'_> {
-    fn place(&self) -> String {
-        format!("server {}", id_of(self.server))
+    /// A found value is the durable one, or that of an incomplete write.
+    fn check_value<T: Debug + PartialEq>(&self, found: &T, durable: &T, asked: Vec<T>) -> Check {
+        hold("I15", found == durable || asked.contains(found), || {
+            format!("server {}: found {found:?}, durable was {durable:?}, asked for {asked:?}", self.server)
+        })
     }
 
     /// Checks vote, identity and configuration. Two files have them, so neither a crash nor the damage of one file
@@ -176,21 +164,12 @@ impl Start<'_> {
         if shadow.harmed && !shadow.acknowledged {
             return Ok(());
         }
-        let (found, durable) = (self.found.hard_state, shadow.durable_hard_state);
-        let asked: Vec<_> = shadow.asked(|write| write.hard_state).collect();
-        hold("I15", found == durable || asked.contains(&found), || {
-            format!("{}: hard state {found:?}, durable was {durable:?}, asked for {asked:?}", self.place())
-        })?;
-        let (found, durable) = (self.found.identity, shadow.durable_identity);
-        let asked: Vec<_> = shadow.asked(|write| write.identity).collect();
-        hold("I15", found == durable || found.is_some_and(|found| asked.contains(&found)), || {
-            format!("{}: {found:?}, durable was {durable:?}, asked for {asked:?}", self.place())
-        })?;
-        let (found, durable) = (&self.found.configuration, &shadow.durable_configuration);
-        let asked: Vec<_> = shadow.asked(|write| write.configuration.clone()).collect();
-        hold("I15", found == durable || found.as_ref().is_some_and(|found| asked.contains(found)), || {
-            format!("{}: configuration {found:?}, durable was {durable:?}, asked for {asked:?}", self.place())
-        })
+        let asked = shadow.asked(|write| write.hard_state).collect();
+        self.check_value(&self.found.hard_state, &shadow.durable_hard_state, asked)?;
+        let asked = shadow.asked(|write| write.identity).map(Some).collect();
+        self.check_value(&self.found.identity, &shadow.durable_identity, asked)?;
+        let asked = shadow.asked(|write| write.configuration.clone()).map(Some).collect();
+        self.check_value(&self.found.configuration, &shadow.durable_configuration, asked)
     }
 
     fn is_whole(&self, shadow: &Shadow) -> bool {
@@ -207,15 +186,10 @@ impl Start<'_> {
         };
         let more = shadow.abstains.is_some() && (missing.is_none() || shadow.lost.iter().any(is_end));
         hold("I15", self.is_whole(shadow) || (shadow.harmed || more) && written, || {
-            format!(
-                "{}: found a log through {} behind a snapshot of {}, durable was {} behind {}; harmed {}, written {written}",
-                self.place(),
-                log.last(),
-                self.base,
-                shadow.durable.last(),
-                shadow.snapshot,
-                shadow.harmed
-            )
+            let found = format!("a log through {} behind a snapshot of {}", log.last(), self.base);
+            let durable = format!("durable was {} behind {}", shadow.durable.last(), shadow.snapshot);
+            let (server, harmed) = (self.server, shadow.harmed);
+            format!("server {server}: found {found}, {durable}; harmed {harmed}, written {written}")
         })
     }
 
@@ -269,40 +243,35 @@ impl Start<'_> {
         } else {
             durable
         };
-        let least = before.max(missing);
+        let abstains = || format!("server {}: abstains until {found:?}", self.server);
+        let (least, last) = (before.max(missing), self.log.last());
         hold("I15", found >= least, || {
             format!(
-                "{}: abstains until {found:?}, must until {least:?}: durable was {durable:?}, missing is {missing:?}, found {}",
-                self.place(),
-                self.log.last()
+                "{}, not {least:?}: durable was {durable:?}, missing {missing:?}, found {last}",
+                abstains()
             )
         })?;
-        let quiet = shadow.harmed || before.is_some();
         // A server may report a torn write as damage, as long as it does not abstain.
-        hold("L5", quiet || found.is_none(), || {
-            format!(
-                "{}: abstains until {found:?} for {:?}, and nothing was damaged",
-                self.place(),
-                self.found.damage
-            )
+        let has_reason = found.is_none() || shadow.harmed || before.is_some();
+        hold("L5", has_reason, || {
+            format!("{} for {:?}, and nothing was damaged", abstains(), self.found.damage)
         })
     }
 
-    fn met(&self, shadow: &Shadow, marks: &mut Vec<Mark>) {
+    fn met(&self, shadow: &Shadow) -> impl Iterator<Item = Mark> {
         let asked = shadow.in_flight.first().and_then(|write| write.hard_state);
         let voted = asked.is_some_and(|asked| asked.voted_for.is_some() && self.found.hard_state != asked);
         let begins = self.found.abstention.is_some() && shadow.abstains.is_none();
         let noticed = shadow.harmed && !self.found.damage.is_empty();
-        for (mark, met) in [
+        let marks = [
             (Mark::UnsyncedVoteLost, voted),
             (Mark::DamageFound, noticed),
             (Mark::DamageCovered, noticed && self.found.abstention.is_none()),
             (Mark::AbstentionBegun, begins),
             (Mark::AbstentionKept, self.found.abstention.is_some() && shadow.abstains.is_some()),
             (Mark::FellBack, self.base < shadow.snapshot && self.base != EntryId::ZERO),
-        ] {
-            marks.extend(met.then_some(mark));
-        }
+        ];
+        marks.into_iter().filter_map(|(mark, met)| met.then_some(mark))
     }
 
     /// Records the content of the disk after a start.

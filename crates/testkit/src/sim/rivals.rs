@@ -1,49 +1,40 @@
 //! Two processes with one identity: the first one must win while it is reachable. These checks watch the real member
 //! while another process uses its identity.
 
-use atomix_protocol::{Index, ServerId};
+use atomix_protocol::{Index, LinkId, ServerId};
 
 use super::checker::{Check, hold, id_of};
 use super::faults::Class;
+use super::impostor::Visit;
 use super::network::Node;
 use super::server::Machine;
 use super::world::World;
 
-/// The real member, while it is reachable.
-#[derive(Clone, Copy, Debug)]
+/// The real member, while it is reachable. The value changes whenever anything happens to the two servers or between
+/// them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Rival {
     real: Node,
     id: ServerId,
-    surroundings: Surroundings,
-}
-
-/// Changes whenever anything happens to the two servers or between them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Surroundings {
     epochs: (u32, u32),
     /// Numbers of lasting faults and of broken connections so far.
-    faults: u64,
-    resets: u64,
+    faults: (u64, u64),
     configuration: Option<Index>,
 }
 
 impl World {
     /// Returns the real member behind an identity, if that member is reachable.
     pub(super) fn rival_of(&self, server: Node, id: ServerId) -> Option<Rival> {
-        let real = self.node_of(id).filter(|real| *real != server)?;
-        let rival = Rival { real, id, surroundings: self.surroundings(server, real) };
+        let rival = self.rival_now(server, self.node_of(id).filter(|real| *real != server)?, id);
         // Damaged frames close connections. A machine may pause after a read by lease.
         let is_quiet = !self.swarm.has(Class::X2) && self.settings.promise.is_zero();
         (is_quiet && self.can_answer(server, &rival)).then_some(rival)
     }
 
-    fn surroundings(&self, server: Node, real: Node) -> Surroundings {
-        Surroundings {
-            epochs: (self.servers[server].epoch, self.servers[real].epoch),
-            faults: self.next_ending,
-            resets: self.network.resets,
-            configuration: self.servers[server].configuration().map(|configuration| configuration.index),
-        }
+    fn rival_now(&self, server: Node, real: Node, id: ServerId) -> Rival {
+        let epochs = (self.servers[server].epoch, self.servers[real].epoch);
+        let configuration = self.servers[server].configuration().map(|configuration| configuration.index);
+        Rival { real, id, epochs, faults: (self.next_ending, self.network.resets), configuration }
     }
 
     /// Whether both servers run, reach each other, and have a working connection. Then the real member can answer
@@ -51,20 +42,17 @@ impl World {
     fn can_answer(&self, server: Node, rival: &Rival) -> bool {
         let real = rival.real;
         let runs = |node: Node| self.servers[node].is_running() && !self.servers[node].faults.broken;
-        let reach = !self.network.is_blocked(server, real)
-            && !self.network.is_blocked(real, server)
-            && self.network.extra(server, real) == 0;
-        let Some(own) = self.servers[server].id.filter(|_| runs(server) && runs(real) && reach) else {
-            return false;
-        };
-        let known = |link: &atomix_protocol::LinkId| {
+        let sends = |from, to| runs(from) && !self.network.is_blocked(from, to);
+        let reach = sends(server, real) && sends(real, server) && self.network.extra(server, real) == 0;
+        let Some(own) = self.servers[server].id.filter(|_| reach) else { return false };
+        let known = |link: &LinkId| {
             let other = self.network.stands(server, *link).filter(|(node, _)| *node == real);
             other.is_some_and(|(_, link)| self.links_with(real, own).contains(&link))
         };
         self.links_with(server, rival.id).iter().any(known)
     }
 
-    fn links_with(&self, server: Node, other: ServerId) -> Vec<atomix_protocol::LinkId> {
+    fn links_with(&self, server: Node, other: ServerId) -> Vec<LinkId> {
         match self.servers[server].process.as_ref().map(|process| &process.machine) {
             Some(Machine::Full(engine)) => engine.links_with(other),
             _ => Vec::new(),
@@ -73,26 +61,20 @@ impl World {
 
     /// Before a server steps: checks that the real member was reachable so far.
     pub(super) fn watch_rival(&mut self, server: Node) {
-        let Some((_, rival)) = self.impostor.rival_at(server) else { return };
-        let undisturbed = self.surroundings(server, rival.real) == rival.surroundings;
-        if !undisturbed || !self.can_answer(server, &rival) {
-            self.impostor.forget_rival();
-        }
+        let Some(visit) = self.impostor.at.filter(|visit| visit.server == server) else { return };
+        let undisturbed = visit.rival.filter(|rival| *rival == self.rival_now(server, rival.real, rival.id));
+        let rival = undisturbed.filter(|rival| self.can_answer(server, rival));
+        self.impostor.at = Some(Visit { rival, ..visit });
     }
 
     /// A server accepts no other process instead of a reachable member.
     pub(super) fn check_rival(&mut self, server: Node) -> Check {
-        let Some((link, rival)) = self.impostor.rival_at(server) else { return Ok(()) };
-        if self.surroundings(server, rival.real) != rival.surroundings {
-            return Ok(());
-        }
+        let visit = self.impostor.at.filter(|visit| visit.server == server);
+        let Some(Visit { link, rival: Some(rival), .. }) = visit else { return Ok(()) };
         let Some((_, link)) = self.network.stands(self.impostor_node(), link) else { return Ok(()) };
-        hold("I14", !self.links_with(server, rival.id).contains(&link), || {
-            format!(
-                "server {} lets in another process as {}, which lives and can be reached",
-                id_of(server),
-                rival.id
-            )
+        let disturbed = rival != self.rival_now(server, rival.real, rival.id);
+        hold("I14", disturbed || !self.links_with(server, rival.id).contains(&link), || {
+            format!("server {} lets in another process as {}, which is reachable", id_of(server), rival.id)
         })
     }
 }

@@ -2,6 +2,8 @@
 
 use core::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::Profile;
 use super::operator_requests::OperatorSettings;
 use super::program::Program;
@@ -22,10 +24,10 @@ const RECKLESS: f64 = 0.1;
 
 /// Shortest session timeout that servers grant, and the default of the longest one.
 pub(super) const LEAST_GRANTED: Time = 200 * MILLISECOND;
-pub(super) const MOST_GRANTED: Time = 60 * SECOND;
+const MOST_GRANTED: Time = 60 * SECOND;
 
 /// Settings of one run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Settings {
     pub(super) servers: usize,
     pub(super) clients: usize,
@@ -70,15 +72,17 @@ pub(super) struct Settings {
     /// Versions of the servers at the beginning. Has its own random stream.
     pub(super) versions: Beginning,
     /// Behaviour of the users.
+    #[serde(flatten)]
     pub(super) demand: Demand,
     /// Behaviour of the operator.
     pub(super) operator: OperatorSettings,
     /// A resource of another program. Clients with real handles then use only this one.
+    #[serde(skip)]
     pub(super) program: Option<Program>,
 }
 
 /// Behaviour of one client.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Role {
     /// Writes and reads the map.
     pub(super) writes: bool,
@@ -91,7 +95,7 @@ pub(super) struct Role {
 }
 
 /// Behaviour of all users, and limits of the servers. Has its own random stream.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Demand {
     /// Behaviour of each client.
     pub(super) roles: Vec<Role>,
@@ -176,7 +180,7 @@ impl Settings {
         let calm = demand.calm && profile == Profile::Full;
         let shortest_session = if calm { session.max(2_500 * MILLISECOND) } else { session };
         let mut grants = Random::stream(seed, Component::Grant, 0);
-        let restricts = grants.chance(0.4) && !calm;
+        let limit = (grants.chance(0.4) && !calm).then(|| grants.scale(LEAST_GRANTED, shortest_session));
         Settings {
             servers,
             clients,
@@ -193,11 +197,7 @@ impl Settings {
             command_bytes: r.pick(&[1 << 20, 1 << 20, 600]).unwrap_or(1 << 20) as usize,
             client_window,
             session_timeout: (shortest_session, shortest_session * r.range(1, 3)),
-            longest_granted: if restricts {
-                grants.scale(LEAST_GRANTED, shortest_session)
-            } else {
-                MOST_GRANTED
-            },
+            longest_granted: limit.unwrap_or(MOST_GRANTED),
             read_wait: Duration::from_micros(r.scale(100, 3_000) * MILLISECOND),
             handshake_timeout: Duration::from_micros(r.range(300, 2_000) * MILLISECOND),
             think: r.scale(20, 250) * MILLISECOND,
@@ -216,6 +216,11 @@ impl Settings {
             operator: OperatorSettings::draw(seed),
             program: None,
         }
+    }
+
+    /// Mean time for one disk task and this number of messages, one after the other.
+    pub(super) fn write_time(&self, messages: u64) -> Time {
+        messages * (self.latency.0 + self.latency.1) + self.disk_latency.0 + self.disk_latency.1
     }
 
     /// The longest election timeout on a slow clock.

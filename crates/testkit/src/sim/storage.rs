@@ -3,17 +3,17 @@
 use std::collections::VecDeque;
 use std::io::{self, Write};
 
-use atomix_engine::{Input, Output, Restoring, Retired};
+use atomix_engine::{Input, Output};
 use atomix_protocol::peer::SnapshotMeta;
-use atomix_protocol::{Entry, EntryId, Index, LinkId, ServerId, WriteBatch};
+use atomix_protocol::{Entry, EntryId, Index, WriteBatch};
 use atomix_raft::ChunkOutcome;
 use atomix_session::SnapshotSource;
-use atomix_storage::{Received, Recovered, SnapshotWriter, Storage, StorageError, StorageReader, receive};
+use atomix_storage::{Received, Recovered, SnapshotWriter, Storage, StorageError, StorageReader};
 use atomix_storage_file::{FileOptions, FileStorage};
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use super::disk::{Job, SimDisk};
-use super::room::Held;
 
 /// The threads: for the log, for written snapshots, and for reads.
 pub(super) const LANES: usize = 3;
@@ -26,36 +26,12 @@ pub(super) enum Task {
     Write(u64, WriteBatch),
     Publish(SnapshotMeta),
     Compact(Index),
-    TakeSnapshot(SnapshotMeta, Box<dyn SnapshotSource>),
-    WriteChunk {
-        meta: SnapshotMeta,
-        offset: u64,
-        data: Bytes,
-        done: bool,
-    },
-    Fetch {
-        to: ServerId,
-        from: Index,
-        through: Index,
-        bytes: u64,
-    },
-    ReadChunk {
-        to: ServerId,
-        meta: SnapshotMeta,
-        offset: u64,
-        bytes: usize,
-    },
-    ReadBackup {
-        link: LinkId,
-        last: EntryId,
-        offset: u64,
-        bytes: usize,
-    },
-    LoadSnapshot(SnapshotMeta),
-    Restore(SnapshotMeta, Restoring),
-    Retire(Retired),
     /// Looks whether there is room.
     Look,
+    /// Writes an own snapshot, or a chunk of a received one.
+    Snapshot(Output),
+    /// Work of the thread for reads.
+    Read(Output),
 }
 
 impl Task {
@@ -65,16 +41,9 @@ impl Task {
             Output::Write(token, batch) => Task::Write(token, batch),
             Output::Publish(meta) => Task::Publish(meta),
             Output::Compact(through) => Task::Compact(through),
-            Output::TakeSnapshot(meta, source) => Task::TakeSnapshot(meta, source),
-            Output::WriteChunk { meta, offset, data, done } => Task::WriteChunk { meta, offset, data, done },
-            Output::Fetch { to, from, through, bytes } => Task::Fetch { to, from, through, bytes },
-            Output::ReadChunk { to, meta, offset, bytes } => Task::ReadChunk { to, meta, offset, bytes },
-            Output::ReadBackup { link, last, offset, bytes } => {
-                Task::ReadBackup { link, last, offset, bytes }
-            }
-            Output::LoadSnapshot(meta) => Task::LoadSnapshot(meta),
-            Output::Restore(meta, restoring) => Task::Restore(meta, restoring),
-            Output::Retire(retired) => Task::Retire(retired),
+            Output::TakeSnapshot(..) | Output::WriteChunk { .. } => Task::Snapshot(output),
+            Output::Fetch { .. } | Output::ReadChunk { .. } | Output::ReadBackup { .. } => Task::Read(output),
+            Output::LoadSnapshot(_) | Output::Restore(..) | Output::Retire(_) => Task::Read(output),
             other => return Err(format!("{other:?}")),
         })
     }
@@ -85,28 +54,17 @@ impl Task {
             Task::Write(..) => Some(Moment::Write),
             Task::Publish(_) => Some(Moment::Publish),
             Task::Compact(_) => Some(Moment::Compact),
-            _ if self.lane() == SNAPSHOTS => Some(Moment::Snapshot),
+            Task::Snapshot(_) => Some(Moment::Snapshot),
             _ => None,
-        }
-    }
-
-    pub(super) fn lane(&self) -> usize {
-        match self {
-            Task::Write(..) | Task::Publish(_) | Task::Compact(_) | Task::Look => LOG,
-            Task::TakeSnapshot(..) | Task::WriteChunk { .. } => SNAPSHOTS,
-            Task::Fetch { .. } | Task::ReadChunk { .. } | Task::ReadBackup { .. } | Task::LoadSnapshot(_) => {
-                READS
-            }
-            Task::Restore(..) | Task::Retire(_) => READS,
         }
     }
 }
 
-/// Result of a task.
-enum Carried {
-    Done(Effect, Option<Input>),
-    /// The disk had no room, and the task had no effect.
-    Full(Task),
+/// A task of the snapshot thread that found no room.
+enum Held {
+    Own(Box<Output>),
+    /// Chunks whose answers are delayed. Otherwise the sender would begin again at once.
+    Chunks(Vec<EntryId>),
 }
 
 /// Complete content of a snapshot that was written or read.
@@ -117,7 +75,7 @@ pub(super) enum Content {
 }
 
 /// A kind of write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Moment {
     /// A batch.
     Write,
@@ -129,8 +87,9 @@ pub(super) enum Moment {
 }
 
 /// Effect of a completed task for the checkers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Effect {
+    #[default]
     None,
     Written(u64),
     /// The disk had no room for the write.
@@ -139,40 +98,38 @@ pub(super) enum Effect {
 }
 
 /// A task that was carried out and not reported yet.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Running {
     pub(super) job: Job,
     pub(super) effect: Effect,
     pub(super) reports: Vec<Input>,
     pub(super) content: Option<Content>,
-    takes_snapshot: bool,
     moment: Option<Moment>,
 }
 
 #[derive(Default)]
-pub(super) struct Lane {
-    pub(super) queue: VecDeque<Task>,
-    pub(super) running: Option<Running>,
+struct Lane {
+    queue: VecDeque<Task>,
+    running: Option<Running>,
 }
 
 /// The storage threads of one process.
 pub(super) struct Threads {
     disk: SimDisk,
-    pub(super) storage: FileStorage,
-    pub(super) writer: Box<dyn SnapshotWriter>,
+    storage: FileStorage,
+    writer: Box<dyn SnapshotWriter>,
     reader: Box<dyn StorageReader>,
-    pub(super) lanes: [Lane; LANES],
+    lanes: [Lane; LANES],
     next_job: Job,
     /// Whether there was room at the last report.
     pub(super) room: bool,
     /// Whether a write was refused since the last look.
-    pub(super) refused: bool,
+    refused: bool,
     /// Snapshots that wait for room to be published.
-    pub(super) waiting: VecDeque<SnapshotMeta>,
-    pub(super) held: Option<Held>,
+    waiting: VecDeque<SnapshotMeta>,
+    held: Option<Held>,
     /// Whether the snapshot thread has delayed a task since the last call.
     pub(super) holds: bool,
-    content: Option<Content>,
 }
 
 /// Result of a start.
@@ -184,38 +141,28 @@ pub(super) struct Found {
 
 impl Threads {
     /// Opens the disk and recovers. The operations belong to a job until [`SimDisk::complete`] or a crash.
-    pub(super) fn open(
-        disk: &SimDisk,
-        segment_bytes: u64,
-        job: Job,
-    ) -> Result<(Threads, Found), StorageError> {
+    pub(super) fn open(disk: &SimDisk, segment_bytes: u64, job: Job) -> Result<(Self, Found), StorageError> {
         disk.begin(job);
-        let mut storage = FileStorage::open(Box::new(disk.clone()), file_options(segment_bytes))?;
-        let mut entries = Vec::new();
-        let recovered = storage.recover(&mut |entry| entries.push(entry))?;
-        let writer = storage.snapshot_writer()?;
-        let mut reader = storage.reader()?;
-        let snapshot = match &recovered.snapshot {
-            Some(meta) => Some(load(reader.as_mut(), meta)?),
-            None => None,
-        };
+        let (mut storage, mut found) = recover(disk, segment_bytes)?;
+        let (writer, mut reader) = (storage.snapshot_writer()?, storage.reader()?);
+        if let Some(meta) = &found.recovered.snapshot {
+            found.snapshot = Some(atomix_storage::load(reader.as_mut(), meta)?);
+        }
         disk.end();
-        let lanes = std::array::from_fn(|_| Lane::default());
         let threads = Threads {
             disk: disk.clone(),
             storage,
             writer,
             reader,
-            lanes,
+            lanes: Default::default(),
             next_job: job + 1,
             room: true,
             refused: false,
             waiting: VecDeque::new(),
             held: None,
             holds: false,
-            content: None,
         };
-        Ok((threads, Found { recovered, entries, snapshot }))
+        Ok((threads, found))
     }
 
     /// Number for the first job of the next start.
@@ -225,13 +172,17 @@ impl Threads {
 
     /// Adds a task. Returns its thread.
     pub(super) fn push(&mut self, task: Task) -> usize {
-        let lane = task.lane();
+        let lane = match task {
+            Task::Snapshot(_) => SNAPSHOTS,
+            Task::Read(_) => READS,
+            _ => LOG,
+        };
+        let Lane { queue, running } = &mut self.lanes[lane];
         // A received snapshot replaces an own one that is being written.
-        if let Task::WriteChunk { meta, .. } = &task {
-            self.lanes[lane].queue.retain(|task| !matches!(task, Task::TakeSnapshot(..)));
-            if let Some(running) = self.lanes[lane].running.as_mut().filter(|running| running.takes_snapshot)
-            {
-                running.reports.clear();
+        if let Task::Snapshot(Output::WriteChunk { meta, .. }) = &task {
+            queue.retain(|task| !matches!(task, Task::Snapshot(Output::TakeSnapshot(..))));
+            if let Some(running) = running {
+                running.reports.retain(|report| !matches!(report, Input::SnapshotTaken(_)));
             }
             match &mut self.held {
                 Some(Held::Chunks(answers)) => {
@@ -241,29 +192,20 @@ impl Threads {
                 held => *held = None,
             }
         }
-        self.lanes[lane].queue.push_back(task);
+        queue.push_back(task);
         lane
     }
 
     /// Begins the next task if the thread is idle.
     pub(super) fn start(&mut self, lane: usize) -> Result<Option<Job>, StorageError> {
-        if self.lanes[lane].running.is_some() {
-            return Ok(None);
-        }
-        let Some(task) = self.lanes[lane].queue.pop_front() else { return Ok(None) };
-        let job = self.next_job;
+        let Lane { queue, running: None } = &mut self.lanes[lane] else { return Ok(None) };
+        let Some(task) = queue.pop_front() else { return Ok(None) };
+        let mut running = Running { job: self.next_job, moment: task.moment(), ..Running::default() };
         self.next_job += 1;
-        self.disk.begin(job);
-        let takes_snapshot = matches!(task, Task::TakeSnapshot(..));
-        let moment = task.moment();
-        let (effect, reports) = match self.carry_out(task)? {
-            Carried::Done(effect, report) => (effect, report.into_iter().collect()),
-            Carried::Full(task) => self.put_back(lane, task)?,
-        };
+        self.disk.begin(running.job);
+        self.carry_out(task, &mut running)?;
         self.disk.end();
-        let content = self.content.take();
-        self.lanes[lane].running = Some(Running { job, effect, reports, content, takes_snapshot, moment });
-        Ok(Some(job))
+        Ok(Some(self.lanes[lane].running.insert(running).job))
     }
 
     /// The next task of an idle thread.
@@ -299,156 +241,160 @@ impl Threads {
         Some(running)
     }
 
-    fn carry_out(&mut self, task: Task) -> Result<Carried, StorageError> {
-        let (effect, report) = match task {
-            Task::Write(token, batch) => match self.storage.write(&batch) {
-                Err(StorageError::Full(_)) => return Ok(Carried::Full(Task::Write(token, batch))),
-                written => written.map(|()| (Effect::Written(token), Input::Written(token)))?,
-            },
+    /// Carries out a task, and records its results in `run`.
+    fn carry_out(&mut self, task: Task, run: &mut Running) -> Result<(), StorageError> {
+        match task {
+            Task::Write(token, batch) => {
+                if unless_full(self.storage.write(&batch))?.is_some() {
+                    (run.effect, run.reports) = (Effect::Written(token), vec![Input::Written(token)]);
+                    return Ok(());
+                }
+                self.storage.has_room()?;
+                self.refused = true;
+                (run.effect, run.reports) = (Effect::Refused(token), vec![Input::NotWritten(token, batch)]);
+                run.reports.extend(std::mem::take(&mut self.room).then_some(Input::Room(false)));
+            }
             Task::Publish(meta) => {
                 self.waiting.push_back(meta);
-                let Some(meta) = self.waiting.pop_front() else {
-                    return Ok(Carried::Done(Effect::None, None));
-                };
-                match self.storage.publish(&meta) {
-                    Err(StorageError::Full(_)) => return Ok(Carried::Full(Task::Publish(meta))),
-                    published => {
-                        published.map(|()| (Effect::Published(meta.last), Input::Published(meta.last)))?
-                    }
+                let last = self.waiting[0].last;
+                if unless_full(self.storage.publish(&self.waiting[0]))?.is_some() {
+                    self.waiting.pop_front();
+                    (run.effect, run.reports) = (Effect::Published(last), vec![Input::Published(last)]);
                 }
             }
             Task::Compact(through) => {
                 self.storage.compact(through)?;
                 self.publish_again();
-                return Ok(Carried::Done(Effect::None, None));
             }
-            Task::Look => return Ok(Carried::Done(Effect::None, self.look()?)),
-            Task::TakeSnapshot(meta, source) => return self.take(meta, source),
-            Task::WriteChunk { meta, offset, data, done } => {
-                let outcome = match receive(self.writer.as_mut(), &meta, offset, &data, done) {
-                    Ok(Received::Next(next)) => ChunkOutcome::Next(next),
-                    Ok(Received::Whole) => ChunkOutcome::Whole,
-                    Ok(Received::Bad) => ChunkOutcome::Bad,
-                    Err(StorageError::Full(_)) => {
-                        return Ok(Carried::Full(Task::WriteChunk { meta, offset, data, done }));
-                    }
-                    Err(error) => return Err(error),
-                };
-                (Effect::None, Input::ChunkWritten { last: meta.last, outcome })
+            Task::Look => {
+                // The server repeats a refused write when it gets any such input.
+                let room = self.storage.has_room()? && !self.refused;
+                run.reports.extend((self.refused || room != self.room).then_some(Input::Room(room)));
+                (self.room, self.refused) = (room, false);
             }
-            Task::Retire(retired) => {
-                drop(retired);
-                return Ok(Carried::Done(Effect::None, None));
+            Task::Snapshot(output) | Task::Read(output) => {
+                run.reports.extend(self.answer(output, &mut run.content)?)
             }
-            reads => (Effect::None, self.read(reads)?),
-        };
-        Ok(Carried::Done(effect, Some(report)))
-    }
-
-    fn read(&mut self, task: Task) -> Result<Input, StorageError> {
-        Ok(match task {
-            Task::Fetch { to, from, through, bytes } => {
-                let entries = self.reader.entries(from, through, bytes)?;
-                Input::Fetched { to, from, entries }
-            }
-            Task::ReadChunk { to, meta, offset, bytes } => {
-                let data = self.reader.snapshot(meta.last, offset, bytes)?;
-                Input::ChunkRead { to, last: meta.last, offset, data }
-            }
-            Task::ReadBackup { link, last, offset, bytes } => {
-                Input::BackupRead { link, offset, data: self.reader.snapshot(last, offset, bytes)? }
-            }
-            Task::LoadSnapshot(meta) => {
-                let bytes = load(self.reader.as_mut(), &meta)?;
-                self.content = Some(Content::Read(meta.last, bytes.clone()));
-                Input::SnapshotLoaded(meta.last, bytes)
-            }
-            Task::Restore(meta, restoring) => {
-                let bytes = load(self.reader.as_mut(), &meta)?;
-                self.content = Some(Content::Read(meta.last, bytes.clone()));
-                Input::Restored(meta.last, restoring.read(&bytes))
-            }
-            _ => unreachable!("all others write"),
-        })
-    }
-
-    fn take(
-        &mut self,
-        mut meta: SnapshotMeta,
-        mut source: Box<dyn SnapshotSource>,
-    ) -> Result<Carried, StorageError> {
-        match self.write_out(&mut meta, source.as_mut()) {
-            Err(StorageError::Full(_)) => Ok(Carried::Full(Task::TakeSnapshot(meta, source))),
-            written => written.map(|()| Carried::Done(Effect::None, Some(Input::SnapshotTaken(meta)))),
         }
-    }
-
-    fn write_out(
-        &mut self,
-        meta: &mut SnapshotMeta,
-        source: &mut dyn SnapshotSource,
-    ) -> Result<(), StorageError> {
-        self.writer.begin(meta.last)?;
-        let mut sink = Sink { writer: self.writer.as_mut(), failed: None, copy: Vec::new() };
-        let written = source.write_to(&mut sink);
-        let Sink { failed, copy, .. } = sink;
-        if let Some(failed) = failed {
-            return Err(failed);
-        }
-        written.map_err(|error| StorageError::Failed(error.to_string()))?;
-        (meta.size, meta.checksum) = self.writer.written();
-        self.writer.finish(meta)?;
-        self.content = Some(Content::Written(meta.last, copy.into()));
         Ok(())
     }
-}
 
-/// Options of the file storage.
-pub(super) fn file_options(segment_bytes: u64) -> FileOptions {
-    FileOptions { segment_bytes }
-}
+    /// Writes a snapshot or reads. Returns the input for the server, and sets `content` to a whole snapshot.
+    fn answer(&mut self, task: Output, content: &mut Option<Content>) -> Result<Option<Input>, StorageError> {
+        let mut load = |meta: &SnapshotMeta| {
+            let loaded = atomix_storage::load(self.reader.as_mut(), meta);
+            loaded.inspect(|bytes| *content = Some(Content::Read(meta.last, bytes.clone())))
+        };
+        Ok(Some(match task {
+            Output::LoadSnapshot(meta) => Input::SnapshotLoaded(meta.last, load(&meta)?),
+            Output::Restore(meta, restoring) => Input::Restored(meta.last, restoring.read(&load(&meta)?)),
+            Output::Fetch { to, from, through, bytes } => {
+                Input::Fetched { to, from, entries: self.reader.entries(from, through, bytes)? }
+            }
+            Output::ReadChunk { to, meta: SnapshotMeta { last, .. }, offset, bytes } => {
+                Input::ChunkRead { to, last, offset, data: self.reader.snapshot(last, offset, bytes)? }
+            }
+            Output::ReadBackup { link, last, offset, bytes } => {
+                Input::BackupRead { link, offset, data: self.reader.snapshot(last, offset, bytes)? }
+            }
+            Output::TakeSnapshot(mut meta, mut source) => {
+                let Some(bytes) = unless_full(self.take(&mut meta, &mut *source))? else {
+                    return self.hold(meta.last, Held::Own(Box::new(Output::TakeSnapshot(meta, source))));
+                };
+                *content = Some(Content::Written(meta.last, bytes));
+                Input::SnapshotTaken(meta)
+            }
+            Output::WriteChunk { meta, offset, data, done } => {
+                let received = atomix_storage::receive(self.writer.as_mut(), &meta, offset, &data, done);
+                let outcome = match unless_full(received)? {
+                    Some(Received::Next(next)) => ChunkOutcome::Next(next),
+                    Some(Received::Whole) => ChunkOutcome::Whole,
+                    Some(Received::Bad) => ChunkOutcome::Bad,
+                    None => return self.hold(meta.last, Held::Chunks(vec![meta.last])),
+                };
+                Input::ChunkWritten { last: meta.last, outcome }
+            }
+            // A retired state is only dropped.
+            _ => return Ok(None),
+        }))
+    }
 
-fn load(reader: &mut dyn StorageReader, meta: &SnapshotMeta) -> Result<Bytes, StorageError> {
-    let size = usize::try_from(meta.size).unwrap_or(usize::MAX);
-    let mut whole = Vec::with_capacity(size);
-    while whole.len() < size {
-        match reader.snapshot(meta.last, whole.len() as u64, size - whole.len())? {
-            Some(part) if !part.is_empty() => whole.extend_from_slice(&part),
-            _ => return Err(StorageError::Corrupt(format!("the snapshot of {} ends early", meta.last))),
+    /// Writes an own snapshot. Returns its content.
+    fn take(&mut self, meta: &mut SnapshotMeta, of: &mut dyn SnapshotSource) -> Result<Bytes, StorageError> {
+        self.writer.begin(meta.last)?;
+        let mut sink = Sink { writer: self.writer.as_mut(), result: Ok(()), copy: Vec::new() };
+        let written = of.write_to(&mut sink).map_err(|error| StorageError::Failed(error.to_string()));
+        sink.result.and(written)?;
+        (meta.size, meta.checksum) = sink.writer.written();
+        sink.writer.finish(meta)?;
+        Ok(sink.copy.into())
+    }
+
+    /// Delays a snapshot that found no room, and removes its incomplete file. The server gets no input yet.
+    fn hold(&mut self, last: EntryId, mut held: Held) -> Result<Option<Input>, StorageError> {
+        unless_full(self.writer.begin(last))?;
+        if let Held::Chunks(answers) = &mut held {
+            for task in self.lanes[SNAPSHOTS].queue.drain(..) {
+                let Task::Snapshot(Output::WriteChunk { meta, .. }) = task else { continue };
+                answers.push(meta.last);
+            }
+        }
+        (self.held, self.holds) = (Some(held), true);
+        Ok(None)
+    }
+
+    /// Tries to publish the next waiting snapshot.
+    fn publish_again(&mut self) {
+        if let Some(meta) = self.waiting.pop_front() {
+            self.lanes[LOG].queue.push_front(Task::Publish(meta));
         }
     }
-    if crc32c::crc32c(&whole) != meta.checksum {
-        return Err(StorageError::Corrupt(format!("the snapshot of {} does not verify", meta.last)));
+
+    /// Tries delayed tasks again. Returns the inputs for the server.
+    pub(super) fn try_again(&mut self, lane: usize) -> Vec<Input> {
+        let queue = &mut self.lanes[lane].queue;
+        if lane == LOG {
+            queue.extend(queue.is_empty().then_some(Task::Look));
+            self.publish_again();
+        } else if let Some(held) = self.held.take() {
+            let bad = |last| Input::ChunkWritten { last, outcome: ChunkOutcome::Bad };
+            match held {
+                Held::Own(output) => queue.push_front(Task::Snapshot(*output)),
+                Held::Chunks(answers) => return answers.into_iter().map(bad).collect(),
+            }
+        }
+        Vec::new()
     }
-    Ok(Bytes::from(whole))
 }
 
+/// Opens a disk and reads its log. Does not read the content of the snapshot.
+pub(super) fn recover(disk: &SimDisk, segment_bytes: u64) -> Result<(FileStorage, Found), StorageError> {
+    let mut storage = FileStorage::open(Box::new(disk.clone()), FileOptions { segment_bytes })?;
+    let mut entries = Vec::new();
+    let recovered = storage.recover(&mut |entry| entries.push(entry))?;
+    Ok((storage, Found { recovered, entries, snapshot: None }))
+}
+
+/// Turns the error of a full disk into `None`.
+fn unless_full<T>(result: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
+    if matches!(result, Err(StorageError::Full(_))) { Ok(None) } else { result.map(Some) }
+}
+
+/// Passes a snapshot on to the storage until the first error, and keeps a copy.
 struct Sink<'a> {
     writer: &'a mut dyn SnapshotWriter,
-    failed: Option<StorageError>,
+    result: Result<(), StorageError>,
     copy: Vec<u8>,
 }
 
 impl Write for Sink<'_> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        if self.failed.is_some() {
-            return Err(io::Error::other("the snapshot could not be written"));
-        }
-        self.writer.write(data).map_err(|error| {
-            self.failed = Some(error);
-            io::Error::other("the snapshot can't be written")
-        })?;
-        self.copy.extend_from_slice(data);
-        Ok(data.len())
+        self.result = self.result.clone().and_then(|()| self.writer.write(data));
+        self.result.clone().map_err(io::Error::other)?;
+        self.copy.write(data)
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-impl std::fmt::Debug for Threads {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Threads").field("next_job", &self.next_job).finish_non_exhaustive()
     }
 }

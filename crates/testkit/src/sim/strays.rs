@@ -1,37 +1,17 @@
 //! Lost, misplaced and incomplete writes that the disk reports as complete.
 
-use super::decay::Part;
+use super::decay::{Part, Stray, Way};
 use super::disk::{Image, Inode, SimDisk};
 use super::loss::SECTOR;
 use super::random::Random;
-
-/// How a write goes wrong.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
-    /// Stored at another place.
-    Elsewhere,
-    /// Not stored.
-    Nowhere,
-    /// Stored without one sector.
-    InPart,
-}
-
-/// The next write to a file of this kind goes wrong.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Stray {
-    pub(super) part: Part,
-    pub(super) way: Way,
-    pub(super) seed: u64,
-}
 
 impl SimDisk {
     /// Plans that the next write of a kind goes wrong, or cancels the plan.
     pub(super) fn stray_next(&self, stray: Option<Stray>) {
         let mut image = self.image.lock();
         // Only one copy of the manifest may be damaged. A misplaced write may damage the log.
-        let spoilt = image.decay.manifest.is_some();
-        let (manifest, log) = (stray.filter(|stray| stray.part == Part::Manifest), image.may_harm(Part::Log));
-        image.decay.stray = stray.filter(|_| log && (manifest.is_none() || !spoilt));
+        let is_second = |stray: &Stray| stray.part == Part::Manifest && image.decay.manifest.is_some();
+        image.decay.stray = stray.filter(|stray| image.may_harm(Part::Log) && !is_second(stray));
     }
 
     /// Takes the description of a write that has gone wrong.
@@ -41,14 +21,9 @@ impl SimDisk {
 }
 
 impl Image {
-    /// If this write goes wrong, returns what is stored where. `data` then contains what stays at the intended place.
-    pub(super) fn astray(
-        &mut self,
-        name: &str,
-        inode: Inode,
-        offset: u64,
-        data: &mut Vec<u8>,
-    ) -> Option<(Inode, u64, Vec<u8>)> {
+    /// Lets this write go wrong, if that is planned. `data` then contains what stays at the intended place. Returns
+    /// `None` unless the write has landed elsewhere.
+    pub(super) fn astray(&mut self, name: &str, inode: Inode, offset: u64, data: &mut Vec<u8>) -> Option<()> {
         let part = Part::of(name);
         let stray = self.decay.stray.take_if(|stray| part == Some(stray.part) && !data.is_empty())?;
         let random = &mut Random::of(stray.seed);
@@ -64,24 +39,19 @@ impl Image {
             return None;
         }
         self.harm("", Part::Log);
-        let meant = std::mem::replace(data, old);
+        let mut meant = std::mem::replace(data, old);
         if stray.way == Way::Nowhere {
             return None;
         }
         // Misplaced writes hit neither the manifest nor the mark, because that would be a second fault.
-        let mut places: Vec<Inode> = self.names_of(Part::Log).map(|(_, inode)| inode).collect();
-        places.extend(self.names_of(Part::Snapshot).map(|(_, inode)| inode));
+        let names = [self.names_of(Part::Log), self.names_of(Part::Snapshot)].concat();
+        let places: Vec<Inode> = names.iter().map(|name| self.names[name]).collect();
         let place =
             if random.chance(0.5) && places.contains(&inode) { inode } else { random.pick(&places)? };
         let length = self.files.get(&place)?.data.len();
-        let sectors = length.div_ceil(SECTOR) as u64;
-        let at = random.below(sectors.max(1)) * SECTOR as u64;
-        if (place, at) == (inode, offset) {
-            return None;
-        }
-        let mut landed = meant;
-        landed.truncate(length.saturating_sub(at as usize));
-        Some((place, at, landed))
+        let at = random.below(length.div_ceil(SECTOR) as u64) * SECTOR as u64;
+        meant.truncate(length.saturating_sub(at as usize));
+        ((place, at) != (inode, offset)).then(|| self.put(place, at, meant))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Table of the fault classes.
 
+use serde::{Deserialize, Serialize};
+
 use super::super::Profile;
 
 /// Profiles that have a class.
@@ -22,39 +24,18 @@ enum Way {
 macro_rules! classes {
     ($($(#[$meta:meta])* $name:ident $words:literal $place:ident $way:ident;)*) => {
         /// A class of faults.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         pub enum Class {
             $($(#[$meta])* $name,)*
         }
 
-        /// Number of classes.
-        const COUNT: usize = [$(stringify!($name)),*].len();
-
         impl Class {
             /// All classes.
-            pub const ALL: [Class; COUNT] = [$(Class::$name),*];
+            pub const ALL: [Class; [$(Class::$name),*].len()] = [$(Class::$name),*];
 
-            /// Description.
-            #[must_use]
-            pub const fn as_str(self) -> &'static str {
-                match self {
-                    $(Class::$name => $words,)*
-                }
-            }
-
-            /// Name in plans and in `docs/testing.md`.
-            #[must_use]
-            pub const fn row(self) -> &'static str {
-                match self {
-                    $(Class::$name => stringify!($name),)*
-                }
-            }
-
-            const fn place(self) -> (Place, Way) {
-                match self {
-                    $(Class::$name => (Place::$place, Way::$way),)*
-                }
-            }
+            /// Name, description, profiles and way of each class.
+            const TABLE: &[(&str, &str, Place, Way)] =
+                &[$((stringify!($name), $words, Place::$place, Way::$way)),*];
         }
     };
 }
@@ -219,25 +200,31 @@ classes! {
 }
 
 impl Class {
-    /// Returns the class with this name.
+    /// Name in plans and in `docs/testing.md`.
     #[must_use]
-    pub fn named(row: &str) -> Option<Class> {
-        Class::ALL.into_iter().find(|class| class.row() == row)
+    pub const fn row(self) -> &'static str {
+        Class::TABLE[self as usize].0
+    }
+
+    /// Description.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        Class::TABLE[self as usize].1
     }
 
     /// Whether the class exists in a profile.
     #[must_use]
     pub fn is_in(self, profile: Profile) -> bool {
-        match self.place().0 {
-            Place::Both => true,
-            Place::Full => profile == Profile::Full,
-            Place::Core => profile == Profile::Core,
-        }
+        let (_, _, place, _) = Class::TABLE[self as usize];
+        matches!(
+            (place, profile),
+            (Place::Both, _) | (Place::Full, Profile::Full) | (Place::Core, Profile::Core)
+        )
     }
 
     /// Whether the class occurs all the time.
     pub(in crate::sim) fn is_constant(self) -> bool {
-        self.place().1 == Way::Rate
+        matches!(Class::TABLE[self as usize], (.., Way::Rate))
     }
 
     /// Key of the random streams. It is the FNV-1a hash of the name.

@@ -7,10 +7,8 @@
 mod class;
 mod draw;
 mod fault;
-mod shape;
 mod swarm;
 
 pub use class::Class;
-pub(in crate::sim) use fault::{Fault, Planned, Shape, Target, Words};
-pub(in crate::sim) use shape::cut_links;
+pub(in crate::sim) use fault::{ClientFault, Damage, DiskFault, Fault, Planned, Restart, Shape, Target};
 pub(in crate::sim) use swarm::{Source, Swarm};

@@ -1,6 +1,6 @@
 //! The fault classes of a seed, and the sources of its single faults.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 
 use super::super::Profile;
 use super::super::random::{Component, Random, mix};
@@ -20,21 +20,20 @@ pub(in crate::sim) struct Swarm {
     pub(in crate::sim) loss: f64,
     pub(in crate::sim) duplicates: f64,
     /// Rates of the classes that occur all the time.
-    rates: [f64; Class::ALL.len()],
-    /// Mean time between two single faults of each class.
-    means: [Time; Class::ALL.len()],
+    rates: BTreeMap<Class, f64>,
 }
+
+/// The single faults of one class, ordered by time.
+pub(in crate::sim) type Source = Box<dyn FnMut(&Settings) -> Option<Planned>>;
 
 impl Swarm {
     pub(in crate::sim) fn draw(seed: u64, profile: Profile, settings: &Settings, without: &[Class]) -> Swarm {
         let mut classes: Vec<Class> = Class::ALL.into_iter().filter(|class| class.is_in(profile)).collect();
         if profile == Profile::Full && settings.demand.calm {
-            classes.retain(|class| {
-                !matches!(class, Class::S7 | Class::S8 | Class::S10 | Class::S19 | Class::S20)
-            });
+            let ends_sessions = [Class::S7, Class::S8, Class::S10, Class::S19, Class::S20];
+            classes.retain(|class| !ends_sessions.contains(class));
         }
-        let mut r = Random::stream(seed, Component::Swarm, 0);
-        match r.below(20) {
+        match Random::stream(seed, Component::Swarm, 0).below(20) {
             0 => classes.clear(),
             1 | 2 => {
                 let only = classes.iter().copied().max_by_key(|class| mix(mix(seed, 1), class.key()));
@@ -44,39 +43,22 @@ impl Swarm {
                 // If many classes occur together, they hide the effects of a few. A few alone miss some combinations.
                 let share: f64 = [0.1, 0.25, 0.5][draw as usize % 3];
                 // Servers that begin with an earlier version are there to be upgraded.
-                let wanted = |class: Class| match class {
-                    Class::U1 => settings.versions.servers > 0,
-                    Class::S11 => settings.demand.handles && settings.demand.current,
-                    _ => false,
+                let chance = |class: Class| match class {
+                    Class::U1 if settings.versions.servers > 0 => WANTED,
+                    Class::S11 if settings.demand.handles && settings.demand.current => WANTED,
+                    _ => share,
                 };
-                classes.retain(|class| {
-                    stream(seed, *class).chance(if wanted(*class) { share.max(WANTED) } else { share })
-                });
+                classes.retain(|class| Traits::draw(seed, *class).lot < chance(*class));
             }
         }
         classes.retain(|class| !without.contains(class));
-        let (mut rates, mut means) = ([0.0; _], [0; _]);
-        for class in &classes {
-            let mut r = stream(seed, *class);
-            let _included = r.unit();
-            rates[*class as usize] = rate(*class, &mut r);
-            means[*class as usize] = r.scale(400, 8_000) * MILLISECOND;
-        }
-        Swarm::new(classes, rates, means)
+        let rates = classes.iter().map(|class| (*class, Traits::draw(seed, *class).rate));
+        Swarm::new(rates.filter(|(_, rate)| *rate > 0.0).collect(), classes)
     }
 
-    fn new(classes: Vec<Class>, rates: [f64; Class::ALL.len()], means: [Time; Class::ALL.len()]) -> Swarm {
-        let rate = |class| rates[class as usize];
-        Swarm { loss: rate(Class::N1), duplicates: rate(Class::N2), classes, rates, means }
-    }
-
-    /// Returns the classes of a plan.
-    pub(in crate::sim) fn given(rates: &[(Class, f64)], faults: &[Planned]) -> Swarm {
-        let rate = |class: Class| rates.iter().find(|(of, _)| *of == class).map_or(0.0, |(_, rate)| *rate);
-        let rates = Class::ALL.map(rate);
-        let is_there =
-            |class: &Class| rates[*class as usize] > 0.0 || faults.iter().any(|fault| fault.class == *class);
-        Swarm::new(Class::ALL.into_iter().filter(is_there).collect(), rates, [0; _])
+    pub(in crate::sim) fn new(rates: BTreeMap<Class, f64>, classes: Vec<Class>) -> Swarm {
+        let rate = |class| rates.get(&class).copied().unwrap_or(0.0);
+        Swarm { loss: rate(Class::N1), duplicates: rate(Class::N2), classes, rates }
     }
 
     pub(in crate::sim) fn has(&self, class: Class) -> bool {
@@ -90,73 +72,51 @@ impl Swarm {
 
     /// Rate of a class that occurs all the time. Zero if the seed does not have the class.
     pub(in crate::sim) fn rate(&self, class: Class) -> f64 {
-        self.rates[class as usize]
+        self.rates.get(&class).copied().unwrap_or(0.0)
     }
 
     /// All rates above zero.
-    pub(in crate::sim) fn rates(&self) -> Vec<(Class, f64)> {
-        let rates = Class::ALL.into_iter().map(|class| (class, self.rate(class)));
-        rates.filter(|(_, rate)| *rate > 0.0).collect()
+    pub(in crate::sim) fn rates(&self) -> BTreeMap<Class, f64> {
+        self.rates.clone()
     }
 
     /// Returns one source for each class of single faults.
     pub(in crate::sim) fn sources(&self, seed: u64) -> Vec<Source> {
-        let singles = self.classes.iter().filter(|class| !class.is_constant());
-        let source = |class: &Class| Source::Drawn {
-            class: *class,
-            mean: self.means[*class as usize],
-            at: 0,
-            random: Random::stream(seed, Component::Fault, class.key()),
+        let source = |&class: &Class| -> Source {
+            let (mean, mut at) = (Traits::draw(seed, class).mean, 0);
+            let mut random = Random::stream(seed, Component::Fault, class.key());
+            Box::new(move |settings| {
+                at += random.exponential(mean) + MILLISECOND;
+                Some(Planned { at, class, fault: draw(class, &mut random, settings), seed: random.next() })
+            })
         };
-        singles.map(source).collect()
+        self.classes.iter().filter(|class| !class.is_constant()).map(source).collect()
     }
 }
 
-fn stream(seed: u64, class: Class) -> Random {
-    Random::stream(seed, Component::Swarm, class.key())
+/// What a seed draws for one class.
+struct Traits {
+    /// The seed has the class if this number is below the probability of the class.
+    lot: f64,
+    /// The code that uses a rate explains its meaning.
+    rate: f64,
+    /// Mean time between two single faults.
+    mean: Time,
 }
 
-/// The code that uses a rate explains its meaning.
-fn rate(class: Class, r: &mut Random) -> f64 {
-    let of: &[f64] = match class {
-        Class::N1 => &[0.002, 0.02, 0.1, 0.3],
-        Class::N2 => &[0.02, 0.2, 0.5],
-        Class::P2 => &[0.3],
-        Class::S9 => &[0.5],
-        Class::U4 => &[0.1, 0.5],
-        Class::C2 => &[DRIFT],
-        _ if class.is_constant() => &[1.0],
-        _ => &[0.0],
-    };
-    r.pick(of).unwrap_or(0.0)
-}
-
-/// Source of the single faults of one class.
-#[derive(Debug)]
-pub(in crate::sim) enum Source {
-    /// Drawn when needed, without end.
-    Drawn { class: Class, mean: Time, at: Time, random: Random },
-    /// Read from a plan.
-    Given(VecDeque<Planned>),
-}
-
-impl Source {
-    /// Returns the sources of a plan, one for each class.
-    pub(in crate::sim) fn given(faults: &[Planned]) -> Vec<Source> {
-        let of = |class: Class| faults.iter().filter(move |fault| fault.class == class).cloned();
-        let lists = Class::ALL.into_iter().map(|class| of(class).collect::<VecDeque<_>>());
-        lists.filter(|list| !list.is_empty()).map(Source::Given).collect()
-    }
-
-    /// The next one.
-    pub(in crate::sim) fn next(&mut self, settings: &Settings) -> Option<Planned> {
-        match self {
-            Source::Drawn { class, mean, at, random } => {
-                *at += random.exponential(*mean) + MILLISECOND;
-                let fault = draw(*class, random, settings);
-                Some(Planned { at: *at, class: *class, seed: random.next(), fault })
-            }
-            Source::Given(list) => list.pop_front(),
-        }
+impl Traits {
+    fn draw(seed: u64, class: Class) -> Traits {
+        let rates: &[f64] = match class {
+            Class::N1 => &[0.002, 0.02, 0.1, 0.3],
+            Class::N2 => &[0.02, 0.2, 0.5],
+            Class::P2 => &[0.3],
+            Class::S9 => &[0.5],
+            Class::U4 => &[0.1, 0.5],
+            Class::C2 => &[DRIFT],
+            _ if class.is_constant() => &[1.0],
+            _ => &[0.0],
+        };
+        let mut r = Random::stream(seed, Component::Swarm, class.key());
+        Traits { lot: r.unit(), rate: r.pick(rates).unwrap_or(0.0), mean: r.scale(400, 8_000) * MILLISECOND }
     }
 }
