@@ -8,8 +8,7 @@ use atomix_protocol::{Index, Sequence, SessionId, codec};
 use atomix_session::core::{Core, Output};
 use atomix_session::{Clock, NotDone, Outcome, SessionEnd, SessionError, SessionState};
 
-use super::check::Subject;
-use super::checker::Check;
+use super::check::{Check, Subject};
 use super::client::{Asked, Client, Shared, Submitted};
 use super::contender::Lock;
 use super::coverage::Mark;

@@ -11,7 +11,7 @@ use atomix_resource::Session;
 use atomix_session::Sessions;
 use parking_lot::Mutex;
 
-use super::checker::Check;
+use super::check::Check;
 use super::line::Line;
 use super::random::{Component, Random};
 use super::settings::Settings;

@@ -5,29 +5,9 @@
 use atomix_protocol::change::{Change, NewMember};
 use atomix_protocol::{Configuration, Index, Member, MemberKind, ServerId, Term};
 
-use super::checker::{Check, hold};
+use super::check::Check;
 use super::membership::Membership;
 use super::world::World;
-
-/// Requested changes.
-#[derive(Debug, Default)]
-pub(super) struct Asked {
-    /// One element for each request that may have been carried out, or may still be.
-    pub(super) open: Vec<Change>,
-    refused: Vec<Change>,
-}
-
-impl Asked {
-    /// The leader has refused one request for this change.
-    pub(super) fn refused(&mut self, change: &Change) {
-        self.refused.extend(self.open.iter().position(|open| open == change).map(|at| self.open.remove(at)));
-    }
-
-    /// Changes whose every request was refused.
-    fn refused_for_good(&self) -> impl Iterator<Item = &Change> {
-        self.refused.iter().filter(|change| !self.open.contains(change))
-    }
-}
 
 /// Whether servers request such a change by themselves: to join, or to get a better role.
 fn is_better(before: &Configuration, change: &Change) -> bool {
@@ -84,15 +64,17 @@ impl Membership {
     pub(super) fn check_planned(&self, change: &Change, planned: &Configuration) -> Check {
         let before = self.exactly(change.expected);
         let is_right = before.is_some_and(|before| same(planned, &applied(before, change)));
-        hold("I13", is_right, || format!("{change:?} of {before:?} is said to lead to {planned:?}"))
+        check!("I13", is_right, "{change:?} of {before:?} is said to lead to {planned:?}")
     }
 
     /// A completed change is committed and has the requested configuration.
     pub(super) fn check_changed(&self, change: &Change, told: &Configuration) -> Check {
         let committed = self.exactly(told.index);
-        hold("I13", committed == Some(told) && told.outgoing_voters.is_none(), || {
-            format!("an operator was told of {told:?}, committed is {committed:?}")
-        })?;
+        check!(
+            "I13",
+            committed == Some(told) && told.outgoing_voters.is_none(),
+            "an operator was told of {told:?}, committed is {committed:?}"
+        )?;
         self.check_planned(change, told)
     }
 }
@@ -101,9 +83,11 @@ impl World {
     /// The server to which leadership was transferred has led since the request.
     pub(super) fn check_transferred(&self, since: Term, to: ServerId) -> Check {
         let Some(node) = self.servers.iter().position(|server| server.id == Some(to)) else { return Ok(()) };
-        hold("I13", self.checker.led_after(since, node), || {
-            format!("an operator was told that server {to} leads, and it has not since {since}")
-        })
+        check!(
+            "I13",
+            self.checker.led_after(since, node),
+            "an operator was told that server {to} leads, and it has not since {since}"
+        )
     }
 
     /// No change was made whose every request was refused.
@@ -113,7 +97,7 @@ impl World {
                 let wanted = before.outgoing_voters.is_none() && !is_better(before, change);
                 wanted && same(next, &first_step(before, applied(before, change)))
             });
-            hold("I13", made.is_none(), || format!("{change:?} was refused, and made: {made:?}"))?;
+            check!("I13", made.is_none(), "{change:?} was refused, and made: {made:?}")?;
         }
         Ok(())
     }
@@ -121,6 +105,7 @@ impl World {
 
 #[cfg(test)]
 mod tests {
+    use super::super::outsiders::Asked;
     use super::*;
     use crate::succession::tests::configuration;
 

@@ -40,3 +40,8 @@ impl Subject for Check {
         self.map_err(|broken| Broken { detail: format!("{}: {}", subject(), broken.detail), ..broken })
     }
 }
+
+pub(super) fn said(panic: &(dyn std::any::Any + Send)) -> String {
+    let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
+    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "a panic without words".into())
+}

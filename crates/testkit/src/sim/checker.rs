@@ -12,7 +12,7 @@ use atomix_protocol::{
 };
 use atomix_raft::{Raft, Role};
 
-pub(super) use super::check::{Broken, Check, hold};
+use super::check::{Broken, Check};
 use super::contents::Contents;
 use super::coverage::Mark;
 use super::ledger::{Chain, Committed, Known, Ledger, Shadow};

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::application::{self, Application};
-use super::checker::Check;
+use super::check::Check;
 use super::clock::{Clock, Timer};
 use super::contender::Contender;
 use super::coverage::{Coverage, Mark};

@@ -2,7 +2,7 @@
 
 use atomix_protocol::LocalTime;
 
-use super::checker::Check;
+use super::check::Check;
 use super::settings::Time;
 
 /// A boot clock.

@@ -2,12 +2,22 @@
 
 use std::rc::Rc;
 
-use atomix_protocol::{Configuration, Index};
+use atomix_protocol::session::{RaiseLevel, SessionEntry};
+use atomix_protocol::{Configuration, Entry, Index, MemberKind};
 use atomix_raft::{Raft, Role};
 
-use super::checker::{Check, Checker, Seen};
+use super::check::Check;
+use super::checker::{Checker, Seen};
 use super::coverage::Mark;
 use super::membership::configuration_in;
+use super::model::session_entry;
+use super::versions::Version;
+
+/// Returns the raised level of an entry. It has no effect if it was decided in another term.
+pub(super) fn raise_in(entry: &Entry) -> Option<RaiseLevel> {
+    let SessionEntry::RaiseLevel(raise) = session_entry(entry)? else { return None };
+    (raise.decided_in == entry.id.term).then_some(raise)
+}
 
 impl Checker {
     /// Checks new log entries and the configuration in use.
@@ -82,5 +92,25 @@ impl Checker {
         let Some(member) = raft.configuration().member(raft.server()) else { return Ok(()) };
         let is_own = self.directory_of(server) == self.membership.directory(member.incarnation);
         check!("I14", is_own, "acts as {member:?}, and has another directory")
+    }
+
+    /// A server runs with this version.
+    pub(super) fn runs(&mut self, server: usize, version: Version) {
+        self.binaries.extend(self.directory_of(server).map(|directory| (directory, version)));
+    }
+
+    /// Before a level is raised, each member with data must have reported these operations. An emptied directory
+    /// does not count.
+    pub(super) fn check_raise(&self, entry: &Entry) -> Check {
+        let Some(raise) = raise_in(entry) else { return Ok(()) };
+        let Some(configuration) = self.membership.at(entry.id.index) else { return Ok(()) };
+        for member in configuration.members.iter().filter(|member| member.kind != MemberKind::Reserve) {
+            let directory = self.membership.directory(member.incarnation);
+            let versions = self.binaries.iter().filter(|(at, _)| Some(*at) == directory);
+            let known = versions.map(|(_, version)| version.level(&raise.kind)).max().unwrap_or(0);
+            let is_wiped = self.membership.wiped.contains(&member.incarnation);
+            check!("M3", is_wiped || known >= raise.level, "commits {raise:?}, which {member:?} never had")?;
+        }
+        Ok(())
     }
 }

@@ -1,52 +1,22 @@
 //! Operator at a console: a client that requests configuration changes and transfers from whole servers.
 
-use atomix_protocol::change::{Change, ChangeRefused, TransferRefused};
+use atomix_protocol::change::{ChangeRefused, TransferRefused};
 use atomix_protocol::client::{ClientRequest, ClientResponse, Manage, ManageAction, ManageOutcome};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
 use atomix_protocol::{BootNonce, GroupId, LinkId, Term};
 use atomix_raft::Raft;
 
-use super::asked::Asked;
-use super::checker::Check;
+use super::check::Check;
 use super::coverage::Mark;
 use super::faults::Class;
 use super::network::{Node, Told};
+use super::outsiders::Asking;
 use super::server::server_at;
-use super::settings::Time;
 use super::world::World;
 
 /// Number of times that a request follows a redirection to the leader.
 const REDIRECTIONS: u32 = 3;
-
-/// State of the console.
-#[derive(Debug, Default)]
-pub(super) struct Console {
-    links: u64,
-    asking: Option<Asking>,
-    /// The change in progress when all faults ended. A leader may have received it without handling it.
-    pub(super) late: Option<Change>,
-    pub(super) asked: Asked,
-}
-
-#[derive(Debug)]
-struct Asking {
-    /// Each request has its own connection. The number of the connection is also the ticket.
-    link: LinkId,
-    server: Node,
-    action: ManageAction,
-    since: Time,
-    redirections: u32,
-    /// Term of the server at the time of the request.
-    term: Term,
-}
-
-impl Console {
-    /// Whether a request is in progress. Its effect on the configuration is not known yet.
-    pub(super) fn is_asking(&self) -> bool {
-        self.asking.is_some()
-    }
-}
 
 impl World {
     /// Node of the console in the network, after the clients.

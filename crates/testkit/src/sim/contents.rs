@@ -6,11 +6,10 @@ use atomix_engine::Input;
 use atomix_protocol::EntryId;
 use bytes::Bytes;
 
-use super::check::Subject;
-use super::checker::{Check, Checker, name_of};
+use super::check::{Check, Subject};
+use super::checker::{Checker, name_of};
 use super::network::Node;
 use super::storage::{Content, Effect, Found, Running};
-use super::world::World;
 
 /// Number of remembered snapshots.
 const REMEMBERED: usize = 48;
@@ -66,15 +65,13 @@ impl Checker {
         let was_written = self.contents.has(last, offset as usize, bytes, whole);
         check!("I16", was_written, "reads what no server wrote at {offset} of the snapshot of {last}")
     }
-}
 
-impl World {
     /// Checks what a server has found at its start.
     pub(super) fn check_found(&mut self, server: Node, found: &Found) -> Check {
         if let (Some(meta), Some(bytes)) = (&found.recovered.snapshot, &found.snapshot) {
-            self.checker.check_bytes(meta.last, 0, bytes, true).context(|| name_of(server))?;
+            self.check_bytes(meta.last, 0, bytes, true).context(|| name_of(server))?;
         }
-        self.checker.recovered(server, &found.recovered, &found.entries)
+        self.recovered(server, &found.recovered, &found.entries)
     }
 }
 

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use atomix_session::StateMachine;
 
-use super::Profile;
 use super::faults::Class;
-use super::slips::Slips;
+use super::profile::Profile;
 use super::versions::Version;
 
 /// Profiles in which a situation can occur.
@@ -350,4 +349,15 @@ impl Coverage {
         self.without_recovery += other.without_recovery;
         self.without_majority += other.without_majority;
     }
+}
+
+/// Repairs of servers with wrong copies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Slips {
+    /// Number of states that a leader has begun to replace.
+    pub replaced: u64,
+    /// Number of leaders that handed over because their own copy was wrong.
+    pub odd_leaders: u64,
+    /// Number of resources that servers have stopped.
+    pub stopped: u64,
 }

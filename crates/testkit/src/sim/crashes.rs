@@ -2,16 +2,18 @@
 
 use atomix_storage::StorageError;
 
-use super::checker::{Check, hold, id_of};
+use super::ailments::Armed;
+use super::check::{Check, hold};
+use super::checker::id_of;
 use super::coverage::Mark;
 use super::faults::Class;
 use super::loss::{Loss, Wear};
 use super::network::{Node, Reach};
 use super::random::{Component, Random, mix};
-use super::server::{Armed, Server, place_of};
+use super::server::{Server, place_of};
 use super::settings::{MILLISECOND, SECOND, Time};
 use super::storage::LOG;
-use super::versions::attempt;
+use super::upgrades::attempt;
 use super::world::{Event, World};
 
 impl World {
@@ -126,7 +128,7 @@ impl World {
         }
         self.servers[server].disk.complete(job);
         let (hard_state, snapshot) = (found.recovered.hard_state, found.recovered.snapshot.clone());
-        self.check_found(server, &found)?;
+        self.checker.check_found(server, &found)?;
         for mark in self.checker.take_marks() {
             self.coverage.mark(mark, 1);
         }

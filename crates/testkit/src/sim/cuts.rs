@@ -1,13 +1,13 @@
 //! Links that are cut, stalled, slow or broken, and servers that receive no messages.
 
-use super::Profile;
-use super::checker::{Check, hold, id_of};
+use super::check::Check;
+use super::checker::id_of;
 use super::faults::{Class, Fault, Shape};
-use super::inject::Ending;
 use super::network::Node;
+use super::profile::Profile;
 use super::random::Random;
 use super::settings::{MILLISECOND, Time};
-use super::world::{Event, World};
+use super::world::{Ending, Event, World};
 
 /// Links, each as sender and receiver.
 type Links = Vec<(Node, Node)>;
@@ -151,11 +151,9 @@ impl World {
             let now = raft.term().0;
             let deaf = || format!("server {} has received nothing since {since} us", id_of(server));
             // Messages that arrived before the cut may raise the term once.
-            hold("L7", now <= term + 2, || format!("{}, and went from term {term} to {now}", deaf()))?;
+            check!("L7", now <= term + 2, "{}, and went from term {term} to {now}", deaf())?;
             let leads = raft.role() == atomix_raft::Role::Leader && !self.decides_alone(server);
-            hold("L7", !leads || self.now - since < patience, || {
-                format!("{}, and leads term {now}", deaf())
-            })?;
+            check!("L7", !leads || self.now - since < patience, "{}, and leads term {now}", deaf())?;
         }
         Ok(())
     }

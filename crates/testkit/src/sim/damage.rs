@@ -4,45 +4,20 @@
 use atomix_engine::Output;
 use atomix_storage::StorageError;
 
-use super::checker::{Check, hold, id_of};
+use super::ailments::{Armed, Brittle};
+use super::check::Check;
+use super::checker::id_of;
 use super::coverage::Mark;
-use super::decay::{Harm, Part, Stray, When};
+use super::decay::{Part, Stray, When};
 use super::faults::{Class, Damage};
+use super::file::Harm;
 use super::loss::Loss;
 use super::network::Node;
 use super::random::{Component, Random};
-use super::server::{Armed, Machine, Server};
+use super::server::{Machine, Server};
 use super::settings::Time;
 use super::storage::{Moment, READS, Task};
 use super::world::{Event, World};
-
-/// Planned and existing damage of a server's disk.
-#[derive(Clone, Debug, Default)]
-pub(super) struct DiskDamage {
-    /// The next write to such a file will go wrong. The process ends this much later.
-    astray: Option<(Stray, Time)>,
-    /// Data will be damaged right before a server reads it.
-    brittle: Option<Brittle>,
-    /// Seed of the faults that follow the next start.
-    relapse: Option<u64>,
-    /// Both copies of the manifest are damaged, so the next start may fail.
-    amnesia: bool,
-    /// A segment of the log is missing.
-    gap: bool,
-    /// A copy of the manifest is damaged.
-    manifest: bool,
-    /// The disk has too little room, and the server has not noticed yet.
-    pub(super) filled: bool,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Brittle {
-    class: Class,
-    part: Part,
-    harm: Harm,
-    down: Time,
-    seed: u64,
-}
 
 impl World {
     /// Damages a server's disk, now or at the next read or write.
@@ -224,6 +199,6 @@ impl World {
             return Ok(());
         };
         let failed = at.faults.broken && engine.status(at.clock.read(self.now)).role == "failed";
-        hold("storage", !failed, || format!("server {} asks its failed disk for {output:?}", id_of(server)))
+        check!("storage", !failed, "server {} asks its failed disk for {output:?}", id_of(server))
     }
 }

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::disk::{Image, Inode, Operation, Recorded, SimDisk};
-use super::file::File;
+use super::file::{File, Harm};
 use super::random::Random;
 
 /// Purpose of a file.
@@ -18,17 +18,6 @@ pub(super) enum Part {
     Manifest,
     /// How far the log was synced.
     Mark,
-}
-
-/// Damage of stored bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Harm {
-    /// One bit flips.
-    Bit,
-    /// A sector is filled with zeros.
-    Zeros,
-    /// A sector is filled with random bytes.
-    Noise,
 }
 
 /// When the damage happens.
@@ -286,7 +275,8 @@ mod tests {
 
     use atomix_storage_file::Disk;
 
-    use super::super::loss::{Loss, SECTOR, Wear};
+    use super::super::file::SECTOR;
+    use super::super::loss::{Loss, Wear};
     use super::*;
 
     /// A disk with two synced files of the log. Each is filled with its own byte.

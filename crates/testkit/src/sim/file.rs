@@ -1,12 +1,25 @@
 //! Content of a simulated file.
 
-use super::decay::Harm;
-use super::loss::SECTOR;
+use serde::{Deserialize, Serialize};
+
 use super::random::Random;
 
 /// Length of the manifest's header, and position of the body's length in it.
 const MANIFEST_HEADER: usize = 64;
 const MANIFEST_LENGTH_AT: u64 = 24;
+
+pub(super) const SECTOR: usize = 512;
+
+/// Damage of stored bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Harm {
+    /// One bit flips.
+    Bit,
+    /// A sector is filled with zeros.
+    Zeros,
+    /// A sector is filled with random bytes.
+    Noise,
+}
 
 /// Bytes past `data`, up to `length`, are zero.
 #[derive(Clone, Debug, Default)]

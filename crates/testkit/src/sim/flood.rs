@@ -3,10 +3,10 @@
 use atomix_protocol::Index;
 use atomix_raft::Role;
 
-use super::Profile;
-use super::checker::Check;
+use super::check::Check;
 use super::faults::Class;
 use super::network::Node;
+use super::profile::Profile;
 use super::settings::{MILLISECOND, Time};
 use super::world::World;
 

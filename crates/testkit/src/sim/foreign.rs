@@ -10,9 +10,10 @@ use atomix_storage::Storage;
 use bytes::Bytes;
 
 use super::aged::no_op;
-use super::checker::{Check, hold, id_of};
+use super::ailments::Foreign;
+use super::check::Check;
+use super::checker::id_of;
 use super::coverage::Mark;
-use super::disk::Image;
 use super::faults::{Class, Target};
 use super::loss::Loss;
 use super::network::Node;
@@ -25,14 +26,6 @@ use super::world::World;
 
 /// Kinds of frames for consensus.
 pub(super) const CONSENSUS: std::ops::RangeInclusive<u8> = 16..=31;
-
-/// State of a server with another cluster's directory.
-#[derive(Debug)]
-pub(super) struct Foreign {
-    own: Image,
-    /// Whether the server has noticed the error and stopped.
-    stopped: bool,
-}
 
 impl World {
     /// Whether any server has the directory of another cluster.
@@ -100,9 +93,12 @@ impl World {
     /// No member sends it messages of consensus.
     pub(super) fn check_told_foreign(&self, server: Node, frame: &Bytes) -> Check {
         let consensus = frame.first().is_some_and(|kind| CONSENSUS.contains(kind));
-        hold("I14", !self.is_foreign(server) || !consensus, || {
-            format!("server {} of another cluster is spoken to of consensus", id_of(server))
-        })
+        check!(
+            "I14",
+            !self.is_foreign(server) || !consensus,
+            "server {} of another cluster is spoken to of consensus",
+            id_of(server)
+        )
     }
 
     /// The server has noticed the error.

@@ -3,14 +3,13 @@
 //! Damage that a transport detects by its checksum is a broken connection, which is another fault. Damage that results
 //! in another valid frame is not simulated, because only that checksum could detect it.
 
-use atomix_protocol::ServerId;
 use atomix_protocol::codec::Frame;
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::checker::{Check, hold};
+use super::check::{Broken, Check};
 use super::coverage::Mark;
 use super::faults::Class;
-use super::network::{Node, Told};
+use super::network::{Node, Parcel, Told};
 use super::random::Random;
 use super::settings::MILLISECOND;
 use super::world::{Event, World};
@@ -18,24 +17,9 @@ use super::world::{Event, World};
 /// Probability that a frame is damaged.
 const PROBABILITY: f64 = 0.001;
 
-/// A message between Raft state machines.
-#[derive(Clone, Debug)]
-pub(super) struct Parcel {
-    pub(super) from: Node,
-    /// Ids of sender and receiver when the message was sent.
-    pub(super) sender: ServerId,
-    pub(super) to: Node,
-    pub(super) receiver: ServerId,
-    pub(super) bytes: Bytes,
-    /// Process of the receiver when the message was sent.
-    pub(super) epoch: u32,
-    /// Whether the message is so late that cuts no longer matter.
-    pub(super) late: bool,
-}
-
 impl World {
     /// Whether the message arrives damaged. Then the message and its connection are lost.
-    pub(super) fn is_damaged(&mut self, parcel: &Parcel) -> Result<bool, super::checker::Broken> {
+    pub(super) fn is_damaged(&mut self, parcel: &Parcel) -> Result<bool, Broken> {
         if self.may_damage(&parcel.bytes).is_none() {
             return Ok(false);
         }
@@ -75,7 +59,7 @@ impl World {
         self.coverage.fault(Class::X2);
         self.coverage.mark(Mark::DamageRefused, 1);
         let closed = self.network.other_end(node, link).is_none();
-        hold("X2", closed, || format!("node {node} got a damaged frame on link {link}, and goes on with it"))
+        check!("X2", closed, "node {node} got a damaged frame on link {link}, and goes on with it")
     }
 }
 

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use atomix_engine::Input as EngineInput;
+use atomix_protocol::LinkId;
 use atomix_protocol::client::{ClientRequest, ClientResponse, Consistency};
 use atomix_protocol::codec::{self, Frame};
 use atomix_protocol::peer::PeerMessage;
-use atomix_protocol::{Index, LinkId, LocalTime};
 use atomix_raft::Role;
 use bytes::Bytes;
 
-use super::checker::Check;
+use super::check::Check;
 use super::faults::Class;
 use super::network::Node;
-use super::server::Input;
+use super::server::{Heard, Hearing, Input};
 use super::world::World;
 
 /// Kinds of frames: the first byte.
@@ -27,24 +27,8 @@ const HEARTBEATS: u32 = 2;
 /// Longer messages contain entries. They are ignored, because a heartbeat follows soon.
 const HEARTBEAT_BYTES: usize = 128;
 
-/// The last contact of a server with its leader.
-#[derive(Debug, Default, Clone, Copy)]
-pub(super) struct Heard {
-    at: Option<LocalTime>,
-    /// Commit index of the last heartbeat.
-    commit: Index,
-}
-
 /// A query for a follower, by connection and ticket, with the follower's last contact at that time.
 type Asked = ((LinkId, u64), Heard);
-
-/// Contacts of a server with its leader, and the queries that it must not answer.
-#[derive(Debug, Default)]
-pub(super) struct Hearing {
-    last: Heard,
-    /// Queries that came when the state was too old, by connection and ticket.
-    stale: BTreeSet<(LinkId, u64)>,
-}
 
 impl World {
     /// Reads the next inputs of a server. Returns the queries that a follower may answer.

@@ -11,7 +11,7 @@ use atomix_protocol::{Index, ResourceId};
 use atomix_resource::fencing::FencingToken;
 use atomix_storage_file::Disk;
 
-use super::checker::{Broken, Check};
+use super::check::{Broken, Check};
 use super::coverage::{Coverage, Mark};
 use super::disk::SimDisk;
 use super::loss::{Loss, Wear};

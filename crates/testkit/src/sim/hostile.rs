@@ -13,10 +13,10 @@ use atomix_protocol::{ClusterTime, Configuration, Entry, EntryId, EntryKind, Ind
 use atomix_raft::{Input as RaftInput, Raft};
 use bytes::Bytes;
 
-use super::Profile;
-use super::checker::Check;
+use super::check::Check;
 use super::faults::Class;
 use super::network::Node;
+use super::profile::Profile;
 use super::random::Random;
 use super::server::{Input, Server};
 use super::settings::MILLISECOND;

@@ -14,62 +14,19 @@ use atomix_protocol::{
 };
 use bytes::Bytes;
 
-use super::checker::{Check, hold};
+use super::check::Check;
 use super::coverage::Mark;
 use super::faults::Class;
 use super::foreign::CONSENSUS;
 use super::hostile::absurd;
 use super::network::{Node, Told};
+use super::outsiders::{Guise, Visit};
 use super::random::Random;
-use super::rivals::Rival;
 use super::server::Server;
 use super::world::World;
 
 /// Limit of frames for each connection.
 const WORDS: u64 = 8;
-
-/// The false identity.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Guise {
-    /// A stopped member.
-    Absent,
-    /// A running member.
-    Double,
-    /// A server of another cluster with a member's id.
-    Foreign,
-    /// A client.
-    Client,
-}
-
-/// It has one connection at a time.
-#[derive(Debug, Default)]
-pub(super) struct Impostor {
-    links: u64,
-    pub(super) at: Option<Visit>,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Visit {
-    pub(super) link: LinkId,
-    pub(super) server: Node,
-    pub(super) guise: Guise,
-    /// The id that the impostor claims.
-    pub(super) id: Option<ServerId>,
-    /// Whether a server has dialled this node instead of a member.
-    pub(super) called: bool,
-    /// The real member, while that one is reachable.
-    pub(super) rival: Option<Rival>,
-}
-
-impl Guise {
-    fn class(self) -> Class {
-        match self {
-            Guise::Absent | Guise::Client => Class::X3,
-            Guise::Double => Class::O2,
-            Guise::Foreign => Class::N12,
-        }
-    }
-}
 
 impl World {
     pub(super) fn impostor_node(&self) -> Node {
@@ -163,9 +120,7 @@ impl World {
         let (same_cluster, server) = (visit.guise != Guise::Foreign, visit.server + 1);
         // Damaged frames don't count.
         let allowed = same_cluster || Frame::decode(frame).is_err() || !CONSENSUS.contains(&frame[0]);
-        hold("I14", allowed, || {
-            format!("server {server} speaks of consensus to a server of another cluster")
-        })?;
+        check!("I14", allowed, "server {server} speaks of consensus to a server of another cluster")?;
         match Frame::decode(frame) {
             Ok(Frame::Hello(_)) if visit.called => {
                 // The server has dialled and speaks first.
@@ -176,7 +131,7 @@ impl World {
                 // A server without a cluster accepts any peer, but only to form a cluster. By now it may belong to
                 // one.
                 let allowed = same_cluster || answer.cluster.is_none();
-                hold("I14", allowed, || format!("server {server} lets in a server of another cluster"))?;
+                check!("I14", allowed, "server {server} lets in a server of another cluster")?;
                 self.say_absurd(visit);
             }
             Ok(Frame::Refusal(refusal)) => {

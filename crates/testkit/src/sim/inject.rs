@@ -1,28 +1,15 @@
 //! Begins and ends faults.
 
-use super::checker::Check;
+use super::ailments::Armed;
+use super::check::Check;
 use super::client::Client;
 use super::faults::{Class, ClientFault, DiskFault, Fault, Planned, Shape, Target};
 use super::loss::Loss;
 use super::network::Node;
 use super::random::{Component, Random};
-use super::server::Armed;
 use super::settings::Time;
 use super::storage::{LANES, Moment};
-use super::world::{Event, World};
-
-/// What happens when a fault ends.
-pub(super) enum Ending {
-    /// These links work again.
-    Cut(Vec<(Node, Node)>),
-    /// The function ends a fault of this class and node, or begins its next part.
-    Call(Class, Node, Box<dyn Later>),
-}
-
-/// Work that is scheduled for later.
-pub(super) trait Later: FnOnce(&mut World) -> Check + 'static {}
-
-impl<F: FnOnce(&mut World) -> Check + 'static> Later for F {}
+use super::world::{Ending, Event, Later, World};
 
 impl World {
     /// Schedules the first fault of each source.

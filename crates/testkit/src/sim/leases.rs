@@ -5,7 +5,8 @@ use atomix_protocol::LocalTime;
 use atomix_raft::Raft;
 
 use super::bare::Emitted;
-use super::checker::{Check, id_of};
+use super::check::Check;
+use super::checker::id_of;
 use super::network::Node;
 use super::server::Machine;
 use super::settings::MILLISECOND;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use atomix_protocol::{Configuration, Entry, EntryId, HardState, Identity, Index, Term, WriteBatch};
 
-use super::checker::Broken;
+use super::check::Broken;
 use super::random::mix;
 
 /// Hash of an entry and all entries before it.

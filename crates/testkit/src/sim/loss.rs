@@ -3,9 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::disk::{Image, Inode, Job, Operation, Recorded, SimDisk};
+use super::file::SECTOR;
 use super::random::Random;
-
-pub(super) const SECTOR: usize = 512;
 
 /// Kind of a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

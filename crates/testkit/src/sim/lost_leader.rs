@@ -3,13 +3,12 @@
 use atomix_protocol::session::SessionEntry;
 use atomix_protocol::{EntryKind, WriteBatch};
 
-use super::checker::Check;
+use super::check::Check;
 use super::faults::{Class, DiskFault, Fault};
-use super::inject::Ending;
 use super::loss::Loss;
 use super::network::Node;
 use super::random::{Random, mix};
-use super::world::{Event, World};
+use super::world::{Ending, Event, World};
 
 impl World {
     /// A server writes a batch. If it is a leader that expires a session, it may be lost now.

@@ -6,17 +6,16 @@ use atomix_engine::Engine;
 use atomix_protocol::{Configuration, Member, MemberKind, ServerId};
 use atomix_raft::Raft;
 
-use super::Profile;
-use super::checker::Check;
+use super::check::Check;
 use super::coverage::Mark;
-use super::inject::Ending;
 use super::loss::Loss;
 use super::membership::{has_quorum, holds_log, is_joint};
 use super::network::Node;
+use super::profile::Profile;
 use super::random::{Component, Random};
 use super::server::Server;
 use super::versions::KINDS;
-use super::world::World;
+use super::world::{Ending, World};
 
 impl World {
     /// The majority elects a leader, executes a command, and all its members catch up. The check is

@@ -1,8 +1,8 @@
 //! Counts situations that the servers themselves record.
 
-use super::Profile;
 use super::coverage::Mark;
 use super::network::Node;
+use super::profile::Profile;
 use super::server::Machine;
 use super::world::World;
 

@@ -2,12 +2,12 @@
 
 use atomix_protocol::{Configuration, Member, MemberKind};
 
-use super::Profile;
-use super::checker::Check;
+use super::check::Check;
 use super::faults::Class;
 use super::loss::Loss;
 use super::membership::{has_quorum, holds_log};
 use super::network::Node;
+use super::profile::Profile;
 use super::random::Random;
 use super::server::{Server, server_at};
 use super::settings::Time;

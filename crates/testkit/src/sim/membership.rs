@@ -7,9 +7,10 @@ use atomix_protocol::{
 };
 use atomix_raft::Raft;
 
-use super::checker::Check;
+use super::check::Check;
 use super::coverage::Mark;
 use crate::succession::follows;
+
 pub(super) use crate::succession::has_quorum;
 
 /// All configurations of a run.

@@ -5,10 +5,9 @@ use atomix_protocol::peer::PeerMessage;
 use atomix_protocol::{Entry, GroupId, Member, MemberKind, ServerId};
 use atomix_raft::Input as RaftInput;
 
-use super::checker::Check;
+use super::check::Check;
 use super::faults::Class;
-use super::frames::Parcel;
-use super::network::Node;
+use super::network::{Node, Parcel};
 use super::random::{Random, mix};
 use super::server::{Input, Machine};
 use super::settings::Time;

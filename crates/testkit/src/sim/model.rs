@@ -18,8 +18,7 @@ use atomix_session::Outcome;
 use atomix_session::table::Limits;
 use bytes::Bytes;
 
-use super::check::Subject;
-use super::checker::{Broken, Check};
+use super::check::{Broken, Check, Subject};
 use super::coverage::Mark;
 use super::inspect;
 use super::operation::{is_refusal, read_reply};

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use atomix_protocol::LinkId;
+use atomix_protocol::{LinkId, ServerId};
 use bytes::Bytes;
 
 use super::random::{Component, Random};
@@ -417,4 +417,19 @@ impl Network {
         self.forget(id);
         Some((node, Told::Closed(link)))
     }
+}
+
+/// A message between Raft state machines.
+#[derive(Clone, Debug)]
+pub(super) struct Parcel {
+    pub(super) from: Node,
+    /// Ids of sender and receiver when the message was sent.
+    pub(super) sender: ServerId,
+    pub(super) to: Node,
+    pub(super) receiver: ServerId,
+    pub(super) bytes: Bytes,
+    /// Process of the receiver when the message was sent.
+    pub(super) epoch: u32,
+    /// Whether the message is so late that cuts no longer matter.
+    pub(super) late: bool,
 }

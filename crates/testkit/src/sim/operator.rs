@@ -8,27 +8,17 @@ use atomix_protocol::change::Change;
 use atomix_protocol::client::ManageAction;
 use atomix_protocol::{MemberKind, ServerId};
 
-use super::Profile;
-use super::checker::{Check, hold};
+use super::check::Check;
 use super::coverage::Mark;
 use super::faults::{Class, Fault};
-use super::inject::Later;
 use super::loss::Loss;
 use super::membership::{has_quorum, holds_log};
 use super::network::Node;
+use super::profile::Profile;
 use super::random::Random;
 use super::server::{Input, Machine, Server, configuration};
 use super::settings::{MILLISECOND, Time};
-use super::world::{Event, World};
-
-/// A scheduled step.
-pub(super) struct Step(Box<dyn Later>);
-
-impl std::fmt::Debug for Step {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Step")
-    }
-}
+use super::world::{Event, Later, Step, World};
 
 impl World {
     pub(super) fn start_operator(&mut self) {
@@ -111,7 +101,7 @@ impl World {
                 let (plan, answer) = (bare.raft().plan(local, &change), bare.change(local, &change));
                 self.trace.change(self.now, || format!("answer: {answer:?}"));
                 let agree = plan.refused.as_ref() == answer.as_ref().err();
-                hold("I13", agree, || format!("{change:?} is planned as {plan:?}, and answered {answer:?}"))?;
+                check!("I13", agree, "{change:?} is planned as {plan:?}, and answered {answer:?}")?;
                 self.coverage.faults_of(Class::M1, u64::from(early));
                 self.coverage.mark(Mark::ChangeRefused, u64::from(answer.is_err()));
                 if answer.is_ok() {

@@ -4,38 +4,17 @@ use atomix_protocol::MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::change::{Change, NewMember};
 use atomix_protocol::client::ManageAction;
 use atomix_protocol::{Configuration, Member, ServerId};
-use serde::{Deserialize, Serialize};
 
-use super::Profile;
-use super::checker::Check;
+use super::check::Check;
 use super::faults::Class;
 use super::loss::Loss;
 use super::network::Node;
-use super::random::{Component, Random};
-use super::settings::{MILLISECOND, Time};
+use super::profile::Profile;
+use super::random::Random;
 use super::world::World;
 
 /// Limit of voters in a cluster.
 const VOTERS: usize = 7;
-
-/// Behaviour of the operator in a run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct OperatorSettings {
-    /// Number of servers that can be added.
-    pub(super) spares: usize,
-    /// Mean time between two requests. Zero if there are none.
-    pub(super) mean: Time,
-}
-
-impl OperatorSettings {
-    pub(super) fn draw(seed: u64) -> OperatorSettings {
-        let mut r = Random::stream(seed, Component::Operator, 0);
-        if r.chance(0.4) {
-            return OperatorSettings { spares: 0, mean: 0 };
-        }
-        OperatorSettings { spares: r.range(1, 3) as usize, mean: r.scale(100, 3_000) * MILLISECOND }
-    }
-}
 
 /// A kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,22 +9,24 @@ use atomix_raft::Raft;
 use atomix_storage_file::Disk;
 
 use super::application::Application;
-use super::check::Subject;
-use super::checker::{Check, id_of, name_of};
+use super::check::{Check, Subject};
+use super::checker::{id_of, name_of};
 use super::client::Client;
 use super::coverage::Mark;
 use super::faults::Class;
+use super::inspect;
 use super::loss::Loss;
 use super::membership::is_joint;
 use super::model::Model;
 use super::operation::{Call, Place, key_bytes};
+use super::options::Options;
 use super::plan::Plan;
+use super::profile::Profile;
 use super::random::{Component, Random};
 use super::room::SNAPSHOT_AGAIN;
 use super::server::Server;
 use super::settings::{MILLISECOND, SECOND, Settings, Time};
 use super::world::{Event, World};
-use super::{Options, Profile, inspect};
 
 /// Number of sessions that try a query of the check.
 const SCAN_ATTEMPTS: usize = 5;

@@ -10,8 +10,9 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::faults::{Class, Planned, Source, Swarm};
+use super::options::Options;
+use super::profile::Profile;
 use super::settings::{Settings, Time};
-use super::{Options, Profile};
 
 /// The faults of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -1,41 +1,16 @@
 //! Simulation of a resource that is not part of Atomix.
 
-use std::fmt;
 use std::ops::Range;
-use std::sync::Arc;
 
-use atomix_resource::{Operations, Registry, Resource, ResourceHandle};
+use atomix_resource::{Operations, Resource, ResourceHandle};
 
-use super::coverage::{Coverage, Use};
+use super::coverage::{Coverage, Slips, Use};
+use super::options::Options;
+use super::profile::Profile;
 use super::random::Random;
-use super::slips::Slips;
-use super::workload::{Task, User};
-use super::{Options, Profile, Violation, run};
-
-/// A kind of resource that all servers of the newest version have, and the actions of clients.
-#[derive(Clone)]
-pub struct Program {
-    pub(super) register: fn(Registry) -> Registry,
-    pub(super) start: Arc<dyn Fn(User) -> Task + Send + Sync>,
-    /// Whether servers sometimes apply its commands wrongly.
-    pub(super) slips: bool,
-}
-
-impl Program {
-    pub(super) fn new<H: ResourceHandle + 'static>(
-        act: impl AsyncFn(&H, &mut Random) + Send + Sync + 'static,
-    ) -> Self {
-        let act = Arc::new(act);
-        let start = move |user: User| user.act(act.clone());
-        Program { register: |registry| registry.with::<H::State>(), start: Arc::new(start), slips: false }
-    }
-}
-
-impl fmt::Debug for Program {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Program")
-    }
-}
+use super::run::{Violation, run};
+use super::slips::DistributedSlippery;
+use super::workload::Program;
 
 /// Runs a resource in simulated clusters, one for each seed. Servers, disks, networks and clients fail.
 ///
@@ -63,8 +38,30 @@ where
     }
 }
 
+/// Simulates a resource with wrong copies on some servers, while everything else fails too. Finally all servers must
+/// have equal states.
+///
+/// # Errors
+/// If the states differ, or if another check fails.
+pub fn check_slips(seeds: Range<u64>) -> Result<Slips, Violation> {
+    let program = Program::new::<DistributedSlippery>(async |slippery: &DistributedSlippery, _| {
+        // The resource may have been stopped.
+        let _ = slippery.call().await;
+    });
+    try_seeds(Program { slips: true, ..program }, seeds).map(|coverage| coverage.slips)
+}
+
+/// Runs enough seeds of [`check_slips`] to include a leader with a wrong copy.
+///
+/// # Errors
+/// As [`check_slips`].
+pub fn wrong_copies() -> Result<(), String> {
+    let violation = check_slips(0..300).err();
+    violation.map_or(Ok(()), |Violation { name, detail, .. }| Err(format!("{name}: {detail}")))
+}
+
 /// Runs a program in simulated clusters, one for each seed.
-pub(super) fn try_seeds(program: Program, seeds: Range<u64>) -> Result<Coverage, Violation> {
+fn try_seeds(program: Program, seeds: Range<u64>) -> Result<Coverage, Violation> {
     let options = Options { program: Some(program), ..Options::new(Profile::Full) };
     let mut coverage = Coverage::default();
     for seed in seeds {

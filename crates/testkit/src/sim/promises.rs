@@ -4,7 +4,7 @@ use atomix_protocol::client::EndReason;
 use atomix_resource::fencing::FencingToken;
 use atomix_session::core::Core;
 
-use super::checker::Check;
+use super::check::Check;
 use super::client::Client;
 use super::model::Model;
 use super::settings::Time;

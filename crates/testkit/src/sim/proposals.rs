@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use atomix_protocol::{EntryId, Index, LocalTime};
 
 use super::bare::Bare;
-use super::checker::{Broken, Check};
+use super::check::{Broken, Check};
 use super::ledger::Ledger;
 use super::random::{Component, Random};
 use super::settings::Settings;

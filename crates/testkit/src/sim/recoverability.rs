@@ -10,11 +10,12 @@ use std::mem;
 
 use atomix_protocol::Member;
 
-use super::Profile;
-use super::checker::{Broken, Check, hold, id_of};
+use super::check::{Broken, Check};
+use super::checker::id_of;
 use super::majority::promoted;
 use super::membership::{has_quorum, holds_log};
 use super::network::Node;
+use super::profile::Profile;
 use super::server::{Server, server_at};
 use super::world::World;
 
@@ -88,7 +89,7 @@ impl World {
         }
         let problem = |server: &Server| Some((id_of(server.number), self.problem_of(server)?));
         let all: Vec<_> = self.servers.iter().filter_map(problem).collect();
-        hold("L5", cured, || format!("servers are not in order again: {all:?}; {}", self.describe()))
+        check!("L5", cured, "servers are not in order again: {all:?}; {}", self.describe())
     }
 
     /// Returns the reason why a server has not recovered.

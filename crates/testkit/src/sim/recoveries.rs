@@ -12,7 +12,8 @@ use atomix_protocol::{Entry, EntryId, HardState, Index, ServerId};
 use atomix_raft::Role;
 use atomix_storage::Recovered;
 
-use super::checker::{Check, Checker, hold, id_of};
+use super::check::{Check, hold};
+use super::checker::{Checker, id_of};
 use super::coverage::Mark;
 use super::ledger::{LogImage, Shadow, Write, chain};
 
@@ -94,8 +95,8 @@ impl Checker {
     pub(super) fn check_entry(&self, server: usize, how: &str, entry: &Entry) -> Check {
         let (server, id) = (id_of(server), entry.id);
         let known = self.known.find(id).map(|(_, known)| known);
-        hold("I15", known.is_some(), || format!("server {server}: {id} was {how}, and never written"))?;
-        hold("I16", known == Some(entry), || format!("server {server}: {id} was {how} with another content"))
+        check!("I15", known.is_some(), "server {server}: {id} was {how}, and never written")?;
+        check!("I16", known == Some(entry), "server {server}: {id} was {how} with another content")
     }
 
     /// Before a server votes again, it has all committed data that it had acknowledged.
@@ -126,9 +127,12 @@ impl Checker {
     /// An abstaining server stays a follower.
     pub(super) fn check_stands_back(&self, server: usize, role: Option<Role>) -> Check {
         let until = self.shadow(server).abstains;
-        hold("I22", until.is_none() || role.is_none_or(|role| role == Role::Follower), || {
-            format!("server {} must abstain until {until:?}, and is {role:?}", id_of(server))
-        })
+        check!(
+            "I22",
+            until.is_none() || role.is_none_or(|role| role == Role::Follower),
+            "server {} must abstain until {until:?}, and is {role:?}",
+            id_of(server)
+        )
     }
 
     /// An abstaining server requests no votes and gives none. Sent entries have their original content.
@@ -140,9 +144,12 @@ impl Checker {
             _ => false,
         };
         let until = self.shadow(server).abstains;
-        hold("I22", !takes_part || until.is_none(), || {
-            format!("server {} must abstain until {until:?}, and says {message:?}", id_of(server))
-        })?;
+        check!(
+            "I22",
+            !takes_part || until.is_none(),
+            "server {} must abstain until {until:?}, and says {message:?}",
+            id_of(server)
+        )?;
         let PeerMessage::AppendEntries(append) = message else { return Ok(()) };
         // A leader sends new entries before it writes them.
         let mut known = append.entries.iter().filter(|entry| self.known.find(entry.id).is_some());
@@ -153,9 +160,12 @@ impl Checker {
 impl Start<'_> {
     /// A found value is the durable one, or that of an incomplete write.
     fn check_value<T: Debug + PartialEq>(&self, found: &T, durable: &T, asked: Vec<T>) -> Check {
-        hold("I15", found == durable || asked.contains(found), || {
-            format!("server {}: found {found:?}, durable was {durable:?}, asked for {asked:?}", self.server)
-        })
+        check!(
+            "I15",
+            found == durable || asked.contains(found),
+            "server {}: found {found:?}, durable was {durable:?}, asked for {asked:?}",
+            self.server
+        )
     }
 
     /// Checks vote, identity and configuration. Two files have them, so neither a crash nor the damage of one file
@@ -245,17 +255,15 @@ impl Start<'_> {
         };
         let abstains = || format!("server {}: abstains until {found:?}", self.server);
         let (least, last) = (before.max(missing), self.log.last());
-        hold("I15", found >= least, || {
-            format!(
-                "{}, not {least:?}: durable was {durable:?}, missing {missing:?}, found {last}",
-                abstains()
-            )
-        })?;
+        check!(
+            "I15",
+            found >= least,
+            "{}, not {least:?}: durable was {durable:?}, missing {missing:?}, found {last}",
+            abstains()
+        )?;
         // A server may report a torn write as damage, as long as it does not abstain.
         let has_reason = found.is_none() || shadow.harmed || before.is_some();
-        hold("L5", has_reason, || {
-            format!("{} for {:?}, and nothing was damaged", abstains(), self.found.damage)
-        })
+        check!("L5", has_reason, "{} for {:?}, and nothing was damaged", abstains(), self.found.damage)
     }
 
     fn met(&self, shadow: &Shadow) -> impl Iterator<Item = Mark> {

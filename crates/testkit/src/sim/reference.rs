@@ -23,9 +23,8 @@ use super::coverage::Use;
 use super::model::{Told, session_entry};
 use super::network::Node;
 use super::operation::{Call, read_opened, read_reply};
-use super::program::Program;
-use super::states::digest;
 use super::versions::Version;
+use super::workload::Program;
 
 /// Events that announce a deletion, by kind and variant.
 const RARE: [(&str, u8); 4] = [("std/election", 2), ("std/lock", 1), ("std/map", 4), ("std/semaphore", 1)];
@@ -56,7 +55,8 @@ pub(super) struct Reference {
 
 impl Reference {
     pub(super) fn new(limits: Limits, program: Option<&Program>) -> Self {
-        let (table, registry) = (Table::new(limits), Version::NEWEST.registry(program));
+        let (table, registry) =
+            (Table::new(limits), Version::NEWEST.registry(program.map(|program| program.register)));
         let (past, instances, uses, senders) = Default::default();
         Reference { table, registry, past, instances, uses, senders }
     }
@@ -168,4 +168,11 @@ impl Reference {
         let cx = QueryContext { index, time, session, levels: &levels };
         read_reply::<Inspect>(&self.registry.query(&cx, &Call::new(&Inspect).encode(instance)))?.holder
     }
+}
+
+/// Hash of the replicated state.
+pub(super) fn digest(table: &Table, machine: &dyn StateMachine) -> u64 {
+    let mut bytes = Vec::new();
+    table.snapshot(machine).write_to(&mut bytes).expect("memory can always be written");
+    u64::from(crc32c::crc32c(&bytes)) << 32 | bytes.len() as u64
 }

@@ -1,14 +1,15 @@
 //! Restores all servers from a backup at the end of some runs. The checkers return to the same state.
 
-use super::Profile;
-use super::checker::{Check, Checker};
+use super::ailments::DiskDamage;
+use super::check::Check;
+use super::checker::Checker;
 use super::client::Client;
 use super::coverage::Mark;
-use super::damage::DiskDamage;
 use super::disk::SimDisk;
 use super::guarded::Guarded;
 use super::loss::Loss;
 use super::model::Model;
+use super::profile::Profile;
 use super::random::{Component, Random};
 use super::world::World;
 

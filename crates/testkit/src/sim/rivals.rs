@@ -1,26 +1,15 @@
 //! Two processes with one identity: the first one must win while it is reachable. These checks watch the real member
 //! while another process uses its identity.
 
-use atomix_protocol::{Index, LinkId, ServerId};
+use atomix_protocol::{LinkId, ServerId};
 
-use super::checker::{Check, hold, id_of};
+use super::check::Check;
+use super::checker::id_of;
 use super::faults::Class;
-use super::impostor::Visit;
 use super::network::Node;
+use super::outsiders::{Rival, Visit};
 use super::server::Machine;
 use super::world::World;
-
-/// The real member, while it is reachable. The value changes whenever anything happens to the two servers or between
-/// them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Rival {
-    real: Node,
-    id: ServerId,
-    epochs: (u32, u32),
-    /// Numbers of lasting faults and of broken connections so far.
-    faults: (u64, u64),
-    configuration: Option<Index>,
-}
 
 impl World {
     /// Returns the real member behind an identity, if that member is reachable.
@@ -73,8 +62,12 @@ impl World {
         let Some(Visit { link, rival: Some(rival), .. }) = visit else { return Ok(()) };
         let Some((_, link)) = self.network.stands(self.impostor_node(), link) else { return Ok(()) };
         let disturbed = rival != self.rival_now(server, rival.real, rival.id);
-        hold("I14", disturbed || !self.links_with(server, rival.id).contains(&link), || {
-            format!("server {} lets in another process as {}, which is reachable", id_of(server), rival.id)
-        })
+        check!(
+            "I14",
+            disturbed || !self.links_with(server, rival.id).contains(&link),
+            "server {} lets in another process as {}, which is reachable",
+            id_of(server),
+            rival.id
+        )
     }
 }

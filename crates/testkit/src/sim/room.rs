@@ -2,7 +2,7 @@
 
 use atomix_engine::Input;
 
-use super::checker::Check;
+use super::check::Check;
 use super::coverage::Mark;
 use super::faults::Class;
 use super::network::Node;

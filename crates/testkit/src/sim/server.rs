@@ -1,32 +1,28 @@
 //! A simulated server, with its process and all that survives it.
 
 use std::cell::Cell;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use atomix_engine::{Engine, Input as EngineInput, Marks as EngineMarks};
 use atomix_protocol::MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::{
-    Address, BootNonce, ClusterId, Configuration, Incarnation, Index, LocalTime, Member, MemberKind, ServerId,
+    Address, BootNonce, ClusterId, Configuration, Incarnation, Index, LinkId, LocalTime, Member, MemberKind,
+    ServerId,
 };
 use atomix_raft::{Input as RaftInput, Marks as RaftMarks, Raft, Recovered, Role};
 use atomix_storage::StorageError;
 
-use super::Profile;
+use super::ailments::{Armed, DiskDamage, Foreign, ServerFaults};
 use super::bare::{Bare, Emitted};
 use super::checker::id_of;
 use super::clock::{Clock, Timer};
-use super::damage::DiskDamage;
 use super::disk::{Job, SimDisk};
-use super::faults::Class;
-use super::foreign::Foreign;
-use super::fresh::Hearing;
-use super::loss::Loss;
 use super::network::Reach;
+use super::profile::Profile;
 use super::random::{Component, Random};
-use super::server_faults::ServerFaults;
 use super::settings::{LEAST_GRANTED, Settings, Time};
-use super::storage::{Found, Moment, Threads};
+use super::storage::{Found, Threads};
 use super::versions::Version;
 
 /// An input of a server.
@@ -56,18 +52,20 @@ pub(super) struct Process {
     pub(super) engine_marks: EngineMarks,
 }
 
-/// A planned crash.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Armed {
-    pub(super) class: Class,
-    /// The process crashes during such a write.
-    pub(super) moment: Moment,
-    pub(super) loss: Loss,
-    /// Whether the machine no longer answers.
-    pub(super) silent: bool,
-    /// Duration of the downtime.
-    pub(super) down: Time,
-    pub(super) seed: u64,
+/// The last contact of a server with its leader.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Heard {
+    pub(super) at: Option<LocalTime>,
+    /// Commit index of the last heartbeat.
+    pub(super) commit: Index,
+}
+
+/// Contacts of a server with its leader, and the queries that it must not answer.
+#[derive(Debug, Default)]
+pub(super) struct Hearing {
+    pub(super) last: Heard,
+    /// Queries that came when the state was too old, by connection and ticket.
+    pub(super) stale: BTreeSet<(LinkId, u64)>,
 }
 
 /// A server. Its process is `None` while it is down.
@@ -267,7 +265,8 @@ impl Server {
             snapshot: found.recovered.snapshot.zip(found.snapshot),
             entries: found.entries,
         };
-        let registry = Box::new(self.version.registry(settings.program.as_ref()));
+        let register = settings.program.as_ref().map(|program| program.register);
+        let registry = Box::new(self.version.registry(register));
         Engine::new(options, recovered, registry, now).map_err(|error| error.to_string())
     }
 

@@ -1,71 +1,22 @@
 //! Faults of single servers: failing disks, panics, restarted clocks, higher terms, and frequent snapshots.
 
-use atomix_protocol::{HardState, Index, Term, WriteBatch};
+use atomix_protocol::{HardState, Term, WriteBatch};
 use atomix_storage::{Storage, StorageError};
 
-use super::checker::{Broken, Check, hold, id_of};
+use super::ailments::Armed;
+use super::check::{Broken, Check};
+use super::checker::id_of;
 use super::coverage::Mark;
 use super::disk::Call;
 use super::faults::{Class, Restart, Target};
-use super::inject::Ending;
 use super::loss::Loss;
 use super::network::Node;
 use super::random::{Random, mix};
-use super::server::{Armed, Input};
+use super::server::Input;
 use super::settings::Time;
-use super::storage::{LANES, LOG, Moment, Task, recover};
+use super::storage::{LOG, Moment, Task, recover};
 use super::versions::Version;
-use super::world::{Event, World};
-
-/// Planned and current faults of a server.
-#[derive(Debug)]
-pub(super) struct ServerFaults {
-    /// The next disk call that the class names fails, and this crash follows.
-    failing: Option<Armed>,
-    /// Whether the disk has failed. The process does not write any more and will stop.
-    pub(super) broken: bool,
-    /// The state machine panics at the first entry after this index.
-    panics: Option<(Index, Armed)>,
-    /// Slowdown factor of each storage thread.
-    pub(super) lanes: [u64; LANES],
-    /// Number of active faults that prevent new files.
-    pub(super) shortages: u32,
-    /// Number of logged bytes after which the next process takes snapshots.
-    snapshots: Option<u64>,
-    /// Whether the running process takes frequent snapshots.
-    pub(super) snaps: bool,
-    /// Whether the boot clock has restarted and the server has not led since.
-    rebooted: bool,
-}
-
-impl Default for ServerFaults {
-    fn default() -> Self {
-        ServerFaults {
-            failing: None,
-            broken: false,
-            panics: None,
-            lanes: [1; LANES],
-            shortages: 0,
-            snapshots: None,
-            snaps: false,
-            rebooted: false,
-        }
-    }
-}
-
-impl ServerFaults {
-    /// The process has ended, and with it its planned faults.
-    pub(super) fn gone(&mut self) {
-        (self.failing, self.panics) = (None, None);
-        (self.broken, self.snaps) = (false, false);
-    }
-
-    /// Returns the number of logged bytes after which the new process takes snapshots.
-    pub(super) fn snapshot_bytes(&mut self, usual: u64) -> u64 {
-        self.snaps = self.snapshots.is_some();
-        self.snapshots.take().unwrap_or(usual)
-    }
-}
+use super::world::{Ending, Event, World};
 
 impl Armed {
     /// Returns the call that fails in this task, if the fault is for this kind of task.
@@ -176,7 +127,7 @@ impl World {
             // After a failed write or sync, the storage must refuse all further writes.
             let refuses =
                 lane != LOG || at.process.as_mut().is_none_or(|process| process.threads.is_poisoned());
-            hold("storage", refuses, || format!("server {} goes on writing after {error}", id_of(server)))?;
+            check!("storage", refuses, "server {} goes on writing after {error}", id_of(server))?;
             let wait = Random::of(armed.seed).exponential(self.settings.disk_latency.1);
             self.after(wait, Event::PowerCut { server, epoch, armed });
         } else if is_damage && self.checker.is_harmed(server) {

@@ -4,11 +4,10 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Profile;
-use super::operator_requests::OperatorSettings;
-use super::program::Program;
+use super::profile::Profile;
 use super::random::{Component, Random};
 use super::versions::Beginning;
+use super::workload::Program;
 
 /// Microseconds of simulated time.
 pub(super) type Time = u64;
@@ -226,5 +225,24 @@ impl Settings {
     /// The longest election timeout on a slow clock.
     pub(super) fn longest_election(&self) -> Time {
         self.election_timeout.1.as_micros() as Time * 21 / 20
+    }
+}
+
+/// Behaviour of the operator in a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct OperatorSettings {
+    /// Number of servers that can be added.
+    pub(super) spares: usize,
+    /// Mean time between two requests. Zero if there are none.
+    pub(super) mean: Time,
+}
+
+impl OperatorSettings {
+    pub(super) fn draw(seed: u64) -> OperatorSettings {
+        let mut r = Random::stream(seed, Component::Operator, 0);
+        if r.chance(0.4) {
+            return OperatorSettings { spares: 0, mean: 0 };
+        }
+        OperatorSettings { spares: r.range(1, 3) as usize, mean: r.scale(100, 3_000) * MILLISECOND }
     }
 }

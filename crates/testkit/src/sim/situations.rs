@@ -2,7 +2,7 @@
 
 use atomix_protocol::LinkId;
 
-use super::checker::Check;
+use super::check::Check;
 use super::coverage::Mark;
 use super::faults::{Class, Fault, Shape, Target};
 use super::loss::Loss;

@@ -1,21 +1,18 @@
 //! Servers that sometimes apply a command wrongly, so that their copy of a resource differs from the others.
 
 use std::cell::Cell;
-use std::ops::Range;
 
 use atomix_engine::Engine;
 use atomix_resource::prelude::*;
 use serde::{Deserialize, Serialize};
 
-use super::Violation;
 use super::application::seed_of;
-use super::checker::Check;
+use super::check::Check;
 use super::network::Node;
-use super::program::{Program, try_seeds};
 use super::random::mix;
+use super::reference::digest;
 use super::server::Server;
 use super::settings::{SECOND, Time};
-use super::states::digest;
 use super::world::World;
 
 /// One of this number of steps goes wrong.
@@ -48,39 +45,6 @@ impl Slippery {
         self.slips += SLIP.get();
         self.calls
     }
-}
-
-/// Repairs of servers with wrong copies.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Slips {
-    /// Number of states that a leader has begun to replace.
-    pub replaced: u64,
-    /// Number of leaders that handed over because their own copy was wrong.
-    pub odd_leaders: u64,
-    /// Number of resources that servers have stopped.
-    pub stopped: u64,
-}
-
-/// Simulates a resource with wrong copies on some servers, while everything else fails too. Finally all servers must
-/// have equal states.
-///
-/// # Errors
-/// If the states differ, or if another check fails.
-pub fn check_slips(seeds: Range<u64>) -> Result<Slips, Violation> {
-    let program = Program::new::<DistributedSlippery>(async |slippery: &DistributedSlippery, _| {
-        // The resource may have been stopped.
-        let _ = slippery.call().await;
-    });
-    try_seeds(Program { slips: true, ..program }, seeds).map(|coverage| coverage.slips)
-}
-
-/// Runs enough seeds of [`check_slips`] to include a leader with a wrong copy.
-///
-/// # Errors
-/// As [`check_slips`].
-pub fn wrong_copies() -> Result<(), String> {
-    let violation = check_slips(0..300).err();
-    violation.map_or(Ok(()), |Violation { name, detail, .. }| Err(format!("{name}: {detail}")))
 }
 
 /// Runs a step of a server, which adds `slip` at each command. Other servers and the reference copy are not affected.

@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 
 use atomix_protocol::Index;
-use atomix_session::StateMachine;
-use atomix_session::table::Table;
 
-use super::Profile;
-use super::checker::Check;
+use super::check::Check;
 use super::network::Node;
+use super::profile::Profile;
+use super::reference::digest;
 use super::server::Machine;
 use super::world::World;
 
@@ -47,11 +46,4 @@ impl World {
         let (levels, expected) = (engine.table().levels(), self.model.reference.levels_at(applied));
         check!("M3", *levels == expected, "the levels at {applied} are {levels:?}, must be {expected:?}")
     }
-}
-
-/// Hash of the replicated state.
-pub(super) fn digest(table: &Table, machine: &dyn StateMachine) -> u64 {
-    let mut bytes = Vec::new();
-    table.snapshot(machine).write_to(&mut bytes).expect("memory can always be written");
-    u64::from(crc32c::crc32c(&bytes)) << 32 | bytes.len() as u64
 }

@@ -7,20 +7,20 @@ use atomix_protocol::{Address, EntryKind, LinkId, limits};
 use atomix_raft::Role;
 use bytes::Bytes;
 
-use super::Profile;
 use super::bare::Emitted;
-use super::check::Subject;
-use super::checker::{Broken, Check, id_of, name_of};
+use super::check::{Broken, Check, Subject};
+use super::checker::{id_of, name_of};
 use super::coverage::Mark;
 use super::disk::Job;
 use super::faults::Class;
 use super::network::{Node, Reach, Told};
+use super::profile::Profile;
 use super::random::Random;
 use super::server::{Input, Machine, Process, server_at};
 use super::settings::MILLISECOND;
 use super::slips::with_slip;
 use super::storage::{Moment, Task};
-use super::versions::attempt;
+use super::upgrades::attempt;
 use super::world::{Event, World};
 
 /// Kinds of frames that the checkers read.

@@ -2,7 +2,7 @@
 
 use super::decay::{Part, Stray, Way};
 use super::disk::{Image, Inode, SimDisk};
-use super::loss::SECTOR;
+use super::file::SECTOR;
 use super::random::Random;
 
 impl SimDisk {

@@ -3,8 +3,7 @@
 use atomix_protocol::client::EndReason;
 use atomix_session::core::{Core, Input, Output};
 
-use super::check::Subject;
-use super::checker::Check;
+use super::check::{Check, Subject};
 use super::client::{Client, Shared};
 use super::coverage::Mark;
 use super::network::Told;

@@ -4,7 +4,7 @@
 use atomix_protocol::Sequence;
 use atomix_resource::stream::{EventStream, Feed, StreamEnd, stream};
 
-use super::checker::Check;
+use super::check::Check;
 use super::coverage::{Coverage, Mark};
 use super::faults::Class;
 use super::random::{Component, Random};

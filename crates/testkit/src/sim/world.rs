@@ -8,31 +8,28 @@ use atomix_raft::Role;
 use atomix_resource::fencing::FencingToken;
 use parking_lot::Mutex;
 
+use super::ailments::Armed;
 use super::bare::Emitted;
-use super::checker::{Broken, Check, Checker};
+use super::check::Check;
+use super::checker::Checker;
 use super::client::{Client, Shared};
 use super::clock::Clock;
-use super::console::Console;
 use super::coverage::Coverage;
 use super::disk::Job;
 use super::faults::{Class, Planned, Source, Swarm};
-use super::frames::Parcel;
 use super::guarded::Guarded;
-use super::impostor::Impostor;
-use super::inject::Ending;
 use super::model::Model;
-use super::network::{ConnectionId, Network, Node, Reach, Signal};
-use super::operator::Step;
+use super::network::{ConnectionId, Network, Node, Parcel, Signal};
+use super::options::Options;
+use super::outsiders::{Console, Impostor};
+use super::plan;
+use super::profile::Profile;
 use super::proposals::Proposals;
 use super::random::{Component, Random, mix};
-use super::server::{Armed, Server};
+use super::server::Server;
 use super::settings::{DRIFT, SECOND, Settings, Time};
 use super::trace::Trace;
 use super::workload::Meetings;
-use super::{Options, Profile, plan};
-
-/// Number of proposals in a burst.
-const BURST: u64 = 6;
 
 /// A scheduled event.
 #[derive(Debug)]
@@ -85,6 +82,28 @@ pub(super) enum Event {
     LoseLeader(Node, u64),
 }
 
+/// What happens when a fault ends.
+pub(super) enum Ending {
+    /// These links work again.
+    Cut(Vec<(Node, Node)>),
+    /// The function ends a fault of this class and node, or begins its next part.
+    Call(Class, Node, Box<dyn Later>),
+}
+
+/// Work that is scheduled for later.
+pub(super) trait Later: FnOnce(&mut World) -> Check + 'static {}
+
+impl<F: FnOnce(&mut World) -> Check + 'static> Later for F {}
+
+/// A scheduled step of the operator.
+pub(super) struct Step(pub(super) Box<dyn Later>);
+
+impl std::fmt::Debug for Step {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Step")
+    }
+}
+
 /// The whole simulation.
 pub(super) struct World {
     pub(super) seed: u64,
@@ -95,7 +114,7 @@ pub(super) struct World {
     pub(super) events: u64,
     pub(super) hash: u64,
     /// Events by time, and in the order in which they were scheduled.
-    queue: BTreeMap<(Time, u64), Event>,
+    pub(super) queue: BTreeMap<(Time, u64), Event>,
     scheduled: u64,
     pub(super) servers: Vec<Server>,
     pub(super) clients: Vec<Client>,
@@ -223,69 +242,9 @@ impl World {
         self.schedule(self.now + wait, event);
     }
 
-    /// Handles events until the condition holds or the deadline has passed. Returns whether the condition holds.
-    pub(super) fn run(&mut self, deadline: Time, done: impl Fn(&World) -> bool) -> Result<bool, Broken> {
-        while !done(self) {
-            let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= deadline) else {
-                self.now = self.now.max(deadline);
-                return Ok(done(self));
-            };
-            let ((time, _), event) = next.remove_entry();
-            self.now = time;
-            // An omitted fault is no event. So a plan without it has the same length.
-            self.events += u64::from(!matches!(event, Event::Fault(_)));
-            self.handle(event)?;
-        }
-        Ok(true)
-    }
-
     /// Adds a value to the hash of the run.
     pub(super) fn note(&mut self, what: u64) {
         self.hash = mix(self.hash ^ what, self.now);
-    }
-
-    fn handle(&mut self, event: Event) -> Check {
-        match event {
-            Event::Network(connection, signal) => self.on_network(connection, signal),
-            Event::Message(parcel) => self.on_message(*parcel),
-            Event::Form(server, configuration) => self.on_form(server, *configuration),
-            Event::Operate(step) => self.on_operate(step),
-            Event::ClientFault(class) => self.on_client_fault(class),
-            Event::Hostile => self.on_hostile(),
-            Event::Link { at, other, up } => self.on_link(at, other, up),
-            Event::Timer { node, epoch } if node < self.servers.len() => self.on_server_timer(node, epoch),
-            Event::Timer { node, epoch } => self.on_client_timer(node - self.servers.len(), epoch),
-            Event::Resume { server, epoch, emitted } => self.on_resume(server, epoch, emitted),
-            Event::Wake { server, epoch } => self.on_wake(server, epoch),
-            Event::Lane { server, epoch, lane, job } => self.on_lane(server, epoch, lane, job),
-            Event::Think { client, epoch } => self.on_think(client, epoch),
-            Event::Propose => self.on_propose(),
-            Event::Burst(server) => self.propose(server, BURST),
-            Event::Fault(source) => self.on_fault(source),
-            Event::End(ending) => self.on_end(ending),
-            Event::PowerCut { server, epoch, armed } => {
-                self.on_power_cut(server, epoch, armed);
-                Ok(())
-            }
-            Event::Relapse { server, epoch, seed } => {
-                self.on_relapse(server, epoch, seed);
-                Ok(())
-            }
-            Event::Room { server, epoch, lane } => self.on_room(server, epoch, lane),
-            Event::Boot(server) => self.boot(server),
-            Event::StartClient { client, epoch } if self.clients[client].epoch != epoch => Ok(()),
-            Event::StartClient { client, .. } => self.start_client(client),
-            Event::LoseLeader(server, seed) => self.remove_leader(server, seed),
-            Event::Write(guard) => self.guarded.write(guard, &self.model, &mut self.coverage),
-        }
-    }
-
-    fn on_network(&mut self, connection: ConnectionId, signal: Signal) -> Check {
-        let servers = &self.servers;
-        let reach = |node: Node| servers.get(node).map_or(Reach::Up, |server| server.reach);
-        let told = self.network.signal(self.now, connection, signal, reach);
-        self.settle_network();
-        told.map_or(Ok(()), |(node, told)| self.deliver(node, told))
     }
 
     /// Schedules the events of the network.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::super::Profile;
+use super::super::profile::Profile;
 
 /// Profiles that have a class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! Draws the single faults of each class.
 
-use super::super::decay::{Harm, Part, Way, When, Which};
+use super::super::decay::{Part, Way, When, Which};
+use super::super::file::Harm;
 use super::super::loss::Loss;
 use super::super::random::Random;
 use super::super::settings::{DRIFT, MILLISECOND, SECOND, Settings, Time};

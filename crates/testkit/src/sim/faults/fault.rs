@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::super::decay::{Harm, Part, Way, When, Which};
+use super::super::decay::{Part, Way, When, Which};
+use super::super::file::Harm;
 use super::super::loss::Loss;
 use super::super::settings::Time;
 use super::super::storage::Moment;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::super::Profile;
+use super::super::profile::Profile;
 use super::super::random::{Component, Random, mix};
 use super::super::settings::{DRIFT, MILLISECOND, Settings, Time};
 use super::draw::draw;

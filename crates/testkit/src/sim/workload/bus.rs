@@ -6,7 +6,7 @@ use atomix_messaging::bus::Bus;
 use atomix_messaging::bus::op::{Leave, Place, Show};
 use atomix_resource::{Handle, Sharing, View};
 
-use super::super::checker::Check;
+use super::super::check::Check;
 use super::super::settings::MILLISECOND;
 use super::calls::Peer;
 use super::{BUS, Pass, User};

@@ -11,7 +11,7 @@ use atomix_messaging::bus::op::Place;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::super::checker::Check;
+use super::super::check::Check;
 use super::super::random::Random;
 use super::Meetings;
 

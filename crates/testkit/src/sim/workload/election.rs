@@ -4,7 +4,7 @@ use atomix_coordination::election::Leader;
 use atomix_coordination::{DistributedLeaderElection, Leadership};
 use atomix_resource::fencing::Fencing;
 
-use super::super::checker::Check;
+use super::super::check::Check;
 use super::{ELECTION, Pass, User, before};
 
 /// Number of candidacies before a client opens the election again.

@@ -8,7 +8,7 @@ use atomix_resource::{Handle, ResourceHandle, Sharing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::super::checker::Check;
+use super::super::check::Check;
 use super::super::operation::{Place, key_bytes};
 use super::super::raw::Raw;
 use super::{MAP, MapCopy, Pass, User};

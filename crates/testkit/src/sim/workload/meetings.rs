@@ -3,7 +3,7 @@
 use atomix_coordination::barrier::Passage;
 use atomix_coordination::{DistributedBarrier, DistributedCountDownLatch, LockError};
 
-use super::super::checker::Check;
+use super::super::check::Check;
 use super::{BARRIER, LATCH, Meetings, Pass, User};
 
 /// Number of uses before a client opens a resource again.

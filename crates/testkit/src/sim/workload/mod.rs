@@ -18,6 +18,7 @@ mod topic;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -28,10 +29,10 @@ use std::time::Duration;
 use atomix_collections::Versioned;
 use atomix_protocol::Index;
 use atomix_resource::fencing::FencingToken;
-use atomix_resource::{ResourceHandle, Session, Sharing, management, open};
+use atomix_resource::{Registry, ResourceHandle, Session, Sharing, management, open};
 use parking_lot::Mutex;
 
-use super::checker::Broken;
+use super::check::Broken;
 use super::operation::Place;
 use super::random::Random;
 use super::raw::Raw;
@@ -144,6 +145,31 @@ impl From<Broken> for Stop {
 
 /// Result of one pass of a workload, which opens a resource and uses it for a while.
 type Pass = Result<(), Stop>;
+
+/// A kind of resource that all servers of the newest version have, and the actions of clients.
+#[derive(Clone)]
+pub struct Program {
+    pub(super) register: fn(Registry) -> Registry,
+    pub(super) start: Arc<dyn Fn(User) -> Task + Send + Sync>,
+    /// Whether servers sometimes apply its commands wrongly.
+    pub(super) slips: bool,
+}
+
+impl Program {
+    pub(super) fn new<H: ResourceHandle + 'static>(
+        act: impl AsyncFn(&H, &mut Random) + Send + Sync + 'static,
+    ) -> Self {
+        let act = Arc::new(act);
+        let start = move |user: User| user.act(act.clone());
+        Program { register: |registry| registry.with::<H::State>(), start: Arc::new(start), slips: false }
+    }
+}
+
+impl fmt::Debug for Program {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Program")
+    }
+}
 
 /// Starts all workloads of a client, each with its own user.
 pub(super) fn start(settings: &Settings, mut user: impl FnMut() -> User) -> Vec<Task> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use atomix_collections::queue::QueueSettings;
 use atomix_collections::{DistributedQueue, DistributedTaskQueue};
 
-use super::super::checker::Broken;
+use super::super::check::Broken;
 use super::{Pass, QUEUE, Stop, User};
 
 /// Number of operations before a client opens the queue again.

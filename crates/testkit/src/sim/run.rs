@@ -1,0 +1,171 @@
+//! Runs one seed: hands each event to its handler, and reports the result.
+
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use super::check::{Broken, Check, said};
+use super::coverage::Coverage;
+use super::faults::Class;
+use super::network::{ConnectionId, Node, Reach, Signal};
+use super::options::Options;
+use super::plan::Plan;
+use super::profile::Profile;
+use super::random::mix;
+use super::settings::Time;
+use super::trace::Verbosity;
+use super::world::{Event, World};
+
+/// Number of proposals in a burst.
+const BURST: u64 = 6;
+
+/// Result of a run.
+#[derive(Clone, Debug)]
+pub struct Report {
+    /// The seed.
+    pub seed: u64,
+    /// What was simulated.
+    pub profile: Profile,
+    /// Number of events.
+    pub events: u64,
+    /// Simulated time.
+    pub elapsed: Duration,
+    /// The violated invariant.
+    pub violation: Option<Violation>,
+    /// Faults and situations.
+    pub coverage: Coverage,
+    /// Whether the seed has at most one class of faults.
+    pub few_kinds: bool,
+    /// Hash of the whole run. It is equal for two runs of the same seed.
+    pub hash: u64,
+    /// All faults of the run, so that they can be repeated.
+    pub plan: Plan,
+    /// Lines of the trace.
+    pub trace: Vec<String>,
+}
+
+/// A violated invariant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    /// Name of the invariant in `docs/testing.md`, or `assert` for a failed assertion.
+    pub name: &'static str,
+    /// Description.
+    pub detail: String,
+    /// The seed.
+    pub seed: u64,
+    /// The profile.
+    pub profile: Profile,
+    /// Simulated time.
+    pub at: Duration,
+    /// Command that repeats the run.
+    pub replay: String,
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Violation { name, detail, seed, at, replay, .. } = self;
+        let seconds = at.as_secs_f64();
+        writeln!(f, "{name} violated in seed {seed} at {seconds:.6} s: {detail}")?;
+        write!(f, "replay: {replay}")
+    }
+}
+
+/// Runs a plan.
+#[must_use]
+pub fn run_plan(plan: &Plan, trace: Verbosity) -> Report {
+    let usual = Options::new(plan.profile);
+    run(plan.seed, &Options { events: plan.events, trace, plan: Some(plan.clone()), ..usual })
+}
+
+/// Runs one seed.
+#[must_use]
+pub fn run(seed: u64, options: &Options) -> Report {
+    let mut world = World::new(seed, options);
+    let ended = catch_unwind(AssertUnwindSafe(|| world.run_phases(options)));
+    let ended = ended.unwrap_or_else(|panic| fail!("assert", "{}", said(panic.as_ref())));
+    let (profile, at) = (options.profile, Duration::from_micros(world.now));
+    let replay = match (&options.plan, &options.program) {
+        (_, Some(program)) if program.slips => format!("check_slips({seed}..{})", seed + 1),
+        (_, Some(_)) => format!("check_resource({seed}..{}, …)", seed + 1),
+        (Some(_), None) => "cargo xtask sim --plan FILE --trace".into(),
+        (None, None) => format!("cargo xtask sim --profile {} --seed {seed} --trace", profile.as_str()),
+    };
+    let violation = |Broken { name, detail }| Violation { name, detail, seed, profile, at, replay };
+    world.coverage.uses = world.model.reference.uses.iter().map(|one| (one.clone(), 1)).collect();
+    world.coverage.faults_of(Class::N1, world.network.delayed);
+    let counted = world.events ^ world.coverage.operations << 20 ^ world.checker.ledger.last_chain();
+    Report {
+        seed,
+        profile,
+        events: world.events,
+        elapsed: at,
+        few_kinds: world.swarm.classes.len() < 2,
+        hash: mix(world.hash, counted),
+        plan: world.plan(options.events),
+        coverage: world.coverage,
+        trace: world.trace.lines,
+        violation: ended.err().map(violation),
+    }
+}
+
+impl World {
+    /// Handles events until the condition holds or the deadline has passed. Returns whether the condition holds.
+    pub(super) fn run(&mut self, deadline: Time, done: impl Fn(&World) -> bool) -> Result<bool, Broken> {
+        while !done(self) {
+            let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= deadline) else {
+                self.now = self.now.max(deadline);
+                return Ok(done(self));
+            };
+            let ((time, _), event) = next.remove_entry();
+            self.now = time;
+            // An omitted fault is no event. So a plan without it has the same length.
+            self.events += u64::from(!matches!(event, Event::Fault(_)));
+            self.handle(event)?;
+        }
+        Ok(true)
+    }
+
+    fn handle(&mut self, event: Event) -> Check {
+        match event {
+            Event::Network(connection, signal) => self.on_network(connection, signal),
+            Event::Message(parcel) => self.on_message(*parcel),
+            Event::Form(server, configuration) => self.on_form(server, *configuration),
+            Event::Operate(step) => self.on_operate(step),
+            Event::ClientFault(class) => self.on_client_fault(class),
+            Event::Hostile => self.on_hostile(),
+            Event::Link { at, other, up } => self.on_link(at, other, up),
+            Event::Timer { node, epoch } if node < self.servers.len() => self.on_server_timer(node, epoch),
+            Event::Timer { node, epoch } => self.on_client_timer(node - self.servers.len(), epoch),
+            Event::Resume { server, epoch, emitted } => self.on_resume(server, epoch, emitted),
+            Event::Wake { server, epoch } => self.on_wake(server, epoch),
+            Event::Lane { server, epoch, lane, job } => self.on_lane(server, epoch, lane, job),
+            Event::Think { client, epoch } => self.on_think(client, epoch),
+            Event::Propose => self.on_propose(),
+            Event::Burst(server) => self.propose(server, BURST),
+            Event::Fault(source) => self.on_fault(source),
+            Event::End(ending) => self.on_end(ending),
+            Event::PowerCut { server, epoch, armed } => {
+                self.on_power_cut(server, epoch, armed);
+                Ok(())
+            }
+            Event::Relapse { server, epoch, seed } => {
+                self.on_relapse(server, epoch, seed);
+                Ok(())
+            }
+            Event::Room { server, epoch, lane } => self.on_room(server, epoch, lane),
+            Event::Boot(server) => self.boot(server),
+            Event::StartClient { client, epoch } if self.clients[client].epoch != epoch => Ok(()),
+            Event::StartClient { client, .. } => self.start_client(client),
+            Event::LoseLeader(server, seed) => self.remove_leader(server, seed),
+            Event::Write(guard) => self.guarded.write(guard, &self.model, &mut self.coverage),
+        }
+    }
+
+    fn on_network(&mut self, connection: ConnectionId, signal: Signal) -> Check {
+        let servers = &self.servers;
+        let reach = |node: Node| servers.get(node).map_or(Reach::Up, |server| server.reach);
+        let told = self.network.signal(self.now, connection, signal, reach);
+        self.settle_network();
+        told.map_or(Ok(()), |(node, told)| self.deliver(node, told))
+    }
+}
