@@ -1,8 +1,8 @@
 //! Runs other programs.
 
-use std::process::Command;
+use std::process::{Command, Output};
 
-use crate::task::Result;
+use crate::task::{Context as _, Result};
 
 /// Returns a call of the cargo that runs this task.
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
@@ -13,18 +13,19 @@ pub(crate) fn cargo(arguments: &[&str]) -> Command {
 
 /// Runs a command, which must succeed. It prints to the output of this task.
 pub(crate) fn pass(command: &mut Command) -> Result<()> {
-    match command.status() {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(format!("{command:?}: {status}").into()),
-        Err(error) => Err(format!("{command:?}: {error}").into()),
-    }
+    let status = command.status().context(format_args!("{command:?}"))?;
+    ensure!(status.success(), "{command:?}: {status}");
+    Ok(())
+}
+
+/// Splits a command line whose words have no blanks.
+pub(crate) fn words(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
 }
 
 /// Runs a command, which must succeed, and returns what it prints.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
-    let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-    }
-    Err(format!("{command:?}: {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim()).into())
+    let Output { status, stdout, stderr } = command.output().context(format_args!("{command:?}"))?;
+    ensure!(status.success(), "{command:?}: {status}: {}", String::from_utf8_lossy(&stderr).trim());
+    Ok(String::from_utf8_lossy(&stdout).into_owned())
 }

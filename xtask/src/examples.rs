@@ -18,17 +18,7 @@ const LOCK_CLIENT: &str = "example-lock-client";
 /// A server that stores its data in redb.
 const REDB_SERVER: &str = "atomix-redb";
 
-/// Runs the examples, or measures the build of the smallest one.
-pub(crate) fn run(build_time: bool) -> Result<End> {
-    if build_time {
-        build_from_nothing()?
-    } else {
-        run_all()?
-    }
-    Ok(End::Passed)
-}
-
-fn run_all() -> Result<()> {
+pub(crate) fn run() -> Result<End> {
     // The whole workspace in one call: cargo then gives dependencies the features that they have in tests, and compiles
     // nothing again.
     pass(&mut cargo(&["build", "--quiet", "--locked", "--workspace", "--bins"]))?;
@@ -39,27 +29,26 @@ fn run_all() -> Result<()> {
     for server in ["atomix", REDB_SERVER] {
         pass(Command::new(target.join(server)).arg("demo"))?;
     }
-    tokio::runtime::Runtime::new()?
-        .block_on(against_servers(&target.join("atomix"), &target.join(LOCK_CLIENT)))
+    server::run(async {
+        let cluster = Cluster::start(&target.join("atomix"), 3, &[])?;
+        let ended = lock_client(&cluster, &target.join(LOCK_CLIENT)).await;
+        server::stop(cluster, ended).await
+    })
 }
 
-async fn against_servers(server: &Path, example: &Path) -> Result<()> {
-    let cluster = Cluster::start(server, 3, &[])?;
-    let run = async {
-        cluster.leader(WAIT).await?;
-        let status = tokio::process::Command::new(example).args(cluster.addresses()).status().await?;
-        if status.success() { Ok(()) } else { Err(format!("{}: {status}", example.display()).into()) }
-    };
-    let passed = run.await;
-    server::stop(cluster, passed).await
+async fn lock_client(cluster: &Cluster, example: &Path) -> Result<End> {
+    cluster.leader(WAIT).await?;
+    pass(Command::new(example).args(cluster.addresses()))?;
+    Ok(End::Passed)
 }
 
 /// Prints how long the lock-only client takes to build from nothing, and its dependencies.
-fn build_from_nothing() -> Result<()> {
+pub(crate) fn build_from_nothing() -> Result<End> {
     let target = tempfile::tempdir()?;
     let begin = Instant::now();
     let mut build = cargo(&["build", "--quiet", "--locked", "--package", LOCK_CLIENT]);
     pass(build.env("CARGO_TARGET_DIR", target.path()))?;
     println!("{LOCK_CLIENT}: built from nothing in {:.1} s", begin.elapsed().as_secs_f64());
-    pass(&mut cargo(&["tree", "--locked", "--package", LOCK_CLIENT, "--edges", "normal", "--depth", "2"]))
+    pass(&mut cargo(&["tree", "--locked", "--package", LOCK_CLIENT, "--edges", "normal", "--depth", "2"]))?;
+    Ok(End::Passed)
 }

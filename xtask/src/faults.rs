@@ -19,21 +19,15 @@ use std::time::Duration;
 
 use atomix_cli::cluster::Cluster;
 
+use crate::command::words;
 use crate::load::{Clients, Load, WAIT, Writes};
-use crate::server::{self, reported_damage};
-use crate::task::Result;
+use crate::server;
+use crate::task::{Context as _, Result};
 
 /// Options with which servers start new segments and take snapshots all the time. So each fault meets some change of files.
-const OFTEN: [&str; 8] = [
-    "--heartbeat",
-    "20ms",
-    "--election-timeout",
-    "100ms..200ms",
-    "--snapshot-log-bytes",
-    "100000",
-    "--segment-bytes",
-    "65536",
-];
+const OFTEN: &str = "--heartbeat 20ms --election-timeout 100ms..200ms --snapshot-log-bytes 100000";
+/// Length of a segment that goes with these options.
+const SEGMENT: u64 = 65_536;
 /// Acknowledged writes that show that a cluster works.
 const ON: u64 = 200;
 
@@ -45,19 +39,16 @@ struct Site {
 
 impl Site {
     /// Prepares servers, and starts writers that wait for them.
-    fn prepare(executable: &Path, servers: usize, options: &[&str], writers: u64) -> Result<Self> {
-        let cluster = Cluster::prepare(executable, servers, options)?;
-        let load = load(&cluster, writers);
-        Ok(Site { cluster, load })
+    fn prepare(executable: &Path, servers: usize, segment_bytes: u64, writers: u64) -> Result<Self> {
+        let options = format!("{OFTEN} --segment-bytes {segment_bytes}");
+        let cluster = Cluster::prepare(executable, servers, &words(&options))?;
+        Ok(Site { load: load(&cluster, writers), cluster })
     }
 
     /// Starts all servers, as children of another program if one is given.
     fn start(&mut self, under: &[String]) -> Result<()> {
         let under: Vec<&str> = under.iter().map(String::as_str).collect();
-        for server in 0..self.cluster.size() {
-            self.cluster.start_server_under(server, &under)?;
-        }
-        Ok(())
+        Ok((0..self.cluster.size()).try_for_each(|server| self.cluster.start_server_under(server, &under))?)
     }
 
     async fn kill(&mut self) -> Result<()> {
@@ -74,14 +65,9 @@ impl Site {
             checked = self.load.check() => checked?,
             ended = any_end(&mut self.cluster) => return Err(ended.into()),
         }
-        for (server, status) in self.cluster.statuses().await.into_iter().enumerate() {
-            if let Some(damage) = status.as_ref().and_then(reported_damage) {
-                return Err(format!("server {} reports damage: {damage}", server + 1).into());
-            }
-        }
+        server::check_undamaged(&self.cluster).await?;
         for server in (0..self.cluster.size()).filter(|_| each) {
-            let checked = self.check_at(server).await;
-            checked.map_err(|problem| format!("server {}: {problem}", server + 1))?;
+            self.check_at(server).await.context(format!("server {}", server + 1))?;
         }
         Ok(())
     }

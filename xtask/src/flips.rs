@@ -29,14 +29,15 @@ mod snapshots;
 mod tally;
 mod verify;
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::Mutex;
+use rand::SeedableRng as _;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-use crate::task::{End, Result};
+use crate::task::{Context as _, End, Result};
 use crate::{mutants, server};
 use draw::Draw;
 use round::Cluster;
@@ -99,49 +100,43 @@ pub(crate) fn run(asked: Asked) -> Result<End> {
 /// Runs all clusters at once. When one fails, the others stop.
 async fn all(asked: Asked) -> Result<End> {
     let begin = Instant::now();
-    let (tally, done) = (Arc::new(Mutex::new(Tally::default())), Arc::new(AtomicU64::new(0)));
+    let tally = Arc::new(Mutex::new(Tally::default()));
     let mut clusters = JoinSet::new();
     for number in 0..asked.clusters {
-        clusters.spawn(one(asked.clone(), number, tally.clone(), done.clone()));
+        clusters.spawn(one(asked.clone(), number, tally.clone()));
     }
     while let Some(ended) = clusters.join_next().await {
         ended??;
     }
-    let tally = tally.lock().unwrap_or_else(PoisonError::into_inner);
+    let tally = tally.lock();
     tally.print();
     tally.unnamed.iter().take(PRINTED).for_each(|flip| eprintln!("flips: {flip}"));
-    if !tally.unnamed.is_empty() {
-        return Err(format!("{} times the server did not name the damaged file", tally.unnamed.len()).into());
-    }
-    let missing = if asked.offsets >= VARIED { tally.missing() } else { Vec::new() };
-    if !missing.is_empty() {
-        return Err(format!("the flips have not tested everything; missing: {}", missing.join(", ")).into());
+    ensure!(tally.unnamed.is_empty(), "{} times the server did not name the file", tally.unnamed.len());
+    if asked.offsets >= VARIED {
+        tally.check_variety().context("the flips have not tested everything")?;
     }
     println!("flips: {:.0} s", begin.elapsed().as_secs_f64());
     Ok(End::Passed)
 }
 
 /// Runs one cluster, with its share of the flips.
-async fn one(asked: Asked, number: u64, tally: Arc<Mutex<Tally>>, done: Arc<AtomicU64>) -> Result<()> {
+async fn one(asked: Asked, number: u64, tally: Arc<Mutex<Tally>>) -> Result<()> {
     let home = TempDir::new()?;
-    let draw = Draw::new(asked.seed, number);
-    let mut cluster = Cluster::begin(home.path().to_owned(), draw, tally).await?;
+    let draw = Draw::seed_from_u64(asked.seed ^ number << 32);
+    let mut cluster = Cluster::begin(home.path().to_owned(), draw, tally.clone()).await?;
     let flips = asked.share(number);
     for flip in 0..flips {
         if let Err(problem) = round(&mut cluster, flip, number, flips).await {
-            let kept = cluster.keep_evidence();
-            drop(cluster);
-            let _ = home.keep();
-            return Err(
-                format!("cluster {number}, flip {flip}: {problem}\n  kept: {}", kept.display()).into()
-            );
+            let _ = cluster.evidence.write(&home.path().join("damaged"));
+            bail!("cluster {number}, flip {flip}: {problem}\n  kept: {}", home.keep().display());
         }
-        let done = done.fetch_add(1, Ordering::Relaxed) + 1;
-        if done.is_multiple_of(LINE) {
-            println!("flips: {done} of {}", asked.offsets);
+        let mut tally = tally.lock();
+        tally.rounds += 1;
+        if tally.rounds.is_multiple_of(LINE) {
+            println!("flips: {} of {}", tally.rounds, asked.offsets);
         }
     }
-    cluster.end().await.map_err(|problem| format!("cluster {number}, at the end: {problem}").into())
+    cluster.end().await.context(format!("cluster {number}, at the end"))
 }
 
 /// One flip that a start must detect, and sometimes flips of other kinds. The last round has all kinds.

@@ -1,5 +1,7 @@
 //! `cargo xtask licences`: checks the licences of all dependencies.
 
+use spdx::{Expression, ParseMode};
+
 use crate::metadata::{Metadata, Package};
 use crate::task::{End, Result};
 
@@ -9,74 +11,26 @@ const ALLOWED: &[&str] = &["Apache-2.0", "BSD-2-Clause", "BSD-3-Clause", "ISC", 
 /// A licence with copyleft for single files, and the only packages that may have it: the persistent maps.
 const MPL: (&str, &[&str]) = ("MPL-2.0", &["bitmaps", "imbl", "imbl-sized-chunks"]);
 
+/// Old manifests have a slash for `OR`, and names that SPDX has replaced since.
+const SYNTAX: ParseMode =
+    ParseMode { allow_slash_as_or_operator: true, allow_deprecated: true, ..ParseMode::STRICT };
+
 pub(crate) fn run() -> Result<End> {
     let metadata = Metadata::load()?;
-    let others: Vec<&Package> =
-        metadata.packages.iter().filter(|package| !metadata.is_ours(package)).collect();
-    let refused: Vec<String> = others.iter().filter_map(|package| refuse(package)).collect();
-    for problem in &refused {
-        println!("licences: VIOLATION {problem}");
+    let others = metadata.packages.iter().filter(|package| !metadata.is_ours(package));
+    let refused: Vec<&Package> = others.clone().filter(|package| !is_allowed(package)).collect();
+    for Package { name, version, license, .. } in &refused {
+        println!("licences: VIOLATION {name} {version}: {}", license.as_deref().unwrap_or("no licence"));
     }
-    println!("licences: {} crates of others, {} refused", others.len(), refused.len());
+    println!("licences: {} crates of others, {} refused", others.count(), refused.len());
     Ok(refused.is_empty().into())
 }
 
-fn refuse(package: &Package) -> Option<String> {
-    let name = format!("{} {}", package.name, package.version);
-    let Some(expression) = &package.license else { return Some(format!("{name} names no licence")) };
-    let allowed = |licence: &str| {
-        ALLOWED.contains(&licence) || (licence == MPL.0 && MPL.1.contains(&package.name.as_str()))
-    };
-    (!satisfied(expression, &allowed)).then(|| format!("{name}: {expression}"))
-}
-
-/// Whether allowed licences satisfy an SPDX expression. `AND` binds closer than `OR`. The slash of old manifests means `OR`. An exception
-/// (`WITH`) only adds permissions, so it is ignored.
-fn satisfied(expression: &str, allowed: &dyn Fn(&str) -> bool) -> bool {
-    let spaced = expression.replace('(', " ( ").replace(')', " ) ").replace('/', " OR ");
-    let words: Vec<&str> = spaced.split_whitespace().collect();
-    let mut rest = words.as_slice();
-    any(&mut rest, allowed) && rest.is_empty()
-}
-
-fn any(words: &mut &[&str], allowed: &dyn Fn(&str) -> bool) -> bool {
-    let mut met = all(words, allowed);
-    while take(words, "OR") {
-        met |= all(words, allowed);
-    }
-    met
-}
-
-fn all(words: &mut &[&str], allowed: &dyn Fn(&str) -> bool) -> bool {
-    let mut met = one(words, allowed);
-    while take(words, "AND") {
-        met &= one(words, allowed);
-    }
-    met
-}
-
-fn one(words: &mut &[&str], allowed: &dyn Fn(&str) -> bool) -> bool {
-    if take(words, "(") {
-        let met = any(words, allowed);
-        return take(words, ")") && met;
-    }
-    let Some((licence, rest)) = words.split_first() else { return false };
-    *words = rest;
-    if take(words, "WITH") {
-        *words = words.get(1..).unwrap_or_default();
-    }
-    // `+` means "or any later version".
-    allowed(licence.trim_end_matches('+'))
-}
-
-fn take(words: &mut &[&str], wanted: &str) -> bool {
-    match words.split_first() {
-        Some((first, rest)) if *first == wanted => {
-            *words = rest;
-            true
-        }
-        _ => false,
-    }
+/// Whether allowed licences satisfy the SPDX expression of a package. An exception (`WITH`) only adds permissions, so it is ignored.
+fn is_allowed(Package { name, license, .. }: &Package) -> bool {
+    let allowed = |id| ALLOWED.contains(&id) || (id == MPL.0 && MPL.1.contains(&name.as_str()));
+    let terms = Expression::parse_mode(license.as_deref().unwrap_or_default(), SYNTAX);
+    terms.is_ok_and(|terms| terms.evaluate(|term| term.license.id().is_some_and(|id| allowed(id.name))))
 }
 
 #[cfg(test)]
@@ -94,7 +48,7 @@ mod tests {
             dependencies: Vec::new(),
             targets: Vec::new(),
         };
-        assert_eq!(refuse(&package).is_none(), passes, "{expression:?}");
+        assert_eq!(is_allowed(&package), passes, "{expression:?}");
     }
 
     #[test]

@@ -5,14 +5,15 @@
 mod figures;
 mod record;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use atomix::{Atomix, Consistency, DistributedMap, Transport};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use crate::task::Result;
+use crate::task::{Context as _, Result};
 pub(crate) use figures::Figures;
 pub(crate) use record::{Counts, Record, VALUE, Writes, value};
 
@@ -20,10 +21,10 @@ pub(crate) use record::{Counts, Record, VALUE, Writes, value};
 pub(crate) const WAIT: Duration = Duration::from_secs(60);
 /// Pause of a writer after servers refused its write because their disks are full.
 const PAUSE: Duration = Duration::from_millis(100);
-
 const POLL: Duration = Duration::from_millis(2);
 
 pub(crate) type Map = DistributedMap<String, Vec<u8>>;
+type Entries = Vec<(String, Vec<u8>)>;
 
 /// How clients reach the map that writers write to.
 #[derive(Clone)]
@@ -57,16 +58,17 @@ impl Clients {
 
 /// Writers that write until they are stopped or dropped. After a lost session they use a new one, and other keys.
 pub(crate) struct Load {
-    shared: Arc<Shared>,
+    /// Also for tasks that read while the writers write.
+    pub(crate) shared: Arc<Shared>,
     writers: JoinSet<()>,
 }
 
 /// What the writers share.
 pub(crate) struct Shared {
-    clients: Clients,
+    pub(crate) clients: Clients,
     writes: Writes,
     stop: AtomicBool,
-    record: Mutex<Record>,
+    pub(crate) record: Mutex<Record>,
     session: tokio::sync::Mutex<Option<Session>>,
 }
 
@@ -87,14 +89,9 @@ impl Load {
         Load { shared, writers }
     }
 
-    /// The record, for tasks that read while the writers write.
-    pub(crate) fn shared(&self) -> Arc<Shared> {
-        self.shared.clone()
-    }
-
     /// Counts since the start.
     pub(crate) fn counts(&self) -> Counts {
-        self.shared.record().counts
+        self.shared.record.lock().counts
     }
 
     /// Number of acknowledged writes.
@@ -111,7 +108,12 @@ impl Load {
     /// Returns the figures since the last call. A pause that still lasts is counted too: the call waits for its end.
     pub(crate) async fn figures(&self) -> Result<Figures> {
         self.progress(1).await?;
-        Ok(self.shared.record().figures.take())
+        Ok(self.shared.record.lock().figures.take())
+    }
+
+    /// Number of writes that were refused, or whose outcome is unknown.
+    pub(crate) fn failed(&self) -> u64 {
+        self.counts().refused + self.counts().unknown
     }
 
     /// Lets each writer finish its write, and closes the session.
@@ -126,19 +128,18 @@ impl Load {
 
     /// Checks that the cluster has every acknowledged write.
     pub(crate) async fn check(&self) -> Result<()> {
-        let before = self.shared.record().acknowledged();
-        let found = tokio::time::timeout(WAIT, self.shared.read()).await;
-        let found = found.map_err(|_| format!("no answer to a read within {} s", WAIT.as_secs()))??;
-        self.shared.record().check(&before, &found)
+        let before = self.shared.record.lock().acknowledged();
+        let found = tokio::time::timeout(WAIT, self.shared.read()).await.context("no answer to a read")??;
+        self.shared.record.lock().check(&before, &found)
     }
 
     /// Checks that one server has every write that was acknowledged before the call.
     pub(crate) async fn check_at(&self, server: &str) -> Result<()> {
-        let before = self.shared.record().acknowledged();
+        let before = self.shared.record.lock().acknowledged();
         let (atomix, map) = self.shared.clients.open(Some(server)).await?;
         let found = map.with_consistency(Consistency::Sequential).entries().await;
         let _ = atomix.close().await;
-        self.shared.record().check(&before, &found?)
+        self.shared.record.lock().check(&before, &found?).context(server)
     }
 }
 
@@ -149,18 +150,12 @@ pub(crate) async fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>)
         if let Some(found) = look() {
             return Ok(found);
         }
-        if begin.elapsed() > WAIT {
-            return Err(format!("waited {} s for {what}", WAIT.as_secs()).into());
-        }
+        ensure!(begin.elapsed() <= WAIT, "waited {WAIT:?} for {what}");
         tokio::time::sleep(POLL).await;
     }
 }
 
 impl Shared {
-    pub(crate) fn record(&self) -> MutexGuard<'_, Record> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the session of that number or a later one. Opens a session if necessary.
     async fn session(&self, number: u64) -> Session {
         let mut current = self.session.lock().await;
@@ -172,8 +167,8 @@ impl Shared {
                 // Otherwise a write of the old session could arrive after a write of the new one.
                 let _ = tokio::time::timeout(Duration::from_secs(1), lost.atomix.close()).await;
             }
-            self.record().counts.sessions += 1;
-            let number = self.record().counts.sessions;
+            self.record.lock().counts.sessions += 1;
+            let number = self.record.lock().counts.sessions;
             if let Ok((atomix, map)) = self.clients.open(None).await {
                 *current = Some(Session { number, atomix, map });
             }
@@ -181,7 +176,7 @@ impl Shared {
     }
 
     /// Reads all entries. Tries three sessions.
-    async fn read(&self) -> Result<Vec<(String, Vec<u8>)>> {
+    async fn read(&self) -> Result<Entries> {
         let mut session = self.session(0).await;
         for _ in 0..2 {
             match session.map.entries().await {
@@ -204,16 +199,13 @@ async fn write(shared: Arc<Shared>, writer: u64) {
         // An unknown write of a lost session may still be done later. So each session has keys of its own.
         let key = format!("{writer}-{}-{}", session.number, number % keys);
         let value = value(&key, number, bytes);
-        shared.record().sent(&key, number);
+        shared.record.lock().sent(&key, number);
         let begin = Instant::now();
         let put = session.map.put(&key, &value).await;
-        shared.record().answered(&key, number, begin, &put);
+        shared.record.lock().answered(&key, number, begin, put.as_ref().err());
         match put {
-            Ok(_) => {
-                if let Some(rest) = pace.checked_sub(begin.elapsed()) {
-                    tokio::time::sleep(rest).await;
-                }
-            }
+            Ok(_) if begin.elapsed() >= pace => {}
+            Ok(_) => tokio::time::sleep_until((begin + pace).into()).await,
             Err(error) if record::lacks_room(&error) => tokio::time::sleep(PAUSE).await,
             Err(_) => session = shared.session(session.number + 1).await,
         }

@@ -1,5 +1,8 @@
 //! The project's own tasks: `cargo xtask help`.
 
+#[macro_use]
+mod task;
+
 #[cfg(feature = "servers")]
 mod bench;
 mod ci;
@@ -25,13 +28,12 @@ mod seeds;
 mod server;
 mod sim;
 mod spec;
-mod task;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser};
 
-use command::{cargo, pass};
+use command::{cargo, pass, words};
 use task::{End, Result};
 
 /// The project's own tasks
@@ -63,33 +65,35 @@ enum Task {
     Mutants(mutants::Asked),
     /// Print exit codes and messages of the real binary for bad input
     BadInput,
-    /// Cut the power of a file system under real servers (needs root, a loop device and ext4)
     #[cfg(feature = "servers")]
+    #[command(flatten)]
+    WithServers(WithServers),
+}
+
+// Tasks that start real servers.
+#[cfg(feature = "servers")]
+#[derive(clap::Subcommand)]
+enum WithServers {
+    /// Cut the power of a file system under real servers (needs root, a loop device and ext4)
     Powercut(faults::powercut::Asked),
     /// Kill real servers at any system call (needs strace)
-    #[cfg(feature = "servers")]
     Killpoints(faults::killpoints::Asked),
     /// Flip bits in the files of servers: each must be detected and repaired, and never be served
-    #[cfg(feature = "servers")]
     Flips(flips::Asked),
     /// Fill the disks of real servers, and make room again (needs root, a loop device and ext4)
-    #[cfg(feature = "servers")]
     FullDisk(faults::full::Asked),
     /// Check that data, servers and programs of released versions work with this tree
-    #[cfg(feature = "servers")]
     Released {
         /// The only part to check
         part: Option<released::Part>,
     },
     /// Run the example crates
-    #[cfg(feature = "servers")]
     Examples {
         /// Build the smallest example from nothing, and print how long it takes
         #[arg(long)]
         build_time: bool,
     },
     /// Measure the release build, mostly with real server processes
-    #[cfg(feature = "servers")]
     Bench {
         bench: bench::Bench,
         /// Data directory of a process that the recovery benchmark starts
@@ -119,7 +123,7 @@ fn main() -> ExitCode {
 
 fn run(task: Task) -> Result<End> {
     match task {
-        Task::Ci => Ok(ci::run()),
+        Task::Ci => ci::run(),
         Task::Fix => fix(),
         Task::Layers { plant } => layers::run(plant),
         Task::Licences => licences::run(),
@@ -129,39 +133,28 @@ fn run(task: Task) -> Result<End> {
         Task::Mutants(asked) => mutants::run(&asked),
         Task::BadInput => bad_input(),
         #[cfg(feature = "servers")]
-        Task::Powercut(asked) => server::run(faults::powercut::run(&asked)),
-        #[cfg(feature = "servers")]
-        Task::Killpoints(asked) => server::run(faults::killpoints::run(&asked)),
-        #[cfg(feature = "servers")]
-        Task::Flips(asked) => flips::run(asked),
-        #[cfg(feature = "servers")]
-        Task::FullDisk(asked) => server::run(faults::full::run(&asked)),
-        #[cfg(feature = "servers")]
-        Task::Released { part } => server::run(released::run(part)),
-        #[cfg(feature = "servers")]
-        Task::Examples { build_time } => examples::run(build_time),
-        #[cfg(feature = "servers")]
-        Task::Bench { bench, data } => bench::run(bench, data.as_deref()),
+        Task::WithServers(task) => match task {
+            WithServers::Powercut(asked) => server::run(faults::powercut::run(&asked)),
+            WithServers::Killpoints(asked) => server::run(faults::killpoints::run(&asked)),
+            WithServers::Flips(asked) => flips::run(asked),
+            WithServers::FullDisk(asked) => server::run(faults::full::run(&asked)),
+            WithServers::Released { part } => server::run(released::run(part)),
+            WithServers::Examples { build_time: true } => examples::build_from_nothing(),
+            WithServers::Examples { build_time: false } => examples::run(),
+            WithServers::Bench { bench, data } => bench::run(bench, data.as_deref()),
+        },
     }
 }
 
 /// Applies what clippy and rustfmt can mend.
 fn fix() -> Result<End> {
-    pass(&mut cargo(&[
-        "clippy",
-        "--workspace",
-        "--all-targets",
-        "--fix",
-        "--allow-dirty",
-        "--allow-staged",
-    ]))?;
+    pass(&mut cargo(&words("clippy --workspace --all-targets --fix --allow-dirty --allow-staged")))?;
     pass(&mut cargo(&["fmt", "--all"]))?;
     Ok(End::Passed)
 }
 
 /// Prints the table of a test of the command line.
 fn bad_input() -> Result<End> {
-    let test = ["test", "--quiet", "--package", "atomix-cli", "--test", "bad_input", "--", "--nocapture"];
-    pass(&mut cargo(&test))?;
+    pass(&mut cargo(&words("test --quiet --package atomix-cli --test bad_input -- --nocapture")))?;
     Ok(End::Passed)
 }

@@ -39,7 +39,7 @@ pub(crate) struct Package {
 }
 
 /// One declared dependency.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 pub(crate) struct Dependency {
     pub(crate) name: String,
     /// `None` for a normal one, else `dev` or `build`.
@@ -79,15 +79,13 @@ impl Package {
         self.manifest_path.parent().unwrap_or(Path::new("."))
     }
 
+    /// Its dependencies that are linked into what is shipped, or help to build it.
+    pub(crate) fn shipped(&self) -> impl Iterator<Item = &Dependency> {
+        self.dependencies.iter().filter(|dependency| dependency.kind.as_deref() != Some("dev"))
+    }
+
     /// Its binaries.
     pub(crate) fn binaries(&self) -> impl Iterator<Item = &str> {
         self.targets.iter().filter(|t| t.kind.iter().any(|k| k == "bin")).map(|t| t.name.as_str())
-    }
-}
-
-impl Dependency {
-    /// Whether it is linked into what is shipped, or helps to build it.
-    pub(crate) fn ships(&self) -> bool {
-        self.kind.as_deref() != Some("dev")
     }
 }

@@ -16,7 +16,7 @@ mod release;
 mod upgrade;
 
 use crate::server;
-use crate::task::{End, Result};
+use crate::task::{Context as _, End, Result};
 use release::Release;
 
 /// One part of the task.
@@ -39,12 +39,12 @@ pub(crate) async fn run(part: Option<Part>) -> Result<End> {
             let passed = match part {
                 Part::Data => data::check(release, &server::build()?).await,
                 Part::Programs => programs::check(release).await,
-                Part::Upgrade => match old::build(release)? {
-                    Ok(old) => upgrade::check(&old, &server::build()?).await,
-                    Err(why) => return Ok(End::Skipped(why)),
+                Part::Upgrade => match old::fetch(release) {
+                    Ok(()) => upgrade::check(&old::build(release)?, &server::build()?).await,
+                    Err(why) => return Ok(End::Skipped(format!("{name}: {why}"))),
                 },
             };
-            println!("released: {name}: {}", passed.map_err(|problem| format!("{name}: {problem}"))?);
+            println!("released: {name}: {}", passed.context(name)?);
         }
     }
     Ok(End::Passed)

@@ -1,9 +1,9 @@
 //! Runs simulated clusters on several threads.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
+
+use parking_lot::Mutex;
 
 use crate::task::Result;
 
@@ -19,16 +19,12 @@ pub(crate) fn each_seed<T>(
     run: impl Fn(u64) -> T + Sync,
     take: impl FnMut(u64, T) -> bool + Send,
 ) -> Result<()> {
-    let (next, take) = (AtomicU64::new(seeds.start), Mutex::new(take));
+    let (seeds, take) = (Mutex::new(seeds), Mutex::new(take));
     let work = || {
-        loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= seeds.end {
-                break;
-            }
+        for seed in std::iter::from_fn(|| seeds.lock().next()) {
             let result = run(seed);
-            if !take.lock().unwrap_or_else(PoisonError::into_inner)(seed, result) {
-                next.store(seeds.end, Ordering::Relaxed);
+            if !take.lock()(seed, result) {
+                *seeds.lock() = 0..0;
             }
         }
     };

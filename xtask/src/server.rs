@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 use std::time::SystemTime;
 
 use atomix::Status;
@@ -11,7 +11,7 @@ use tokio::process::Command;
 
 use crate::command::{cargo, pass};
 use crate::metadata::Metadata;
-use crate::task::{End, Result};
+use crate::task::{Context as _, End, Result};
 
 /// Lines of a server's log that are shown after a failure.
 const LOG_LINES: usize = 12;
@@ -44,12 +44,28 @@ pub(crate) fn build() -> Result<PathBuf> {
     Ok(Metadata::load()?.target_directory.join(folder).join("atomix"))
 }
 
-/// Runs the binary `atomix` as a user does. Returns its exit code, its output and its errors.
-pub(crate) async fn atomix(executable: &Path, arguments: &[&str]) -> Result<(Option<i32>, String, String)> {
+/// Returns a call of the binary `atomix` as a client of these servers. The words of `line` have no blanks.
+pub(crate) fn atomix(executable: &Path, servers: &[String], line: &str) -> Command {
     let mut command = Command::new(executable);
-    let output = command.args(arguments).stdin(Stdio::null()).kill_on_drop(true).output().await?;
-    let [out, err] = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
-    Ok((output.status.code(), out, err))
+    command.args(line.split(' ')).env("ATOMIX_CLUSTER", servers.join(",")).stdin(Stdio::null());
+    command
+}
+
+/// Runs a program. Returns its exit code, its output and its errors.
+pub(crate) async fn finish(command: &mut Command) -> Result<(Option<i32>, String, String)> {
+    let output = command.kill_on_drop(true).output().await;
+    let Output { status, stdout, stderr } = output.context(command.as_std().get_program().display())?;
+    Ok((status.code(), String::from_utf8_lossy(&stdout).into(), String::from_utf8_lossy(&stderr).into()))
+}
+
+/// Returns the number of a log's segment from the name of its file.
+pub(crate) fn segment_number(file: &str) -> Option<u64> {
+    u64::from_str_radix(file.strip_prefix("log-")?.strip_suffix(".seg")?, 16).ok()
+}
+
+/// Returns the length of a file's contents without the zeros at their end.
+pub(crate) fn used(bytes: &[u8]) -> usize {
+    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
 /// Runs a task until it ends or the user interrupts it. In both cases, what the task has started or mounted is gone afterwards.
@@ -94,18 +110,20 @@ async fn state(cluster: &Cluster) -> String {
         let log = std::fs::read_to_string(cluster.log(server)).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
-        text += &format!(
-            "-- server {} of {}: {status:?}; its log ends with\n{last}\n",
-            server + 1,
-            cluster.size()
-        );
+        let (number, size) = (server + 1, cluster.size());
+        text += &format!("-- server {number} of {size}: {status:?}; its log ends with\n{last}\n");
     }
     text
 }
 
-/// Returns what a server reports as damage although it was only interrupted. An interrupted write may leave one of two copies
+/// Checks that no server reports damage, since the servers were only interrupted. An interrupted write may leave one of two copies
 /// incomplete: that is no damage, since the other copy is whole.
-pub(crate) fn reported_damage(status: &Status) -> Option<String> {
-    let damage = status.damage.iter().find(|damage| !damage.contains("the other copy is whole")).cloned();
-    damage.or_else(|| status.abstains_until.map(|until| format!("it does not vote before index {until}")))
+pub(crate) async fn check_undamaged(cluster: &Cluster) -> Result<()> {
+    for (server, status) in (1..).zip(cluster.statuses().await) {
+        let Some(Status { damage, abstains_until, .. }) = status else { continue };
+        let harmless = damage.iter().all(|damage| damage.contains("the other copy is whole"));
+        ensure!(harmless, "server {server} reports damage: {damage:?}");
+        ensure!(abstains_until.is_none(), "server {server} does not vote before {abstains_until:?}");
+    }
+    Ok(())
 }

@@ -118,15 +118,15 @@ pub(crate) fn run(asked: &Asked) -> Result<End> {
     if asked.shrink || asked.plan.is_some() || asked.mutant.is_some() || asked.trace || asked.all {
         return one(asked);
     }
-    let mut all = Sums::default();
+    let mut sums = Sums::default();
     for profile in asked.profiles() {
-        let begin = Instant::now();
-        let sums = batch(asked, profile)?;
-        print_sums(asked, profile, &sums, begin.elapsed());
-        all.merge(sums);
+        batch(asked, profile, &mut sums)?;
     }
-    print_marks(asked, &all);
-    Ok(verdict(asked, &all).into())
+    println!("runs in which resources did:");
+    sums.coverage.uses().iter().for_each(|(what, runs)| println!("  {what:<50} {runs:>10}"));
+    println!("met:");
+    marks(asked).for_each(|mark| println!("  {:<50} {:>10}", mark.as_str(), sums.coverage.marks(mark)));
+    Ok(verdict(asked, &sums).into())
 }
 
 /// Runs one seed or plan.
@@ -137,21 +137,14 @@ fn one(asked: &Asked) -> Result<End> {
         return Ok(ended);
     }
     let trace = if asked.shrink { Verbosity::Silent } else { asked.verbosity() };
-    let (report, replay) = match &asked.plan {
-        None => {
-            let options = Options { trace, ..asked.options(asked.profiles()[0]) };
-            (sim::run(asked.seeds().start, &options), None)
-        }
-        Some(path) => {
-            let plan = plans::read(path).map_err(usage)?.without(&asked.without);
-            let replay = format!("cargo xtask sim --plan {} --trace", path.display());
-            (sim::run_plan(&plan, trace), Some(replay))
-        }
+    let report = match &asked.plan {
+        None => sim::run(asked.seeds().start, &Options { trace, ..asked.options(asked.profiles()[0]) }),
+        Some(path) => sim::run_plan(&plans::read(path).map_err(usage)?.without(&asked.without), trace),
     };
     if asked.shrink {
         return plans::shrink(&report, asked.mutant.as_deref(), asked.stdout);
     }
-    Ok(plans::print(&report, replay.as_deref()).into())
+    Ok(plans::print(report, asked.plan.as_deref()).into())
 }
 
 /// The sums over a batch.
@@ -168,93 +161,47 @@ struct Sums {
 }
 
 impl Sums {
-    fn add(&mut self, report: Report) {
+    /// Adds a run. If its seed has run twice, `again` is the hash of the second run.
+    fn add(&mut self, report: &Report, again: Option<u64>) {
         self.schedules += 1;
         self.events += report.events;
         self.elapsed += report.elapsed;
         self.coverage.add(&report.coverage);
         self.few_kinds += u64::from(report.few_kinds);
-        self.violations.extend(report.violation);
-    }
-
-    fn merge(&mut self, other: Sums) {
-        self.schedules += other.schedules;
-        self.events += other.events;
-        self.elapsed += other.elapsed;
-        self.coverage.add(&other.coverage);
-        self.few_kinds += other.few_kinds;
-        self.equal += other.equal;
-        self.unequal.extend(other.unequal);
-        self.violations.extend(other.violations);
+        self.equal += u64::from(again == Some(report.hash));
+        self.unequal.extend(again.is_some_and(|hash| hash != report.hash).then_some(report.seed));
+        self.violations.extend(report.violation.clone());
     }
 }
 
-/// Runs all seeds of a profile.
-fn batch(asked: &Asked, profile: Profile) -> Result<Sums> {
+/// Runs all seeds of a profile, and prints their sums. Also adds them to the sums of all profiles.
+fn batch(asked: &Asked, profile: Profile, all: &mut Sums) -> Result<()> {
     let (seeds, options, mut sums) = (asked.seeds(), asked.options(profile), Sums::default());
-    let twice_below = seeds.start + asked.twice;
-    let run = |seed| {
-        let report = sim::run(seed, &options);
-        let equal = (seed < twice_below).then(|| sim::run(seed, &options).hash == report.hash);
-        (report, equal)
-    };
-    each_seed(seeds, asked.jobs, run, |seed, (report, equal)| {
-        match equal {
-            Some(true) => sums.equal += 1,
-            Some(false) => sums.unequal.push(seed),
-            None => {}
-        }
-        sums.add(report);
+    let again = |seed| (seed < seeds.start + asked.twice).then(|| sim::run(seed, &options).hash);
+    let run = |seed| (sim::run(seed, &options), again(seed));
+    let begin = Instant::now();
+    each_seed(seeds.clone(), asked.jobs, run, |_, (report, again)| {
+        sums.add(&report, again);
+        all.add(&report, again);
         sums.violations.len() < ENOUGH
     })?;
-    Ok(sums)
-}
-
-fn print_sums(asked: &Asked, profile: Profile, sums: &Sums, took: Duration) {
-    let seconds = took.as_secs_f64();
-    let per_second = |n: u64| n as f64 / seconds;
-    println!(
-        "sim {} {}..{}: {} schedules, {} events, {:.0} s simulated in {:.1} s on {} threads",
-        profile.as_str(),
-        asked.seeds().start,
-        asked.seeds().end,
-        sums.schedules,
-        sums.events,
-        sums.elapsed.as_secs_f64(),
-        seconds,
-        asked.jobs
-    );
-    println!(
-        "  {:.1} schedules/s, {:.0} events/s, {:.0} simulated seconds per real second",
-        per_second(sums.schedules),
-        per_second(sums.events),
-        sums.elapsed.as_secs_f64() / seconds
-    );
-    let coverage = &sums.coverage;
+    let Sums { schedules, events, elapsed, coverage, few_kinds, .. } = sums;
+    let (simulated, seconds) = (elapsed.as_secs_f64(), begin.elapsed().as_secs_f64());
+    print!("sim {} {seeds:?}: {schedules} schedules, {events} events, ", profile.as_str());
+    println!("{simulated:.0} s simulated in {seconds:.1} s on {} threads", asked.jobs);
+    let [runs, events, speed] = [schedules as f64, events as f64, simulated].map(|sum| sum / seconds);
+    println!("  {runs:.1} schedules/s, {events:.0} events/s, {speed:.0} simulated seconds per real second");
     println!(
         "  {} entries committed, {} commands and {} reads answered and checked, {} states compared, {} sessions",
         coverage.committed, coverage.operations, coverage.reads, coverage.digests, coverage.sessions
     );
-    println!("  seeds with no fault or one kind: {} of {}", sums.few_kinds, sums.schedules);
-    println!(
-        "  runs without a majority on its own: {}; without service at the end: {}",
-        coverage.without_majority, coverage.without_service
-    );
-    println!("  faults:");
+    println!("  seeds with no fault or one kind: {few_kinds} of {schedules}");
+    print!("  runs without a majority on its own: {}; ", coverage.without_majority);
+    println!("without service at the end: {}\n  faults:", coverage.without_service);
     for class in Class::ALL.into_iter().filter(|class| class.is_in(profile)) {
         println!("    {:<5} {:<28} {:>10}", format!("{class:?}"), class.as_str(), coverage.faults(class));
     }
-}
-
-fn print_marks(asked: &Asked, all: &Sums) {
-    println!("runs in which resources did:");
-    for (what, runs) in all.coverage.uses() {
-        println!("  {what:<50} {runs:>10}");
-    }
-    println!("met:");
-    for mark in marks(asked) {
-        println!("  {:<50} {:>10}", mark.as_str(), all.coverage.marks(mark));
-    }
+    Ok(())
 }
 
 /// Returns the situations that can happen in the profiles of the batch.
@@ -262,67 +209,43 @@ fn marks(asked: &Asked) -> impl Iterator<Item = Mark> {
     Mark::ALL.into_iter().filter(|mark| asked.profiles().iter().any(|profile| mark.is_in(*profile)))
 }
 
-/// Returns the classes of faults that a batch of that length should have had, and did not have.
-fn never_struck(asked: &Asked, sums: &Sums) -> Vec<Class> {
-    let seeds = count(asked);
-    let possible = |class: &Class| asked.profiles().iter().any(|profile| class.is_in(*profile));
-    let is_rare = |class: &Class| RARE.iter().any(|(rare, _)| rare == class);
-    let expected = |class: &Class| seeds >= if is_rare(class) { ALL_CLASSES } else { VACUITY };
-    let never = |class: &Class| possible(class) && sums.coverage.faults(*class) == 0;
-    Class::ALL.into_iter().filter(|class| expected(class) && never(class)).collect()
-}
-
 /// Prints what failed. Returns whether nothing did.
 fn verdict(asked: &Asked, sums: &Sums) -> bool {
-    let mut good = true;
     if asked.twice > 0 {
         println!("double runs: {} of {} equal", sums.equal, sums.equal + sums.unequal.len() as u64);
-        good &= sums.unequal.is_empty();
-        for seed in &sums.unequal {
-            println!("I18 violated: two runs of seed {seed} differ");
-        }
     }
-    let enough = count(asked) >= VACUITY;
-    if enough && sums.violations.is_empty() {
-        for mark in marks(asked).filter(|mark| sums.coverage.marks(*mark) == 0) {
-            println!("vacuous: never met: {}", mark.as_str());
-            good = false;
-        }
-        if asked.profiles().contains(&Profile::Full) {
-            let all_events = count(asked) >= ALL_EVENTS;
-            let expected = |what: &str| all_events || !what.starts_with("Event");
-            for (never, _) in
-                sums.coverage.uses().into_iter().filter(|(what, runs)| *runs == 0 && expected(what))
-            {
-                println!("vacuous: never used: {never}");
-                good = false;
-            }
-        }
-        if count(asked) < ALL_CLASSES {
-            for (class, why) in RARE.iter().filter(|(class, _)| sums.coverage.faults(*class) == 0) {
-                println!("rare, and not required of so few seeds: {} {}: {why}", class.row(), class.as_str());
-            }
-        }
-        for class in never_struck(asked, sums) {
-            println!("vacuous: never struck: {} {}", class.row(), class.as_str());
-            good = false;
-        }
-        if sums.few_kinds * 3 >= sums.schedules {
-            println!("vacuous: too many seeds with no fault or one kind");
-            good = false;
-        }
-    }
-    for violation in &sums.violations {
-        let events = asked.events.map_or(String::new(), |events| format!(" --events {events}"));
-        println!("{violation}{events}");
-        good = false;
-    }
+    sums.unequal.iter().for_each(|seed| println!("I18 violated: two runs of seed {seed} differ"));
+    let seeds = asked.seeds().end - asked.seeds().start;
+    let gaps = if seeds >= VACUITY && sums.violations.is_empty() { gaps(asked, sums, seeds) } else { vec![] };
+    gaps.iter().for_each(|gap| println!("vacuous: {gap}"));
+    let events = asked.events.map_or(String::new(), |events| format!(" --events {events}"));
+    sums.violations.iter().for_each(|violation| println!("{violation}{events}"));
+    let good = sums.unequal.is_empty() && gaps.is_empty() && sums.violations.is_empty();
     if good {
         println!("0 violations");
     }
     good
 }
 
-fn count(asked: &Asked) -> u64 {
-    asked.seeds().end - asked.seeds().start
+/// Returns what a batch of so many seeds should have covered, and did not.
+fn gaps(asked: &Asked, sums: &Sums, seeds: u64) -> Vec<String> {
+    let unmet = marks(asked).filter(|mark| sums.coverage.marks(*mark) == 0);
+    let mut gaps: Vec<String> = unmet.map(|mark| format!("never met: {}", mark.as_str())).collect();
+    for (what, _) in sums.coverage.uses().into_iter().filter(|(_, runs)| *runs == 0) {
+        if asked.profiles().contains(&Profile::Full) && (seeds >= ALL_EVENTS || !what.starts_with("Event")) {
+            gaps.push(format!("never used: {what}"));
+        }
+    }
+    let possible = |class: &Class| asked.profiles().iter().any(|profile| class.is_in(*profile));
+    for class in Class::ALL.into_iter().filter(possible).filter(|class| sums.coverage.faults(*class) == 0) {
+        let name = format!("{} {}", class.row(), class.as_str());
+        match RARE.iter().find(|(rare, _)| *rare == class && seeds < ALL_CLASSES) {
+            Some((_, why)) => println!("rare, and not required of so few seeds: {name}: {why}"),
+            None => gaps.push(format!("never struck: {name}")),
+        }
+    }
+    if sums.few_kinds * 3 >= sums.schedules {
+        gaps.push("too many seeds with no fault or one kind".into());
+    }
+    gaps
 }

@@ -14,7 +14,7 @@ mod tree;
 use std::path::Path;
 
 use crate::mutants::Mutant;
-use crate::task::{End, Result};
+use crate::task::{Context as _, End, Result};
 use ledger::{Cell, Row};
 use tree::Tree;
 
@@ -48,8 +48,7 @@ impl Spec {
         let tree = Tree::read(root)?;
         let mut rows = Vec::new();
         for (path, source) in LEDGERS {
-            let parsed = ledger::parse(tree.text(path)?);
-            rows.push((source, parsed.map_err(|problem| format!("{path}: {problem}"))?));
+            rows.push((source, ledger::parse(tree.text(path)?).context(path)?));
         }
         Ok(Spec {
             rules: ledger::rules(tree.text(RULES)?),
@@ -61,93 +60,69 @@ impl Spec {
         })
     }
 
+    /// Returns the rows of all ledgers.
+    fn rows(&self) -> impl Iterator<Item = &Row> {
+        self.rows.iter().flat_map(|(_, rows)| rows)
+    }
+
     /// Returns all problems.
     fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
-        for (_, rows) in &self.rows {
-            rows.iter().for_each(|row| self.check(row, &mut problems));
-        }
-        let rows = || self.rows.iter().flat_map(|(_, rows)| rows);
-        for rule in self.rules.iter().filter(|rule| !rows().any(|row| row.name == **rule)) {
+        for rule in self.rules.iter().filter(|rule| !self.rows().any(|row| row.name == **rule)) {
             problems.push(format!("{rule}: stands in {RULES} and has no row"));
         }
-        let known = |row: &&Row| !row.sections.is_empty() || self.rules.contains(&row.name);
-        for row in rows().filter(|row| !known(row)) {
-            problems.push(format!("{}: has a row and does not stand in {RULES}", row.name));
+        for row in self.rows() {
+            problems.extend(self.problems_of(row).iter().map(|problem| format!("{}: {problem}", row.name)));
         }
-        let breaks = |row: &Row, mutant: &str| row.mutant.references().any(|other| other == mutant);
-        for mutant in self.mutants.iter().filter(|mutant| !rows().any(|row| breaks(row, mutant))) {
+        let named: Vec<&String> = self.rows().flat_map(|row| &row.mutant.references).collect();
+        for mutant in self.mutants.iter().filter(|mutant| !named.contains(mutant)) {
             problems.push(format!("{mutant}: no rule names this mutant"));
         }
-        let named = [&self.checkers[..], &self.mutants].concat();
-        bugs::check(&self.bugs, &self.tree, &named, &mut problems);
+        bugs::check(&self.bugs, &self.tree, &[&self.checkers[..], &self.mutants].concat(), &mut problems);
         problems
     }
 
-    fn check(&self, row: &Row, problems: &mut Vec<String>) {
-        for (kind, cell) in row.cells() {
-            if let Cell::Empty = cell {
-                problems.push(format!("{}: no {kind}", row.name));
-            }
+    fn problems_of(&self, row: &Row) -> Vec<String> {
+        let empty = row.cells().into_iter().filter(|(_, cell)| cell.is_empty());
+        let mut problems: Vec<String> = empty.map(|(kind, _)| format!("no {kind}")).collect();
+        problems.extend(row.code.references.iter().filter_map(|code| self.tree.find_code(code).err()));
+        let tests = row.test.references.iter().filter(|test| !self.tree.has_test(test));
+        problems.extend(tests.map(|test| format!("there is no test {test}")));
+        let mutants = row.mutant.references.iter().filter(|mutant| !self.mutants.contains(mutant));
+        problems.extend(mutants.map(|mutant| format!("there is no mutant {mutant}")));
+        if row.sections.is_empty() && !self.rules.contains(&row.name) {
+            problems.push(format!("has a row and does not stand in {RULES}"));
         }
-        for code in row.code.references() {
-            if let Err(problem) = self.tree.find_code(code) {
-                problems.push(format!("{}: {problem}", row.name));
-            }
-        }
-        for test in row.test.references().filter(|test| !self.tree.has_test(test)) {
-            problems.push(format!("{}: there is no test {test}", row.name));
-        }
-        for mutant in row.mutant.references() {
-            if !self.mutants.iter().any(|other| other == mutant) {
-                problems.push(format!("{}: there is no mutant {mutant}", row.name));
-            }
-        }
+        problems
     }
 
     /// Prints the table and all problems. Returns whether there are none.
     fn report(&self) -> bool {
         println!("{:<24} {:<50} {:<70} mutant", "rule", "code", "test");
         for (source, rows) in &self.rows {
-            println!("-- {source}");
-            for row in rows {
-                let [code, test, mutant] = row.cells().map(|(_, cell)| cell);
+            println!("-- {} rules of {source}", rows.len());
+            for Row { name, code, test, mutant, .. } in rows {
                 let (code, test) = (code.in_short(50), test.in_short(70));
-                println!("{:<24} {code:<50} {test:<70} {}", row.name, mutant.in_full(" "));
+                println!("{name:<24} {code:<50} {test:<70} {}", mutant.in_full(" "));
             }
         }
         let problems = self.problems();
         problems.iter().for_each(|problem| println!("spec: {problem}"));
-        let cells = || self.rows.iter().flat_map(|(_, rows)| rows).flat_map(Row::cells);
-        let count = |wanted: &str| {
-            cells()
-                .filter(|(kind, _)| *kind == wanted)
-                .map(|(_, cell)| cell.references().count())
-                .sum::<usize>()
-        };
-        let rules: Vec<String> =
-            self.rows.iter().map(|(source, rows)| format!("{} rules of {source}", rows.len())).collect();
-        println!(
-            "\nspec: {}: {} places in code, {} tests, {} mutants ({} named); {} cells are exceptions; \
-             {} known bugs, {} of them shown; {} problems",
-            rules.join(", "),
-            count("code"),
-            count("test"),
-            self.mutants.len(),
-            count("mutant"),
-            cells().filter(|(_, cell)| matches!(cell, Cell::Exception(_))).count(),
-            self.bugs.len(),
-            self.bugs.iter().filter(|bug| bug.is_shown()).count(),
-            problems.len()
-        );
+        let count = |cell: fn(&Row) -> &Cell| self.rows().flat_map(|row| &cell(row).references).count();
+        let (code, tests, named) = (count(|row| &row.code), count(|row| &row.test), count(|row| &row.mutant));
+        let exceptions = self.rows().flat_map(Row::cells).filter(|(_, cell)| !cell.reason.is_empty()).count();
+        let shown = self.bugs.iter().filter(|bug| bug.is_shown()).count();
+        println!("\nspec: {} rules: {code} places in code, {tests} tests", self.rows().count());
+        println!("spec: {} mutants ({named} named); {exceptions} cells are exceptions", self.mutants.len());
+        println!("spec: {} known bugs, {shown} of them shown; {} problems", self.bugs.len(), problems.len());
         problems.is_empty()
     }
 
     /// Prints some rules in full.
     fn print(&self, names: &[String]) -> Result<End> {
         for name in names {
-            let row = self.rows.iter().flat_map(|(_, rows)| rows).find(|row| row.name == *name);
-            let row = row.ok_or(format!("there is no rule `{name}`"))?;
+            let row =
+                self.rows().find(|row| row.name == *name).ok_or(format!("there is no rule `{name}`"))?;
             println!("{} ({}): {}", row.name, row.sections, row.words);
             for (kind, cell) in row.cells() {
                 println!("  {kind:<7} {}", cell.in_full("\n          "));

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use atomix::admin::{Change, ManageAction, ManageOutcome, NewMember, manage};
-use atomix::{Consistency, MemberKind, ServerId, Status};
+use atomix::{Consistency, Incarnation, MemberKind, Status};
 use atomix_cli::cluster::{Cluster, Entry, until};
 use tokio::task::JoinSet;
 
 use super::members::member;
-use super::proxy::Proxy;
+use super::proxy::{Proxy, Traffic};
 use crate::load::{Clients, Load, Map, VALUE, Writes, value};
 use crate::server::files;
 use crate::task::{Problem, Result};
@@ -37,23 +37,15 @@ const CUTS: [u64; 3] = [20, 45, 70];
 const WAIT: Duration = Duration::from_secs(180);
 const PATH: &str = "/bench/state";
 
-/// Measures. Returns whether the new servers got a snapshot and the right contents, and no write failed.
+/// Measures. The new servers must get a snapshot and the right contents. Returns whether all cuts happened, and no write failed.
 pub(super) async fn run(cluster: &mut Cluster, executable: &Path) -> Result<bool> {
-    println!(
-        "catch-up: three server processes, fsync on, {KEYS} keys with {} B each; then a put every {} ms",
-        VALUE.start,
-        PACE.as_millis() / u128::from(WRITERS),
-    );
+    println!("catch-up: three server processes, fsync on, {KEYS} keys with {} B each", VALUE.start);
     cluster.leader(WAIT).await?;
     let (_session, map) = Clients::new(cluster.addresses(), PATH).open(None).await?;
     fill(cluster, &map, 0).await?;
-    let leader = cluster.leader(WAIT).await?;
-    let state = size_of_snapshot(&cluster.directory(leader))?;
-    if state < STATE_BYTES {
-        return Err(
-            format!("the state is {state} B in a snapshot, and should be {STATE_BYTES} at least").into()
-        );
-    }
+    let state = snapshot_of_leader(cluster).await?;
+    ensure!(state >= STATE_BYTES, "the state is {state} B in a snapshot, not {STATE_BYTES} or more");
+    println!("from now on a put every {:?}", PACE / WRITERS as u32);
     let writes = Writes { pace: PACE, ..Writes::new(WRITERS, 10, VALUE) };
     let mut steady = Load::start(Clients::new(cluster.addresses(), "/bench/steady"), writes);
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -62,35 +54,47 @@ pub(super) async fn run(cluster: &mut Cluster, executable: &Path) -> Result<bool
     report("before", &steady).await?;
 
     println!("\na fourth server:");
-    let server = straight(cluster, executable, &steady).await?;
-    let mut sound = by_snapshot(cluster, server, 0).await?;
-    sound &= has_contents(cluster, server, false).await?;
+    let (server, _) = new_server(cluster).await?;
+    let add = format!("add {}", cluster.addresses()[server]);
+    measure(&steady, member(executable, cluster, &add)).await?;
+    let directory = cluster.directory(server);
+    println!("snapshot: {}, {} with the log", mb(size_of_snapshot(&directory)?), mb(size_of(&directory)?));
+    check(cluster, server, 0, false).await?;
     // The next server starts from the same state of the cluster.
-    let id = id_of(cluster, server).await?;
-    print!("{}", member(executable, &cluster.addresses(), &["remove", &id.to_string()]).await?);
+    let id = status(cluster, server).await?.server.ok_or("a member has no id")?;
+    member(executable, cluster, &format!("remove {id}")).await?;
     cluster.kill(server).await?;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    steady.figures().await?;
 
     println!("\nanother one, whose link from the leader is cut {} times on the way:", CUTS.len());
-    let (server, proxy) = cut(cluster, executable, &steady).await?;
-    sound &= by_snapshot(cluster, server, 0).await?;
-    sound &= has_contents(cluster, server, false).await?;
+    let (server, incarnation) = new_server(cluster).await?;
+    let address = cluster.addresses()[server].clone();
+    let proxy = Proxy::start(&address).await?;
+    let (peer_address, client_address) = (proxy.address.as_str().into(), address.as_str().into());
+    let new = NewMember { incarnation, peer_address, client_address, kind: MemberKind::Learner, priority: 0 };
+    let joins = async {
+        receive(cluster, server, &proxy, async |cluster| add_learner(cluster, new).await).await?;
+        // The server is a learner so far. `add` goes on, and gives it a vote when it has caught up.
+        member(executable, cluster, &format!("add {address}")).await
+    };
+    measure(&steady, joins).await?;
+    check(cluster, server, 0, false).await?;
 
-    println!(
-        "\nthe same one, away while the log was compacted behind it, with as many cuts when it is back:"
-    );
-    let through = away(cluster, server, &map).await?;
-    back(cluster, server, &proxy, &steady).await?;
-    sound &= by_snapshot(cluster, server, through).await?;
+    let through = status(cluster, server).await?.last_index.0;
+    println!("\nthe same one, killed at index {through}, and back after a compaction, with as many cuts:");
+    cluster.kill(server).await?;
+    fill(cluster, &map, through + TAIL).await?;
+    let returns = async {
+        receive(cluster, server, &proxy, async |cluster| Ok(cluster.start_server(server)?)).await?;
+        Ok(cluster.caught_up(server, WAIT).await?)
+    };
+    measure(&steady, returns).await?;
     steady.stop().await;
-    let counts = steady.counts();
-    let failed = counts.refused + counts.unknown;
-    steady.check_at(&cluster.addresses()[server]).await?;
+    steady.check_at(&address).await?;
     // No client writes any more. So the server must have exactly the contents of the leader.
-    sound &= has_contents(cluster, server, true).await?;
-    println!("\nsteady writes: {} acknowledged, {failed} failed", counts.acknowledged);
-    Ok(sound && failed == 0 && proxy.cuts() == 2 * CUTS.len() as u64)
+    check(cluster, server, through, true).await?;
+    println!("\nsteady writes: {} acknowledged, {} failed", steady.acknowledged(), steady.failed());
+    Ok(steady.failed() == 0 && proxy.traffic.borrow().cuts == 2 * CUTS.len())
 }
 
 /// Writes all keys, and goes on until a snapshot has all of them and is of index `least` or later. Then a new server needs the snapshot.
@@ -112,205 +116,107 @@ async fn fill(cluster: &Cluster, map: &Map, least: u64) -> Result<()> {
     let leader = cluster.leader(WAIT).await?;
     let all = async || (next.load(Ordering::Relaxed) >= KEYS + LOADERS).then_some(());
     until("the state to be written", WAIT, all).await?;
-    let time = begin.elapsed();
+    let seconds = begin.elapsed().as_secs_f64();
     let full = status(cluster, leader).await?.last_index.0.max(least);
-    println!(
-        "written in {:.1} s: {:.0} puts/s with {LOADERS} in flight",
-        time.as_secs_f64(),
-        KEYS as f64 / time.as_secs_f64(),
-    );
-    let taken = until("a snapshot of all of it", WAIT, async || {
-        cluster.status(leader).await.filter(|status| status.snapshot_index.0 >= full)
-    })
-    .await;
+    println!("written in {seconds:.1} s: {:.0} puts/s with {LOADERS} in flight", KEYS as f64 / seconds);
+    let taken = async || cluster.status(leader).await.filter(|status| status.snapshot_index.0 >= full);
+    let taken = until("a snapshot of all of it", WAIT, taken).await;
     stop.store(true, Ordering::Relaxed);
-    while let Some(loader) = loaders.join_next().await {
-        loader??;
-    }
-    let taken = taken?;
-    println!(
-        "{} puts until a snapshot at index {} held all of them; the leader had taken {} by then",
-        next.load(Ordering::Relaxed),
-        taken.snapshot_index,
-        taken.counters.snapshots_taken,
-    );
+    loaders.join_all().await.into_iter().collect::<Result<()>>()?;
+    let (puts, Status { snapshot_index, counters, .. }) = (next.load(Ordering::Relaxed), taken?);
+    println!("{puts} puts until snapshot {} held all, at index {snapshot_index}", counters.snapshots_taken);
     Ok(())
 }
 
-/// Adds a server as an operator does. Returns its number.
-async fn straight(cluster: &mut Cluster, executable: &Path, steady: &Load) -> Result<usize> {
+/// Starts a new server, and waits until it runs. It is not a member yet.
+async fn new_server(cluster: &mut Cluster) -> Result<(usize, Incarnation)> {
     let server = cluster.add_server(Entry::Waits)?;
-    ready(cluster, server).await?;
-    let address = cluster.addresses()[server].clone();
-    steady.figures().await?;
-    let begin = Instant::now();
-    let said = member(executable, &cluster.addresses(), &["add", &address]).await?;
-    let took = begin.elapsed();
-    report("meanwhile", steady).await?;
-    print!("{said}");
-    println!("caught up, with a vote, after {:.2} s", took.as_secs_f64());
-    let directory = cluster.directory(server);
-    let sizes = size_of_snapshot(&directory).and_then(|snapshot| Ok((snapshot, size_of(&directory)?)));
-    let (snapshot, all) = sizes?;
-    println!("a snapshot of {:.1} MB, {:.1} MB with the log", snapshot as f64 / 1e6, all as f64 / 1e6);
-    Ok(server)
+    let joiner = async || cluster.status(server).await.filter(|status| status.role == "joiner");
+    Ok((server, until("the new server to be up", WAIT, joiner).await?.incarnation))
 }
 
-/// Adds a server that the leader reaches through a proxy, which cuts the connection. Returns the server's number.
-async fn cut(cluster: &mut Cluster, executable: &Path, steady: &Load) -> Result<(usize, Proxy)> {
-    let server = cluster.add_server(Entry::Waits)?;
-    let new = ready(cluster, server).await?;
-    let leader = cluster.leader(WAIT).await?;
-    let snapshot = size_of_snapshot(&cluster.directory(leader))?;
-    let address = cluster.addresses()[server].clone();
-    let proxy = Proxy::start(&address).await?;
-    proxy.cut(&shares(snapshot));
-    let add = NewMember {
-        incarnation: new.incarnation,
-        peer_address: proxy.address().into(),
-        client_address: address.as_str().into(),
-        kind: MemberKind::Learner,
-        priority: 0,
-    };
-    let expected = status(cluster, leader).await?.configuration_index;
-    let change = Change { expected, add: vec![add], ..Change::default() };
-    steady.figures().await?;
-    let begin = Instant::now();
-    let action = ManageAction::Change(change);
-    match manage(cluster.addresses(), action, WAIT).await? {
-        ManageOutcome::Changed(_) => {}
-        other => return Err(format!("the server was not added: {other:?}").into()),
-    }
-    receive(cluster, server, &proxy, (0, snapshot)).await?;
-    // The server is a learner so far. `add` goes on, and gives it a vote when it has caught up.
-    let said = member(executable, &cluster.addresses(), &["add", &address]).await?;
-    let took = begin.elapsed();
-    report("meanwhile", steady).await?;
-    print!("{said}");
-    println!("caught up, with a vote, after {:.2} s", took.as_secs_f64());
-    Ok((server, proxy))
-}
-
-/// Kills a member, and writes until the log is compacted beyond its last index. Returns that index.
-async fn away(cluster: &mut Cluster, server: usize, map: &Map) -> Result<u64> {
-    let had = status(cluster, server).await?.last_index.0;
-    cluster.kill(server).await?;
-    println!("killed with a log through {had}");
-    fill(cluster, map, had + TAIL).await?;
-    Ok(had)
-}
-
-/// Starts the member again, behind a proxy that cuts the connection as before.
-async fn back(cluster: &mut Cluster, server: usize, proxy: &Proxy, steady: &Load) -> Result<()> {
-    let leader = cluster.leader(WAIT).await?;
-    let snapshot = size_of_snapshot(&cluster.directory(leader))?;
-    let before = proxy.bytes();
-    proxy.cut(&shares(snapshot));
-    steady.figures().await?;
-    let begin = Instant::now();
-    cluster.start_server(server)?;
-    receive(cluster, server, proxy, (before, snapshot)).await?;
-    cluster.caught_up(server, WAIT).await?;
-    report("meanwhile", steady).await?;
-    println!("caught up after {:.2} s", begin.elapsed().as_secs_f64());
+async fn add_learner(cluster: &Cluster, new: NewMember) -> Result<()> {
+    let expected = status(cluster, cluster.leader(WAIT).await?).await?.configuration_index;
+    let change = Change { expected, add: vec![new], ..Change::default() };
+    let outcome = manage(cluster.addresses(), ManageAction::Change(change), WAIT).await?;
+    ensure!(matches!(outcome, ManageOutcome::Changed(_)), "the server was not added: {outcome:?}");
     Ok(())
 }
 
-fn shares(snapshot: u64) -> [u64; CUTS.len()] {
-    CUTS.map(|percent| snapshot / 100 * percent)
+/// Prints how long a server takes to catch up, and what the writers see meanwhile.
+async fn measure<T>(steady: &Load, catches_up: impl Future<Output = Result<T>>) -> Result<()> {
+    steady.figures().await?;
+    let begin = Instant::now();
+    catches_up.await?;
+    println!("caught up after {:.2?}", begin.elapsed());
+    report("meanwhile", steady).await
 }
 
-/// Waits until a server has a snapshot of that length, and prints each cut. `before` is the number of bytes sent earlier.
+/// Cuts the connection several times while a server receives the snapshot, and waits until it has the snapshot. `begin` starts the transfer.
 async fn receive(
-    cluster: &Cluster,
+    cluster: &mut Cluster,
     server: usize,
     proxy: &Proxy,
-    (before, snapshot): (u64, u64),
+    begin: impl AsyncFnOnce(&mut Cluster) -> Result<()>,
 ) -> Result<()> {
-    let cuts = proxy.cuts();
-    for cut in 1..=CUTS.len() as u64 {
-        until("the link to be cut", WAIT, async || (proxy.cuts() >= cuts + cut).then_some(())).await?;
-        let gone = proxy.bytes() - before;
-        let share = gone as f64 / snapshot as f64 * 100.0;
-        println!("cut {cut}: {:.1} MB had gone, as much as {share:.0} % of the snapshot", gone as f64 / 1e6);
+    let snapshot = snapshot_of_leader(cluster).await?;
+    let Traffic { bytes, cuts, .. } = *proxy.traffic.borrow();
+    let sent = || proxy.traffic.borrow().bytes - bytes;
+    proxy.cut(&CUTS.map(|percent| snapshot / 100 * percent));
+    begin(cluster).await?;
+    for cut in 1..=CUTS.len() {
+        until("a cut", WAIT, async || (proxy.traffic.borrow().cuts >= cuts + cut).then_some(())).await?;
+        println!("cut {cut}: {} sent, as much as {} % of the snapshot", mb(sent()), sent() * 100 / snapshot);
     }
-    until("the server to have a snapshot", WAIT, async || {
-        cluster.status(server).await.filter(|status| status.counters.snapshots_installed > 0)
-    })
-    .await?;
-    let gone = proxy.bytes() - before;
-    println!(
-        "{:.1} MB went to it until it had the snapshot of {:.1} MB, with {} cuts: {:.1} MB more than once",
-        gone as f64 / 1e6,
-        snapshot as f64 / 1e6,
-        proxy.cuts() - cuts,
-        gone.saturating_sub(snapshot) as f64 / 1e6,
-    );
+    let has = async || cluster.status(server).await.filter(|status| status.counters.snapshots_installed > 0);
+    until("the server to have a snapshot", WAIT, has).await?;
+    let again = sent().saturating_sub(snapshot);
+    println!("{} sent for the snapshot of {}: {} more than once", mb(sent()), mb(snapshot), mb(again));
     Ok(())
 }
 
 /// Prints what the writers saw since the last figures.
 async fn report(when: &str, steady: &Load) -> Result<()> {
     let figures = steady.figures().await?;
-    println!(
-        "writers {when}: {} puts, p50 {:.2} ms, p99 {:.2} ms, longest time without an acknowledgement {:.0} ms",
-        figures.count(),
-        figures.milliseconds(0.5),
-        figures.milliseconds(0.99),
-        figures.longest_pause.as_secs_f64() * 1e3,
-    );
+    let (puts, pause) = (figures.count(), figures.longest_pause.as_millis());
+    println!("writers {when}: {puts} puts, {}, longest pause {pause} ms", figures.latencies());
     Ok(())
 }
 
-/// Whether the server has installed a snapshot since its start that reaches beyond an index.
-async fn by_snapshot(cluster: &Cluster, server: usize, through: u64) -> Result<bool> {
+/// Checks that a server has installed a snapshot beyond index `through` since its start. The server itself must have all keys, and the
+/// right values for some of them. `quiet` also compares these values with the leader's.
+async fn check(cluster: &Cluster, server: usize, through: u64, quiet: bool) -> Result<()> {
     cluster.caught_up(server, WAIT).await?;
-    let status = status(cluster, server).await?;
-    let installed = status.counters.snapshots_installed;
-    println!(
-        "snapshots installed: {installed}; its snapshot is of index {}, it has applied {}",
-        status.snapshot_index, status.applied_index,
-    );
-    Ok(installed > 0 && status.snapshot_index.0 > through)
-}
-
-/// Whether a server itself has all keys, and the right values for some of them. `quiet` also compares these values with the leader's.
-/// Another server may answer a few reads, before the client has connected to this one.
-async fn has_contents(cluster: &Cluster, server: usize, quiet: bool) -> Result<bool> {
-    cluster.caught_up(server, WAIT).await?;
-    let answered = status(cluster, server).await?.counters.queries_answered;
+    let Status { snapshot_index, applied_index, counters, .. } = status(cluster, server).await?;
+    let (installed, answered) = (counters.snapshots_installed, counters.queries_answered);
+    println!("snapshots installed: {installed}; snapshot at index {snapshot_index}, applied {applied_index}");
+    ensure!(installed > 0 && snapshot_index.0 > through, "the server did not catch up by a snapshot");
     let address = cluster.addresses()[server].clone();
     let (atomix, leaders) = Clients::new(cluster.addresses(), PATH).open(Some(&address)).await?;
     let own = leaders.with_consistency(Consistency::Sequential);
     let keys = own.len().await?;
-    let (mut wrong, mut other) = (0, 0);
-    for sample in 0..SAMPLES {
-        let key = key(sample.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 16);
-        let there = own.get(&key).await?;
-        wrong += u64::from(there.as_ref().is_none_or(|value| {
-            value.first_chunk().is_none_or(|number| self::key(u64::from_le_bytes(*number)) != key)
-        }));
-        if quiet {
-            other += u64::from(there != leaders.get(&key).await?);
-        }
+    ensure!(keys == KEYS, "the server has {keys} keys of {KEYS}");
+    for sample in (0..SAMPLES).map(|sample| key(sample.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 16)) {
+        let value = own.get(&sample).await?.unwrap_or_default();
+        let right = value.first_chunk().is_some_and(|number| key(u64::from_le_bytes(*number)) == sample);
+        ensure!(right, "{sample} is lost or wrong");
+        ensure!(!quiet || leaders.get(&sample).await? == Some(value), "{sample} is unlike the leader's");
     }
     atomix.close().await?;
     let by_itself = status(cluster, server).await?.counters.queries_answered.saturating_sub(answered);
-    let compared = if quiet { format!(", {other} unlike the leader's") } else { String::new() };
-    println!(
-        "its own contents: {keys} keys of {KEYS}; of {SAMPLES} read, {wrong} lost or wrong{compared}; it answered {by_itself} reads itself"
-    );
-    Ok(keys == KEYS && wrong == 0 && other == 0 && by_itself >= SAMPLES / 10 * 9)
+    println!("it has all keys, and {SAMPLES} samples are right; it answered {by_itself} reads itself");
+    // Another server may answer a few reads, before the client has connected to this one.
+    ensure!(by_itself >= SAMPLES / 10 * 9, "the server answered too few reads itself");
+    Ok(())
 }
 
-/// Waits until a new server runs and is not a member yet.
-async fn ready(cluster: &Cluster, server: usize) -> Result<Status> {
-    let joiner = async || cluster.status(server).await.filter(|status| status.role == "joiner");
-    Ok(until("the new server to be up", WAIT, joiner).await?)
+/// Returns the length of the leader's newest snapshot.
+async fn snapshot_of_leader(cluster: &Cluster) -> Result<u64> {
+    Ok(size_of_snapshot(&cluster.directory(cluster.leader(WAIT).await?))?)
 }
 
-async fn id_of(cluster: &Cluster, server: usize) -> Result<ServerId> {
-    status(cluster, server).await?.server.ok_or_else(|| "a member has no id".into())
+fn mb(bytes: u64) -> String {
+    format!("{:.1} MB", bytes as f64 / 1e6)
 }
 
 async fn status(cluster: &Cluster, server: usize) -> Result<Status> {

@@ -1,14 +1,14 @@
 //! `cargo xtask bench failover`: how long writes pause when the leader dies or freezes.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use atomix_cli::cluster::Cluster;
-use atomix_protocol::limits;
+use atomix_protocol::limits::{ELECTION_TIMEOUT, HEARTBEAT, SESSION_TIMEOUT};
 use rustix::process::Signal;
 
 use super::rounds::median;
 use crate::load::{Clients, Load, Map, VALUE, WAIT, Writes};
-use crate::task::Result;
+use crate::task::{Context as _, Result};
 
 /// Leaders killed.
 const KILLS: usize = 10;
@@ -20,42 +20,24 @@ const ON: u64 = 500;
 
 /// Measures. Returns whether the median after a kill is below half of the minimum election timeout, and no write failed.
 pub(super) async fn run(cluster: &mut Cluster) -> Result<bool> {
-    let (shortest, longest) = limits::ELECTION_TIMEOUT;
-    println!(
-        "failover: heartbeat {} ms, election timeout {}-{} ms, session timeout {} ms (the defaults); {WRITERS} writers of 256 B",
-        limits::HEARTBEAT.as_millis(),
-        shortest.as_millis(),
-        longest.as_millis(),
-        limits::SESSION_TIMEOUT.as_millis(),
-    );
+    println!("failover: {WRITERS} writers of {} B, and the default times", VALUE.start);
+    println!("heartbeat {HEARTBEAT:?}, election {ELECTION_TIMEOUT:?}, session {SESSION_TIMEOUT:?}");
     cluster.leader(WAIT).await?;
     let clients = Clients::new(cluster.addresses(), "/bench/failover");
     let (_session, map) = clients.open(None).await?;
     let mut load = Load::start(clients, Writes::new(WRITERS, 1, VALUE));
-    let kills = trials(cluster, &map, &load, KILLS, Signal::KILL).await?;
-    let stops = trials(cluster, &map, &load, STOPS, Signal::STOP).await?;
+    let after_kill = trials(cluster, &map, &load, Signal::KILL).await?;
+    trials(cluster, &map, &load, Signal::STOP).await?;
     load.stop().await;
-    let counts = load.counts();
-    let failed = counts.refused + counts.unknown;
-    println!("write load meanwhile: {} acknowledged, {failed} failed", counts.acknowledged);
-    let (median, bound) = (median(&kills), milliseconds(shortest / 2));
-    print("SIGKILL", &kills);
-    print("SIGSTOP", &stops);
-    println!(
-        "median after SIGKILL {median:.0} ms; below half of the minimum election timeout ({bound:.0} ms): {}",
-        if median < bound { "yes" } else { "NO" },
-    );
-    Ok(median < bound && failed == 0)
+    println!("write load meanwhile: {} acknowledged, {} failed", load.acknowledged(), load.failed());
+    let bound = ELECTION_TIMEOUT.0.as_secs_f64() * 1e3 / 2.0;
+    println!("the median after SIGKILL must be below {bound:.0} ms, half of the minimum election timeout");
+    Ok(after_kill < bound && load.failed() == 0)
 }
 
-/// Sends signals to leaders. Returns the times until the next acknowledged write in milliseconds.
-async fn trials(
-    cluster: &mut Cluster,
-    map: &Map,
-    load: &Load,
-    trials: usize,
-    signal: Signal,
-) -> Result<Vec<f64>> {
+/// Sends signals to leaders. Returns the median time until the next acknowledged write in milliseconds.
+async fn trials(cluster: &mut Cluster, map: &Map, load: &Load, signal: Signal) -> Result<f64> {
+    let (name, trials) = if signal == Signal::STOP { ("SIGSTOP", STOPS) } else { ("SIGKILL", KILLS) };
     let mut times = Vec::new();
     for trial in 0..trials {
         load.progress(ON).await?;
@@ -64,8 +46,8 @@ async fn trials(
         cluster.signal(victim, signal)?;
         // This write begins after the signal, so its acknowledgement proves that there is a new leader.
         let put = tokio::time::timeout(WAIT, map.put(&format!("probe-{trial}"), &vec![0; 256])).await;
-        put.map_err(|_| format!("no write was acknowledged within {} s", WAIT.as_secs()))??;
-        times.push(milliseconds(begin.elapsed()));
+        put.context("no write was acknowledged")??;
+        times.push(begin.elapsed().as_secs_f64() * 1e3);
         if signal == Signal::STOP {
             cluster.signal(victim, Signal::CONT)?;
         } else {
@@ -74,19 +56,6 @@ async fn trials(
         }
         cluster.caught_up(victim, WAIT).await?;
     }
-    Ok(times)
-}
-
-fn print(what: &str, times: &[f64]) {
-    let list: Vec<String> = times.iter().map(|time| format!("{time:.0}")).collect();
-    println!(
-        "{what}: median {:.0} ms to the next acknowledged write ({} trials, ms: {})",
-        median(times),
-        times.len(),
-        list.join(" "),
-    );
-}
-
-fn milliseconds(time: Duration) -> f64 {
-    time.as_secs_f64() * 1e3
+    println!("{name}: median {:.0} ms to the next acknowledged write, of {times:.0?}", median(&times));
+    Ok(median(&times))
 }

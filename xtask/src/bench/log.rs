@@ -10,17 +10,16 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use atomix_cli::table::Table;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{
     ClusterTime, Configuration, Entry, EntryId, EntryKind, Identity, Incarnation, Index, Term, WriteBatch,
 };
-use atomix_storage::{Storage, StorageError};
+use atomix_storage::Storage;
 use atomix_storage_file::{FileOptions, FileStorage, FolderDisk};
 use bytes::Bytes;
 
 use super::machine::{PIECE, RawFile, counter};
-use super::rounds::{median, spread};
+use super::rounds::{Row, median, print_table, ratios, spread};
 use crate::task::Result;
 
 /// The rows.
@@ -56,79 +55,32 @@ struct Case {
 
 /// Measures. Returns whether the log is fast enough.
 pub(super) fn run() -> Result<bool> {
-    println!(
-        "log: FileStorage::write beside pwrite + fdatasync of as many bytes, both on zero-filled files in {}; entries of {ENTRY_BYTES} B",
-        std::env::temp_dir().display()
-    );
-    let mut table = Table::new([
-        "entries a batch",
-        "bytes a batch",
-        "log, batches/s",
-        "raw, batches/s",
-        "log, entries/s",
-        "ratio",
-    ]);
-    let mut enough = true;
+    println!("log: FileStorage::write beside pwrite + fdatasync of as many bytes");
+    println!("entries of {ENTRY_BYTES} B, zero-filled files in {}", std::env::temp_dir().display());
+    let (mut rows, mut enough) = (Vec::new(), true);
     for case in CASES {
-        let measured = measure(case)?;
-        enough &= case.rolls || median(&measured.ratios()) >= WANTED;
-        table.row(measured.row(case));
+        enough &= measure(case, &mut rows)? >= WANTED || case.rolls;
     }
-    println!("{table}");
-    println!(
-        "medians of {ROUNDS} rounds [least-most]; a ratio of at least {WANTED} is wanted of the first two"
-    );
+    print_table(&rows);
+    println!("medians of {ROUNDS} rounds [least-most]; the first two ratios must be at least {WANTED}");
     Ok(enough)
 }
 
-/// The results of all rounds.
-struct Measured {
-    /// Length of a batch.
-    bytes: usize,
-    /// Batches per second, round by round.
-    log: Vec<f64>,
-    raw: Vec<f64>,
-}
-
-impl Measured {
-    /// Returns the ratio of each round, in which both had the same load of the machine.
-    fn ratios(&self) -> Vec<f64> {
-        self.log.iter().zip(&self.raw).map(|(log, raw)| log / raw).collect()
-    }
-
-    fn row(&self, case: Case) -> [String; 6] {
-        let Case { entries, rolls, .. } = case;
-        [
-            format!("{entries}{}", if rolls { ", from segment to segment" } else { "" }),
-            self.bytes.to_string(),
-            spread(&self.log, 0),
-            spread(&self.raw, 0),
-            format!("{:.0}", median(&self.log) * entries as f64),
-            spread(&self.ratios(), 2),
-        ]
-    }
-}
-
-fn measure(case: Case) -> Result<Measured> {
-    let Case { entries, batches, rolls } = case;
+/// Adds a row. Returns the median ratio of the two rates.
+fn measure(Case { entries, batches, rolls }: Case, rows: &mut Vec<Row>) -> Result<f64> {
     let folder = tempfile::tempdir()?;
     // In the second half of a segment the log prepares the next one.
     let in_all = WARM_UP + ROUNDS * batches;
     let length = (2 * in_all * (entries * RECORD_BYTES + BATCH_BYTES)).next_multiple_of(PIECE) as u64;
     let segment = if rolls { FileOptions::default().segment_bytes } else { length };
     let mut log = LogFile::create(&folder.path().join("log"), segment)?;
-    let before = counter("thread-self", "wchar")?;
+    let before = counter("/proc/thread-self/io", "wchar")?;
     log.append(entries, WARM_UP)?;
-    let bytes = (counter("thread-self", "wchar")? - before) as usize / WARM_UP;
-    if bytes > entries * RECORD_BYTES + BATCH_BYTES {
-        return Err(
-            format!("a batch of {entries} has {bytes} bytes: the log would not stay in its segment").into()
-        );
-    }
+    let bytes = (counter("/proc/thread-self/io", "wchar")? - before) as usize / WARM_UP;
+    ensure!(bytes <= entries * RECORD_BYTES + BATCH_BYTES, "batches of {bytes} bytes outgrow the segment");
     let mut raw = RawFile::new(tempfile::tempfile_in(folder.path())?, length, bytes)?;
     raw.append(WARM_UP)?;
-    let mut measured = Measured { bytes, log: Vec::new(), raw: Vec::new() };
-    let rate = |time: Duration| batches as f64 / time.as_secs_f64();
+    let (mut of_log, mut of_raw) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         let (mut log_time, mut raw_time) = (Duration::ZERO, Duration::ZERO);
         for turn in 1..=batches / TURN {
@@ -138,10 +90,18 @@ fn measure(case: Case) -> Result<Measured> {
             }
             raw_time += raw.append(TURN)?;
         }
-        measured.log.push(rate(log_time));
-        measured.raw.push(rate(raw_time));
+        of_log.push(batches as f64 / log_time.as_secs_f64());
+        of_raw.push(batches as f64 / raw_time.as_secs_f64());
     }
-    Ok(measured)
+    rows.push(vec![
+        ("entries a batch", format!("{entries}{}", if rolls { ", from segment to segment" } else { "" })),
+        ("bytes a batch", bytes.to_string()),
+        ("log, batches/s", spread(&of_log, 0)),
+        ("raw, batches/s", spread(&of_raw, 0)),
+        ("log, entries/s", format!("{:.0}", median(&of_log) * entries as f64)),
+        ("ratio", spread(&ratios(&of_log, &of_raw), 2)),
+    ]);
+    Ok(median(&ratios(&of_log, &of_raw)))
 }
 
 /// A log, and its last index.
@@ -153,15 +113,12 @@ pub(super) struct LogFile {
 impl LogFile {
     /// Creates a log with one entry.
     pub(super) fn create(directory: &Path, segment_bytes: u64) -> Result<LogFile> {
-        let create = || -> Result<LogFile, StorageError> {
-            let disk = Box::new(FolderDisk::open(directory)?);
-            let mut storage = FileStorage::open(disk, FileOptions { segment_bytes })?;
-            storage.recover(&mut |_| {})?;
-            let identity = Some(Identity { incarnation: Incarnation(7) });
-            storage.write(&WriteBatch { identity, ..WriteBatch::default() })?;
-            Ok(LogFile { storage, last: Index::ZERO })
-        };
-        let mut log = create()?;
+        let disk = Box::new(FolderDisk::open(directory)?);
+        let mut storage = FileStorage::open(disk, FileOptions { segment_bytes })?;
+        storage.recover(&mut |_| {})?;
+        let identity = Some(Identity { incarnation: Incarnation(7) });
+        storage.write(&WriteBatch { identity, ..WriteBatch::default() })?;
+        let mut log = LogFile { storage, last: Index::ZERO };
         // The first entry creates the first segment.
         log.append(1, 1)?;
         Ok(log)
@@ -186,25 +143,17 @@ impl LogFile {
 
     /// Takes a small snapshot and drops the entries before it. Returns how long its publication and the compaction took.
     fn compact(&mut self) -> Result<Duration> {
-        let data = [7; 100];
-        let meta = SnapshotMeta {
-            last: EntryId::new(Term(1), self.last),
-            time: ClusterTime(self.last.0),
-            configuration: Configuration::default(),
-            size: data.len() as u64,
-            checksum: crc32c::crc32c(&data),
-        };
-        let mut compact = || -> Result<Duration, StorageError> {
-            let mut writer = self.storage.snapshot_writer()?;
-            writer.begin(meta.last)?;
-            writer.write(&data)?;
-            writer.finish(&meta)?;
-            let begin = Instant::now();
-            self.storage.publish(&meta)?;
-            self.storage.compact(self.last)?;
-            Ok(begin.elapsed())
-        };
-        Ok(compact()?)
+        let (last, time) = (EntryId::new(Term(1), self.last), ClusterTime(self.last.0));
+        let mut writer = self.storage.snapshot_writer()?;
+        writer.begin(last)?;
+        writer.write(&[7; 100])?;
+        let (size, checksum) = writer.written();
+        let meta = SnapshotMeta { last, time, configuration: Configuration::default(), size, checksum };
+        writer.finish(&meta)?;
+        let begin = Instant::now();
+        self.storage.publish(&meta)?;
+        self.storage.compact(self.last)?;
+        Ok(begin.elapsed())
     }
 }
 
@@ -216,15 +165,15 @@ mod tests {
     fn the_raw_loop_writes_what_the_log_does() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let mut log = LogFile::create(&folder.path().join("log"), 1 << 20).expect("creates");
-        let before = counter("thread-self", "wchar").expect("counted");
+        let before = counter("/proc/thread-self/io", "wchar").expect("counted");
         log.append(4, 10).expect("appends");
-        let bytes = (counter("thread-self", "wchar").expect("counted") - before) / 10;
+        let bytes = (counter("/proc/thread-self/io", "wchar").expect("counted") - before) / 10;
         assert!((4 * ENTRY_BYTES as u64..8 * ENTRY_BYTES as u64).contains(&bytes), "{bytes} bytes a batch");
         let mut raw =
             RawFile::new(tempfile::tempfile().expect("a file"), 1 << 20, bytes as usize).expect("creates");
-        let before = counter("thread-self", "wchar").expect("counted");
+        let before = counter("/proc/thread-self/io", "wchar").expect("counted");
         raw.append(10).expect("appends");
-        assert_eq!(counter("thread-self", "wchar").expect("counted") - before, 10 * bytes);
+        assert_eq!(counter("/proc/thread-self/io", "wchar").expect("counted") - before, 10 * bytes);
         assert_eq!(raw.file.metadata().expect("there").len(), 1 << 20, "it does not grow");
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use atomix_cli::cluster::Cluster;
 
-use crate::task::Result;
+use crate::task::{Context as _, Result};
 
 /// Zeros are written in pieces of this length.
 pub(super) const PIECE: usize = 1 << 20;
@@ -72,10 +72,7 @@ pub(super) struct Usage {
 impl Usage {
     /// Returns the sum over these processes.
     pub(super) fn of(pids: &[u32]) -> Self {
-        pids.iter().map(|pid| Usage { cpu: cpu(*pid), switches: switches(*pid) }).fold(
-            Usage::default(),
-            |sum, one| Usage { cpu: sum.cpu + one.cpu, switches: sum.switches + one.switches },
-        )
+        Usage { cpu: pids.iter().copied().map(cpu).sum(), switches: pids.iter().copied().map(switches).sum() }
     }
 
     /// Returns the sum over the servers of a cluster.
@@ -94,21 +91,18 @@ impl Usage {
 
 /// Returns the resident memory of a process in bytes.
 pub(super) fn resident(pid: u32) -> Result<u64> {
-    let text = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-    Ok(kib.ok_or("the server has ended")? << 10)
+    Ok(counter(format!("/proc/{pid}/status"), "VmRSS").context("the server has ended")? << 10)
 }
 
 pub(super) fn mib(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
 
-/// Returns a counter of this process from one of its files in `/proc`.
-pub(super) fn counter(file: &str, name: &str) -> Result<u64> {
-    let text = fs::read_to_string(format!("/proc/{file}/io"))?;
-    let count = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")?.parse().ok());
-    count.ok_or_else(|| format!("/proc/{file}/io has no counter {name}").into())
+/// Returns the number in a line `name: number` of a file in `/proc`.
+pub(super) fn counter(file: impl AsRef<Path>, name: &str) -> Result<u64> {
+    let text = fs::read_to_string(file)?;
+    let mut rests = text.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    Ok(rests.find_map(|rest| rest.split_whitespace().next()).ok_or(format!("no counter {name}"))?.parse()?)
 }
 
 fn cpu(pid: u32) -> Duration {
@@ -121,16 +115,10 @@ fn cpu(pid: u32) -> Duration {
 }
 
 fn switches(pid: u32) -> u64 {
-    let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else { return 0 };
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let names = ["voluntary_ctxt_switches", "nonvoluntary_ctxt_switches"];
     threads
-        .flatten()
-        .filter_map(|thread| fs::read_to_string(thread.path().join("status")).ok())
-        .flat_map(|text| {
-            text.lines()
-                .filter(|line| line.contains("ctxt_switches:"))
-                .filter_map(|line| line.split_whitespace().last()?.parse::<u64>().ok())
-                .collect::<Vec<_>>()
-        })
+        .flat_map(|thread| names.map(|name| counter(thread.path().join("status"), name).unwrap_or(0)))
         .sum()
 }
 

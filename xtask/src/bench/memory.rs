@@ -6,7 +6,6 @@
 
 use std::time::{Duration, Instant};
 
-use atomix::Index;
 use atomix_cli::cluster::Cluster;
 use atomix_cli::table::Table;
 use atomix_protocol::limits;
@@ -35,95 +34,50 @@ const WANTED: f64 = 2.0;
 
 /// Measures. Returns whether the memory stayed within its bound.
 pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
-    println!(
-        "memory: one server process, fsync on; {ENTRIES} entries with {} B values over {} keys, {SESSIONS} clients with {OUTSTANDING} puts in flight each; a snapshot per 64 MiB of log",
-        VALUE.start,
-        SESSIONS * OUTSTANDING
-    );
-    let server = cluster.leader(WAIT).await?;
-    let pid = cluster.pid(server).ok_or("the server has ended")?;
+    println!("memory: one server process, fsync on, a snapshot per {} MiB of log", mib(SNAPSHOT_BYTES));
+    println!("{SESSIONS} clients with {OUTSTANDING} puts of {} B in flight each", VALUE.start);
+    cluster.leader(WAIT).await?;
     let loads = ["/bench/memory/0", "/bench/memory/1"]
         .map(|path| Load::start(Clients::new(cluster.addresses(), path), Writes::new(OUTSTANDING, 1, VALUE)));
-    let seen = watch(cluster, server, pid).await?;
+    let bounded = watch(cluster).await?;
     for mut load in loads {
         load.stop().await;
-        let counts = load.counts();
-        if counts.refused + counts.unknown > 0 {
-            return Err(format!("writes failed: {counts:?}").into());
-        }
+        ensure!(load.failed() == 0, "writes failed: {:?}", load.counts());
     }
-    let files = files(&cluster.directory(server))?;
-    let segments: Vec<u64> =
-        files.iter().filter(|(name, _)| name.ends_with(".seg")).map(|(_, (bytes, _))| *bytes).collect();
-    let bytes = segments.iter().sum();
-    println!("{}", seen.table);
-    let ratio = seen.most_after as f64 / seen.first as f64;
-    println!(
-        "{} entries in {:.0} s; memory after the first {FIRST}: {:.0} MiB; the most after that: {:.0} MiB; ratio {ratio:.2}, at most {WANTED} is wanted",
-        seen.entries,
-        seen.time.as_secs_f64(),
-        mib(seen.first),
-        mib(seen.most_after),
-    );
-    if seen.snapshots == 0 {
-        println!("the server has taken no snapshot, so the memory is not that of a long run");
-    }
-    println!(
-        "the log at the end: {} segments, {:.0} MiB, at most {:.0} MiB are wanted; {:.0} MiB of values went through it",
-        segments.len(),
-        mib(bytes),
-        mib(LOG_BYTES),
-        mib(seen.entries * VALUE.start),
-    );
-    Ok(ratio <= WANTED && seen.snapshots > 0 && bytes <= LOG_BYTES)
+    let mut segments = files(&cluster.directory(0))?;
+    segments.retain(|name, _| name.ends_with(".seg"));
+    let bytes = segments.values().map(|(bytes, _)| bytes).sum();
+    println!("{:.0} MiB of values went through the log", mib(ENTRIES * VALUE.start));
+    println!("{} segments are left, {:.0} MiB of at most {:.0}", segments.len(), mib(bytes), mib(LOG_BYTES));
+    Ok(bounded && bytes <= LOG_BYTES)
 }
 
-/// What was seen of the server, in bytes.
-struct Seen {
-    entries: u64,
-    time: Duration,
-    snapshots: u64,
-    /// Memory after the first million entries.
-    first: u64,
-    /// Greatest memory after that.
-    most_after: u64,
-    /// A row for each million entries.
-    table: Table,
-}
-
-async fn watch(cluster: &Cluster, server: usize, pid: u32) -> Result<Seen> {
-    let table = Table::new(["entries", "entries/s", "memory, MiB", "most since, MiB", "snapshots"]);
-    let mut seen = Seen { entries: 0, time: Duration::ZERO, snapshots: 0, first: 0, most_after: 0, table };
-    let begin = Instant::now();
-    let (mut milestone, mut most, mut snapshot) = (FIRST, 0, Index::ZERO);
-    let (mut before, mut progress) = ((begin, 0), begin);
-    while seen.entries < ENTRIES {
-        tokio::time::sleep(LOOK).await;
-        let memory = resident(pid)?;
-        most = most.max(memory);
-        if seen.first > 0 {
-            seen.most_after = seen.most_after.max(memory);
-        }
-        let status = cluster.status(server).await.ok_or("the server does not answer")?;
-        if status.snapshot_index > snapshot {
-            snapshot = status.snapshot_index;
-            seen.snapshots += 1;
-        }
-        if status.durable_index.0 > seen.entries {
-            (seen.entries, progress) = (status.durable_index.0, Instant::now());
-        } else if progress.elapsed() > WAIT {
-            return Err(format!("nothing was written for {} s", WAIT.as_secs()).into());
-        }
-        if seen.entries >= milestone {
-            let rate = (seen.entries - before.1) as f64 / before.0.elapsed().as_secs_f64();
-            if seen.first == 0 {
-                seen.first = memory;
+/// Watches the server until all entries are written, and prints a row for each million. Returns whether its memory stayed within the bound.
+async fn watch(cluster: &Cluster) -> Result<bool> {
+    let pid = cluster.pid(0).ok_or("the server has ended")?;
+    let mut table = Table::new(["entries", "entries/s", "memory, MiB", "most since, MiB", "snapshots"]);
+    let (mut entries, mut snapshots, mut first, mut most_after) = (0, 0, 0.0, 0.0);
+    let (start, mut progress) = (Instant::now(), Instant::now());
+    for goal in (FIRST..=ENTRIES).step_by(FIRST as usize) {
+        let (begin, before, mut memory, mut most) = (Instant::now(), entries, 0.0, 0.0);
+        while entries < goal {
+            tokio::time::sleep(LOOK).await;
+            memory = mib(resident(pid)?);
+            most = memory.max(most);
+            let status = cluster.status(0).await.ok_or("the server does not answer")?;
+            snapshots = status.counters.snapshots_taken;
+            if status.durable_index.0 > entries {
+                (entries, progress) = (status.durable_index.0, Instant::now());
             }
-            let figures = [seen.entries as f64, rate, mib(memory), mib(most), seen.snapshots as f64];
-            seen.table.row(figures.map(|figure| format!("{figure:.0}")));
-            (milestone, most, before) = (milestone + FIRST, 0, (Instant::now(), seen.entries));
+            ensure!(progress.elapsed() <= WAIT, "nothing was written for {WAIT:?}");
         }
+        (first, most_after) = if goal == FIRST { (memory, 0.0) } else { (first, f64::max(most, most_after)) };
+        let rate = (entries - before) as f64 / begin.elapsed().as_secs_f64();
+        table.row([entries as f64, rate, memory, most, snapshots as f64].map(|cell| format!("{cell:.0}")));
     }
-    seen.time = begin.elapsed();
-    Ok(seen)
+    let ratio = most_after / first;
+    println!("{table}\n{entries} entries in {:.0?}; memory after {FIRST}: {first:.0} MiB", start.elapsed());
+    println!("the most after that: {most_after:.0} MiB; ratio {ratio:.2}, at most {WANTED} is wanted");
+    ensure!(snapshots > 0, "the server has taken no snapshot, so the memory is not that of a long run");
+    Ok(ratio <= WANTED)
 }

@@ -1,16 +1,13 @@
 //! A connection between two processes that can be cut.
 
-use std::collections::VecDeque;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Notify;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::sync::watch::Sender;
+use tokio::task::JoinSet;
 
 /// Time after a cut in which no connection is accepted.
 const CLOSED: Duration = Duration::from_millis(500);
@@ -20,139 +17,72 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// Forwards connections from one loopback address to another, until it is dropped. Cuts all connections when a number of bytes has been
 /// sent.
 pub(super) struct Proxy {
-    address: String,
-    shared: Arc<Shared>,
-    task: JoinHandle<io::Result<()>>,
+    /// The address at which it listens.
+    pub(super) address: String,
+    pub(super) traffic: Sender<Traffic>,
+    _task: JoinSet<io::Result<()>>,
 }
 
-struct Shared {
-    to: String,
+#[derive(Debug, Default)]
+pub(super) struct Traffic {
     /// Bytes sent since the start.
-    bytes: AtomicU64,
-    /// Values of `bytes` at which the connections are cut.
-    limits: Mutex<VecDeque<u64>>,
-    limit_reached: Notify,
-    cuts: AtomicU64,
+    pub(super) bytes: u64,
+    /// Number of cuts since the start.
+    pub(super) cuts: usize,
+    /// The value of `bytes` at which each cut is due.
+    limits: Vec<u64>,
 }
 
 impl Proxy {
     /// Listens at a free port.
     pub(super) async fn start(to: &str) -> io::Result<Self> {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
-        let address = listener.local_addr()?.to_string();
-        let shared = Arc::new(Shared {
-            to: to.into(),
-            bytes: AtomicU64::new(0),
-            limits: Mutex::default(),
-            limit_reached: Notify::new(),
-            cuts: AtomicU64::new(0),
-        });
-        let task = tokio::spawn(run(listener, shared.clone()));
-        Ok(Proxy { address, shared, task })
+        let (address, traffic) = (listener.local_addr()?.to_string(), Sender::default());
+        Ok(Proxy { _task: JoinSet::from_iter([run(listener, to.into(), traffic.clone())]), address, traffic })
     }
 
     /// Cuts the connections after each of these numbers of further bytes.
     pub(super) fn cut(&self, after: &[u64]) {
-        let gone = self.bytes();
-        self.shared.limits().extend(after.iter().map(|bytes| gone + bytes));
-        self.shared.limit_reached.notify_one();
-    }
-
-    /// Returns the address at which it listens.
-    pub(super) fn address(&self) -> &str {
-        &self.address
-    }
-
-    /// Returns the number of bytes sent.
-    pub(super) fn bytes(&self) -> u64 {
-        self.shared.bytes.load(Ordering::SeqCst)
-    }
-
-    /// Returns the number of cuts.
-    pub(super) fn cuts(&self) -> u64 {
-        self.shared.cuts.load(Ordering::SeqCst)
+        self.traffic.send_modify(|sent| sent.limits.extend(after.iter().map(|more| sent.bytes + more)));
     }
 }
 
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-impl Shared {
-    fn limits(&self) -> MutexGuard<'_, VecDeque<u64>> {
-        self.limits.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn is_reached(&self) -> bool {
-        let bytes = self.bytes.load(Ordering::SeqCst);
-        self.limits().front().is_some_and(|limit| bytes >= *limit)
-    }
-}
-
-async fn run(listener: TcpListener, shared: Arc<Shared>) -> io::Result<()> {
-    let address = listener.local_addr()?;
-    let mut listener = listener;
+async fn run(mut listener: TcpListener, to: String, traffic: Sender<Traffic>) -> io::Result<()> {
+    let (address, mut changes) = (listener.local_addr()?, traffic.subscribe());
+    let is_due = |sent: &Traffic| sent.limits.get(sent.cuts).is_some_and(|limit| sent.bytes >= *limit);
     loop {
         tokio::select! {
-            () = serve(&listener, &shared) => {}
-            () = reached(&shared) => {}
+            () = serve(listener, &to, &traffic) => {}
+            _ = changes.wait_for(is_due) => {}
         }
-        drop(listener);
-        shared.limits().pop_front();
-        shared.cuts.fetch_add(1, Ordering::SeqCst);
+        traffic.send_modify(|sent| sent.cuts += 1);
         tokio::time::sleep(CLOSED).await;
         listener = TcpListener::bind(address).await?;
     }
 }
 
-/// Waits until the next limit is reached.
-async fn reached(shared: &Shared) {
-    // A notification may belong to an earlier limit.
-    while !shared.is_reached() {
-        shared.limit_reached.notified().await;
-    }
-}
-
 /// Accepts connections. All of them end when this future is dropped.
-async fn serve(listener: &TcpListener, shared: &Arc<Shared>) {
+async fn serve(listener: TcpListener, to: &str, traffic: &Sender<Traffic>) {
     let mut links = JoinSet::new();
     loop {
-        tokio::select! {
-            accepted = listener.accept() => {
-                if let Ok((near, _)) = accepted {
-                    links.spawn(link(near, shared.clone()));
-                }
-            }
-            Some(_) = links.join_next() => {}
-        }
+        let Ok((near, _)) = listener.accept().await else { continue };
+        let Ok(far) = TcpStream::connect(to).await else { continue };
+        // The servers do the same, so that a small frame does not wait for the acknowledgement of the last one.
+        let _ = (near.set_nodelay(true), far.set_nodelay(true));
+        let ((from_near, mut to_near), (mut from_far, to_far)) = (near.into_split(), far.into_split());
+        links.spawn(count(from_near, to_far, traffic.clone()));
+        links.spawn(async move { tokio::io::copy(&mut from_far, &mut to_near).await.map(drop) });
     }
 }
 
-async fn link(near: TcpStream, shared: Arc<Shared>) {
-    let Ok(far) = TcpStream::connect(&shared.to).await else { return };
-    // The servers do the same, so that a small frame does not wait for the acknowledgement of the last one.
-    let _ = (near.set_nodelay(true), far.set_nodelay(true));
-    let ((from_near, to_near), (from_far, to_far)) = (near.into_split(), far.into_split());
-    let _ = tokio::join!(pass(from_near, to_far, Some(&shared)), pass(from_far, to_near, None));
-}
-
-async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, counted: Option<&Shared>) -> io::Result<()> {
+/// Forwards bytes, and counts them.
+async fn count(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, traffic: Sender<Traffic>) -> io::Result<()> {
     let mut buffer = vec![0; BUFFER_BYTES];
-    loop {
-        let bytes = from.read(&mut buffer).await?;
-        if bytes == 0 {
-            return to.shutdown().await;
-        }
+    while let bytes @ 1.. = from.read(&mut buffer).await? {
         to.write_all(&buffer[..bytes]).await?;
-        if let Some(shared) = counted {
-            shared.bytes.fetch_add(bytes as u64, Ordering::SeqCst);
-            if shared.is_reached() {
-                shared.limit_reached.notify_one();
-            }
-        }
+        traffic.send_modify(|sent| sent.bytes += bytes as u64);
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -192,12 +122,12 @@ mod tests {
         });
         let proxy = Proxy::start(&to).await.expect("a proxy");
         proxy.cut(&[10_000, 30_000]);
-        send(proxy.address(), 25_000).await;
-        assert_eq!(proxy.cuts(), 1, "{} bytes", proxy.bytes());
-        send(proxy.address(), 25_000).await;
-        assert_eq!(proxy.cuts(), 2, "{} bytes", proxy.bytes());
+        send(&proxy.address, 25_000).await;
+        assert_eq!(proxy.traffic.borrow().cuts, 1, "{} bytes", proxy.traffic.borrow().bytes);
+        send(&proxy.address, 25_000).await;
+        assert_eq!(proxy.traffic.borrow().cuts, 2, "{} bytes", proxy.traffic.borrow().bytes);
         proxy.cut(&[10_000]);
-        send(proxy.address(), 25_000).await;
-        assert_eq!(proxy.cuts(), 3, "{} bytes", proxy.bytes());
+        send(&proxy.address, 25_000).await;
+        assert_eq!(proxy.traffic.borrow().cuts, 3, "{} bytes", proxy.traffic.borrow().bytes);
     }
 }

@@ -1,4 +1,20 @@
-//! Medians of the rounds of a measurement.
+//! Medians of the rounds of a measurement, and tables of results.
+
+use atomix_cli::table::Table;
+
+/// A row of a table: the head of each column, and the cell.
+pub(super) type Row = Vec<(&'static str, String)>;
+
+pub(super) fn print_table(rows: &[Row]) {
+    let mut table = Table::new(rows.iter().take(1).flatten().map(|(head, _)| *head));
+    rows.iter().for_each(|row| table.row(row.iter().map(|(_, cell)| cell)));
+    println!("{table}");
+}
+
+/// Returns the ratio of each round. Within a round, both measurements had the same load of the machine.
+pub(super) fn ratios(measured: &[f64], reference: &[f64]) -> Vec<f64> {
+    measured.iter().zip(reference).map(|(measured, reference)| measured / reference).collect()
+}
 
 /// Returns the median; for an even number of values, the mean of the two in the middle.
 pub(super) fn median(values: &[f64]) -> f64 {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use atomix::Counters;
 use atomix_cli::cluster::Cluster;
 use atomix_cli::status::ratio;
-use atomix_cli::table::Table;
 
 use super::machine::{Usage, durable_writes_per_second};
-use crate::load::{Clients, Figures, Load, VALUE, WAIT, Writes};
+use super::rounds::{Row, print_table};
+use crate::load::{Clients, Load, VALUE, WAIT, Writes};
 use crate::task::Result;
 
 /// Numbers of writes in flight that are measured.
@@ -21,42 +21,25 @@ const WARM_UP: Duration = Duration::from_secs(1);
 const MEASURED: Duration = Duration::from_secs(5);
 const DISK: Duration = Duration::from_secs(2);
 
-struct Measured {
-    outstanding: u64,
-    figures: Figures,
-    failed: u64,
-    servers: Usage,
-    client: Usage,
-    counters: Counters,
-}
-
 /// Measures. Returns whether every write was done, and the servers batched.
 pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
-    println!(
-        "write: three server processes, fsync on, one client, {} B values over {KEYS} keys, closed loop, {} s each",
-        VALUE.start,
-        MEASURED.as_secs(),
-    );
+    println!("write: three server processes, fsync on, one client, closed loop");
+    println!("{} B values over {KEYS} keys, {MEASURED:?} each", VALUE.start);
     let directory = cluster.directory(cluster.leader(WAIT).await?);
-    let disk_before = durable_writes_per_second(&directory, DISK)?;
-    let mut all = Vec::new();
+    let before = durable_writes_per_second(&directory, DISK)?;
+    let (mut rows, mut passed) = (Vec::new(), true);
     for outstanding in OUTSTANDING {
-        all.push(measure(cluster, outstanding).await?);
+        passed &= measure(cluster, outstanding, &mut rows).await?;
     }
-    let disk_after = durable_writes_per_second(&directory, DISK)?;
-    println!("{}", table(&all));
-    println!(
-        "this machine alone, 4 KiB write + fdatasync on a zero-filled file: {disk_before:.0}/s before, {disk_after:.0}/s after"
-    );
-    let batched = all.iter().filter(|one| one.outstanding == BATCHED).all(batches);
-    let failed: u64 = all.iter().map(|one| one.failed).sum();
-    if failed > 0 {
-        println!("{failed} writes FAILED");
-    }
-    Ok(batched && failed == 0)
+    let after = durable_writes_per_second(&directory, DISK)?;
+    print_table(&rows);
+    println!("at {BATCHED} outstanding, the last three columns must exceed 1");
+    println!("this machine alone, 4 KiB write + fdatasync: {before:.0}/s before, {after:.0}/s after");
+    Ok(passed)
 }
 
-async fn measure(cluster: &Cluster, outstanding: u64) -> Result<Measured> {
+/// Adds a row. Returns whether it is as required.
+async fn measure(cluster: &Cluster, outstanding: u64, rows: &mut Vec<Row>) -> Result<bool> {
     let clients = Clients::new(cluster.addresses(), "/bench/write");
     let mut load = Load::start(clients, Writes::new(outstanding, KEYS / outstanding, VALUE));
     tokio::time::sleep(WARM_UP).await;
@@ -69,15 +52,27 @@ async fn measure(cluster: &Cluster, outstanding: u64) -> Result<Measured> {
     let figures = load.figures().await?;
     let ((servers_after, client_after), counters_after) = (usage(), counters().await);
     load.stop().await;
-    let counts = load.counts();
-    Ok(Measured {
-        outstanding,
-        figures,
-        failed: counts.refused + counts.unknown,
-        servers: servers_after.since(servers),
-        client: client_after.since(client),
-        counters: difference(&counters_after, &counters_before),
-    })
+    let (servers, client) = (servers_after.since(servers), client_after.since(client));
+    let counters = difference(&counters_after, &counters_before);
+    let per_sync = ratio(counters.entries_synced, counters.syncs).unwrap_or(0.0);
+    let per_append = ratio(counters.entries_sent, counters.appends_sent).unwrap_or(0.0);
+    let puts = figures.count().max(1) as f64;
+    rows.push(vec![
+        ("outstanding", outstanding.to_string()),
+        ("puts/s", format!("{:.0}", figures.rate())),
+        ("p50 ms", format!("{:.2}", figures.milliseconds(0.5))),
+        ("p99 ms", format!("{:.2}", figures.milliseconds(0.99))),
+        ("CPU us/put", format!("{:.0}", (servers.cpu + client.cpu).as_micros() as f64 / puts)),
+        ("of it client", format!("{:.0}", client.cpu.as_micros() as f64 / puts)),
+        ("switches/put", format!("{:.1}", (servers.switches + client.switches) as f64 / puts)),
+        ("of it client", format!("{:.1}", client.switches as f64 / puts)),
+        ("failed", load.failed().to_string()),
+        ("entries/sync", format!("{per_sync:.1}")),
+        ("entries/append", format!("{per_append:.1}")),
+        ("largest in flight", counters.largest_in_flight.to_string()),
+    ]);
+    let batched = per_sync > 1.0 && per_append > 1.0 && counters.largest_in_flight > 1;
+    Ok(load.failed() == 0 && (batched || outstanding != BATCHED))
 }
 
 fn difference(after: &Counters, before: &Counters) -> Counters {
@@ -90,62 +85,6 @@ fn difference(after: &Counters, before: &Counters) -> Counters {
         largest_in_flight: after.largest_in_flight,
         ..Counters::default()
     }
-}
-
-fn table(all: &[Measured]) -> Table {
-    let mut table = Table::new([
-        "outstanding",
-        "puts/s",
-        "p50 ms",
-        "p99 ms",
-        "CPU us/put",
-        "of it client",
-        "switches/put",
-        "of it client",
-        "entries/sync",
-        "entries/append",
-        "largest in flight",
-    ]);
-    for Measured { outstanding, figures, servers, client, counters, .. } in all {
-        let puts = figures.count().max(1) as f64;
-        let micros = |usage: &Usage| usage.cpu.as_secs_f64() * 1e6 / puts;
-        let switches = |usage: &Usage| usage.switches as f64 / puts;
-        table.row([
-            outstanding.to_string(),
-            format!("{:.0}", figures.rate()),
-            format!("{:.2}", figures.milliseconds(0.5)),
-            format!("{:.2}", figures.milliseconds(0.99)),
-            format!("{:.0}", micros(servers) + micros(client)),
-            format!("{:.0}", micros(client)),
-            format!("{:.1}", switches(servers) + switches(client)),
-            format!("{:.1}", switches(client)),
-            tenths(ratio(counters.entries_synced, counters.syncs)),
-            tenths(ratio(counters.entries_sent, counters.appends_sent)),
-            counters.largest_in_flight.to_string(),
-        ]);
-    }
-    table
-}
-
-/// Prints for each batching counter whether it exceeds one. Returns whether all do.
-fn batches(one: &Measured) -> bool {
-    let counters = [
-        ("entries per sync", ratio(one.counters.entries_synced, one.counters.syncs)),
-        ("entries per AppendEntries", ratio(one.counters.entries_sent, one.counters.appends_sent)),
-        ("largest in flight", Some(one.counters.largest_in_flight as f64)),
-    ];
-    let mut all = true;
-    for (name, value) in counters {
-        let exceeds = value.is_some_and(|value| value > 1.0);
-        all &= exceeds;
-        let verdict = if exceeds { "yes" } else { "NO" };
-        println!("at {} outstanding, {name} {} exceeds 1: {verdict}", one.outstanding, tenths(value));
-    }
-    all
-}
-
-fn tenths(value: Option<f64>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| format!("{value:.1}"))
 }
 
 #[cfg(test)]

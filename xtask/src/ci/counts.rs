@@ -19,18 +19,11 @@ pub(super) struct Counts {
     pub(super) doctests: Count,
 }
 
-impl Counts {
-    /// Whether a line of a runner has counts.
-    pub(super) fn in_line(line: &str) -> bool {
-        line.contains("test result:") || line.contains("Summary [")
-    }
-}
-
 impl Count {
     /// Adds the counts of a runner. Libtest prints a line for each binary: `test result: ok. 3 passed; 0 failed; 1 ignored; …`. Nextest
     /// prints one summary: `Summary [ 1.2s] 12 tests run: 11 passed (1 slow), 1 failed, 2 skipped`.
-    pub(super) fn add(&mut self, lines: &[String]) {
-        for line in lines.iter().filter(|line| Counts::in_line(line)) {
+    pub(super) fn add(&mut self, line: &str) {
+        if line.contains("test result:") || line.contains("Summary [") {
             self.passed += before(line, " passed");
             self.failed += before(line, " failed") + before(line, " timed out");
             self.skipped += before(line, " skipped") + before(line, " ignored");
@@ -52,11 +45,8 @@ impl fmt::Display for Counts {
         if skipped > 0 {
             write!(f, ", {skipped} skipped")?;
         }
-        write!(f, "; doctests: {} passed", self.doctests.passed)?;
-        if self.doctests.failed > 0 {
-            write!(f, ", {} failed", self.doctests.failed)?;
-        }
-        Ok(())
+        // The counts are only printed after all steps have passed.
+        write!(f, "; doctests: {} passed", self.doctests.passed)
     }
 }
 
@@ -66,10 +56,9 @@ mod tests {
 
     #[track_caller]
     fn check(tests: &[&str], doctests: &[&str], expected: &str) {
-        let own = |lines: &[&str]| lines.iter().map(|line| (*line).to_owned()).collect::<Vec<_>>();
         let mut counts = Counts::default();
-        counts.tests.add(&own(tests));
-        counts.doctests.add(&own(doctests));
+        tests.iter().for_each(|line| counts.tests.add(line));
+        doctests.iter().for_each(|line| counts.doctests.add(line));
         assert_eq!(counts.to_string(), expected);
     }
 

@@ -4,7 +4,6 @@
 //! system and removes its files.
 
 use std::fs;
-use std::io::{self, PipeWriter};
 use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -14,12 +13,10 @@ use std::time::{Duration, Instant};
 use rustix::ioctl::{Opcode, Setter, ioctl, opcode};
 
 use crate::command::output;
-use crate::task::Result;
+use crate::task::{Context as _, Result};
 
 /// `EXT4_IOC_SHUTDOWN`: nothing reaches the disk any more, as if its power was cut.
 const SHUTDOWN: Opcode = opcode::read::<u32>(b'X', 125);
-/// Programs that the tasks need.
-const TOOLS: [&str; 4] = ["mkfs.ext4", "mount", "umount", "filefrag"];
 /// Size of the file system that shows whether this machine can run the tasks.
 const TRIED_MEGABYTES: u64 = 16;
 /// Longest wait for a file system that is still in use.
@@ -38,45 +35,37 @@ pub(super) enum Journal {
 #[derive(Debug)]
 pub(super) struct Disk {
     root: PathBuf,
-    /// The pipe for which the keeper waits.
-    _lease: PipeWriter,
     keeper: Child,
 }
 
 impl Disk {
-    /// Returns why this machine can't make a file system and cut its power. Tries it with an unused one.
-    pub(super) fn why_not() -> Option<String> {
-        if !rustix::process::geteuid().is_root() {
-            return Some("needs root, to mount a file system".into());
+    /// Checks that this machine can make a file system and cut its power. Tries it with an unused one.
+    pub(super) fn probe() -> Result<()> {
+        ensure!(rustix::process::geteuid().is_root(), "needs root, to mount a file system");
+        for tool in ["mkfs.ext4", "mount", "umount", "filefrag"] {
+            Command::new(tool).arg("-V").output().context(format!("{tool} is not installed"))?;
         }
-        TOOLS.iter().find_map(|tool| missing(tool)).or_else(|| {
-            let tried = Disk::make(TRIED_MEGABYTES).and_then(|disk| {
-                disk.cut(Journal::Lost)?;
-                disk.unmount()?;
-                disk.mount("defaults")
-            });
-            tried.err().map(|problem| problem.to_string())
-        })
+        let disk = Disk::make(TRIED_MEGABYTES)?;
+        disk.cut(Journal::Lost)?;
+        disk.unmount()?;
+        disk.mount("defaults")
     }
 
     /// Makes a file system and mounts it. Its file is in memory if this machine has a file system in memory.
     pub(super) fn make(megabytes: u64) -> Result<Self> {
         let memory = Path::new("/dev/shm");
         let place = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
-        let made = tempfile::Builder::new().prefix("atomix-disk-").tempdir_in(place);
-        let root = made?.keep();
-        let (reader, lease) = io::pipe()?;
+        let root = tempfile::Builder::new().prefix("atomix-disk-").tempdir_in(place)?.keep();
         let keeper = Command::new("sh")
             .args(["-c", "cat; umount -l \"$0/mounted\" 2>/dev/null; rm -rf \"$0\""])
             .arg(&root)
-            .stdin(Stdio::from(reader))
+            .stdin(Stdio::piped())
             // Ctrl-C in a terminal is meant for the owner alone.
             .process_group(0)
             .spawn()?;
-        let disk = Disk { root, _lease: lease, keeper };
+        let disk = Disk { root, keeper };
         fs::create_dir(disk.mounted())?;
-        let image = fs::File::create(disk.image())?;
-        image.set_len(megabytes << 20)?;
+        fs::File::create(disk.image())?.set_len(megabytes << 20)?;
         output(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(disk.image()))?;
         disk.mount("defaults")?;
         Ok(disk)
@@ -104,7 +93,7 @@ impl Disk {
         // Sound: the call reads one `u32`, and it is only made on a file system that this process mounted.
         #[expect(unsafe_code, reason = "there is no other way to cut a file system's power")]
         let cut = unsafe { ioctl(&folder, Setter::<SHUTDOWN, u32>::new(journal as u32)) };
-        cut.map_err(|error| format!("the file system can't be shut down: {error}").into())
+        cut.context("the file system can't be shut down")
     }
 
     /// Writes to the disk itself, which must not be mounted.
@@ -128,20 +117,9 @@ impl Disk {
 impl Drop for Disk {
     /// Lets the keeper clean up, and waits for that.
     fn drop(&mut self) {
-        let (_, closed) = match io::pipe() {
-            Ok(pipe) => pipe,
-            Err(_) => return,
-        };
-        drop(std::mem::replace(&mut self._lease, closed));
+        // Waiting closes the keeper's standard input.
         let _ = self.keeper.wait();
     }
-}
-
-/// Returns that a program is not installed, or `None`.
-pub(super) fn missing(program: &str) -> Option<String> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let is_there = std::env::split_paths(&path).any(|folder| folder.join(program).is_file());
-    (!is_there).then(|| format!("{program} is not installed"))
 }
 
 #[cfg(test)]

@@ -21,18 +21,20 @@ use atomix_cli::exit::Exit;
 use tokio::task::JoinSet;
 
 use super::disk::Disk;
-use super::{OFTEN, ON, Site};
-use crate::load::WAIT;
-use crate::server;
-use crate::task::{End, Result};
+use super::{ON, Site};
+use crate::load::{WAIT, wait_for};
+use crate::server::{self, atomix, finish};
+use crate::task::{Context as _, End, Result};
 
 /// Size of each server's file system.
 const MEGABYTES: u64 = 24;
 /// Length of a segment, and so of the reserve in which a server logs its refusals. It lasts for a round.
-const AMPLE: &str = "1000000";
+const AMPLE: u64 = 1_000_000;
 /// A reserve that refusals soon use up.
-const SCANT: &str = "65536";
+const SCANT: u64 = 65_536;
 const WRITERS: u64 = 4;
+/// The file that takes the room of a disk.
+const FILLER: &str = "filler";
 /// Length of the pieces that fill a disk. The last pieces are shorter.
 const PIECE: usize = 64 << 10;
 /// Longest time for which writers are refused on small reserves.
@@ -61,8 +63,8 @@ struct Servers {
 }
 
 pub(crate) async fn run(asked: &Asked) -> Result<End> {
-    if let Some(why) = Disk::why_not() {
-        return Ok(End::Skipped(why));
+    if let Err(why) = Disk::probe() {
+        return Ok(End::Skipped(why.to_string()));
     }
     let executable = asked.options.executable()?;
     let begin = Instant::now();
@@ -71,28 +73,20 @@ pub(crate) async fn run(asked: &Asked) -> Result<End> {
         let mut servers = Servers::start(&executable, segment)?;
         let ended =
             if segment == AMPLE { servers.rounds(asked.rounds).await } else { servers.used_up().await };
-        let Servers { site, disks, fillers, .. } = servers;
-        drop(fillers);
-        let counts = site.load.counts();
-        (acknowledged, refused) = (acknowledged + counts.acknowledged, refused + counts.full);
-        site.stop(ended).await?;
-        drop(disks);
+        servers.fillers.clear();
+        acknowledged += servers.site.load.acknowledged();
+        refused += servers.site.load.counts().full;
+        servers.site.stop(ended).await?;
     }
-    println!(
-        "{} rounds of full disks, and reserves used up: {acknowledged} acknowledged writes, 0 lost; {refused} refused for want of room, 0 of them done ({:.0} s)",
-        asked.rounds,
-        begin.elapsed().as_secs_f64()
-    );
+    println!("{} rounds of full disks, and reserves used up ({:.0?})", asked.rounds, begin.elapsed());
+    println!("  {acknowledged} acknowledged writes, 0 lost; {refused} refused for want of room, 0 done");
     Ok(End::Passed)
 }
 
 impl Servers {
-    fn start(executable: &Path, segment: &str) -> Result<Self> {
-        let mut options = OFTEN;
-        let [.., last] = &mut options;
-        *last = segment;
+    fn start(executable: &Path, segment: u64) -> Result<Self> {
         let disks = (0..3).map(|_| Disk::make(MEGABYTES)).collect::<Result<Vec<_>>>()?;
-        let mut site = Site::prepare(executable, disks.len(), &options, WRITERS)?;
+        let mut site = Site::prepare(executable, disks.len(), segment, WRITERS)?;
         for (server, disk) in disks.iter().enumerate() {
             let data = disk.mounted().join("data");
             fs::create_dir(&data)?;
@@ -105,31 +99,27 @@ impl Servers {
     /// Lets refusals use up small reserves, so that no server can write anything, not even a vote.
     async fn used_up(&mut self) -> Result<()> {
         self.site.load.progress(ON).await?;
-        self.fill_all()?;
-        let cluster = &self.site.cluster;
+        (0..3).try_for_each(|server| self.fill(server))?;
         let no_leader = until("all servers to stop leading", REFUSED, async || {
-            let statuses = cluster.statuses().await;
+            let statuses = self.site.cluster.statuses().await;
             statuses.iter().flatten().all(|status| status.role != "leader").then_some(())
         });
         let led = if no_leader.await.is_ok() { "no server led any more" } else { "they lasted" };
         let refused = self.site.load.counts().full;
         println!("full-disk: reserves of {SCANT} bytes, {refused} refused writes: {led}");
-        self.empty_all()?;
+        (0..3).try_for_each(|server| self.empty(server))?;
         self.recovered().await
     }
 
     async fn rounds(&mut self, times: u64) -> Result<()> {
         self.site.load.progress(ON).await?;
         for round in 1..=times {
-            for leads in [true, false] {
-                let leader = self.site.cluster.leader(WAIT).await?;
-                let victim = if leads { leader } else { (leader + 1) % 3 };
-                let what = if leads { "the leader's" } else { "a follower's" };
-                self.one(victim).await.map_err(|problem| format!("round {round}, {what} disk: {problem}"))?;
+            for (role, offset) in [("leader", 0), ("follower", 1)] {
+                let victim = (self.site.cluster.leader(WAIT).await? + offset) % 3;
+                self.one(victim).await.context(format!("round {round}, a {role}'s disk"))?;
             }
-            self.all().await.map_err(|problem| format!("round {round}, all disks: {problem}"))?;
-            let again = self.all_started_again().await;
-            again.map_err(|problem| format!("round {round}, started on full disks: {problem}"))?;
+            self.all().await.context(format!("round {round}, all disks"))?;
+            self.all_started_again().await.context(format!("round {round}, started on full disks"))?;
         }
         Ok(())
     }
@@ -148,9 +138,9 @@ impl Servers {
     /// All disks full: commands are refused, and queries are answered.
     async fn all(&mut self) -> Result<()> {
         let pids = [0, 1, 2].map(|server| self.site.cluster.pid(server));
-        self.fill_all()?;
+        (0..3).try_for_each(|server| self.fill(server))?;
         self.read_only().await?;
-        self.empty_all()?;
+        (0..3).try_for_each(|server| self.empty(server))?;
         self.recovered().await?;
         let after = [0, 1, 2].map(|server| self.site.cluster.pid(server));
         if pids == after { Ok(()) } else { Err("a server has ended and was started again".into()) }
@@ -158,7 +148,7 @@ impl Servers {
 
     /// As [`Servers::all`], but the servers are killed and start on full disks. Then one disk after the other has room again.
     async fn all_started_again(&mut self) -> Result<()> {
-        self.fill_all()?;
+        (0..3).try_for_each(|server| self.fill(server))?;
         self.read_only().await?;
         for server in 0..3 {
             self.site.cluster.kill(server).await?;
@@ -177,9 +167,8 @@ impl Servers {
 
     /// Waits until a command is refused for want of room.
     async fn refused(&self) -> Result<()> {
-        let refused = || self.site.load.counts().full;
-        let before = refused();
-        Ok(until("a write to be refused", WAIT, async || (refused() > before).then_some(())).await?)
+        let before = self.site.load.counts().full;
+        wait_for("a write to be refused", || (self.site.load.counts().full > before).then_some(())).await
     }
 
     /// Checks that commands are refused, and queries are answered. A server that compacts its log may get a segment back, and take
@@ -191,14 +180,10 @@ impl Servers {
             self.refused().await?;
             self.site.load.check().await?;
             let taken = self.site.load.acknowledged();
-            let problem = match self.refused_by_hand(full).await {
-                Ok(true) => return Ok(()),
-                Ok(false) => "`atomix map put` succeeds, time and again".into(),
-                Err(problem) if self.site.load.acknowledged() == taken => return Err(problem),
-                Err(problem) => problem,
-            };
-            if begin.elapsed() > FILLS {
-                return Err(problem);
+            match self.refused_by_hand(full).await {
+                Ok(false) => ensure!(begin.elapsed() <= FILLS, "`atomix map put` succeeds, time and again"),
+                Err(_) if self.site.load.acknowledged() > taken && begin.elapsed() <= FILLS => {}
+                ended => return ended.map(drop),
             }
         }
     }
@@ -208,9 +193,7 @@ impl Servers {
         let two = until("two servers to report full disks", FILLS, async || {
             let statuses = self.site.cluster.statuses().await;
             let full = |status: &Status| status.full && !status.is_ready() && status.leader.is_some();
-            let full: Vec<usize> =
-                (0..3).filter(|server| statuses[*server].as_ref().is_some_and(full)).collect();
-            (full.len() >= 2).then(|| full[0])
+            (0..3).filter(|server| statuses[*server].as_ref().is_some_and(full)).nth_back(1)
         });
         Ok(two.await?)
     }
@@ -218,27 +201,19 @@ impl Servers {
     /// Checks with `atomix` that a put is refused for want of room, a read is answered, and a server reports its full disk. Returns false
     /// if the put was done.
     async fn refused_by_hand(&self, full: usize) -> Result<bool> {
-        let addresses = self.site.cluster.addresses();
-        let atomix = async |arguments: &str, servers: &str| {
-            let arguments: Vec<&str> = arguments.split(' ').chain(["--cluster", servers]).collect();
-            server::atomix(&self.executable, &arguments).await
-        };
-        let all = addresses.join(",");
-        let (code, _, err) = atomix("map put /by-hand key value --timeout 2s", &all).await?;
+        let all = self.site.cluster.addresses();
+        let run = async |servers, line| finish(&mut atomix(&self.executable, servers, line)).await;
+        let (code, _, err) = run(&all, "map put /by-hand key value --timeout 2s").await?;
         if code == Some(0) {
             return Ok(false);
         }
-        if code != Some(Exit::Refused as i32) || !err.contains("full") {
-            return Err(format!("`atomix map put` ended with {code:?}: {err}").into());
-        }
-        let (code, _, err) = atomix("map list /by-hand --timeout 5s", &all).await?;
-        if code != Some(0) {
-            return Err(format!("`atomix map list` ended with {code:?}: {err}").into());
-        }
-        let (_, status, _) = atomix("status --json", &addresses[full]).await?;
-        if !status.contains("\"ready\": false") || !status.contains("\"full\": true") {
-            return Err(format!("`atomix status` does not report the full disk: {status}").into());
-        }
+        let refused = code == Some(Exit::Refused as i32) && err.contains("full");
+        ensure!(refused, "`atomix map put` ended with {code:?}: {err}");
+        let (code, _, err) = run(&all, "map list /by-hand --timeout 5s").await?;
+        ensure!(code == Some(0), "`atomix map list` ended with {code:?}: {err}");
+        let (_, status, _) = run(&all[full..=full], "status --json").await?;
+        let reported = status.contains("\"ready\": false") && status.contains("\"full\": true");
+        ensure!(reported, "`atomix status` does not report the full disk: {status}");
         Ok(true)
     }
 
@@ -260,15 +235,12 @@ impl Servers {
         let cluster = &mut self.site.cluster;
         let what = format!("server {} to report {what}", server + 1);
         let reported = until(&what, FILLS, async || cluster.status(server).await.filter(&expected)).await;
-        match reported {
-            Ok(_) => Ok(()),
-            Err(late) => Err(format!("{late}; ended: {:?}", cluster.has_ended(server)).into()),
-        }
+        reported.map(drop).map_err(|late| format!("{late}; ended: {:?}", cluster.has_ended(server)).into())
     }
 
     /// Takes all room on a server's disk, also the room that the server gives back.
     fn fill(&mut self, server: usize) -> Result<()> {
-        let mut file = File::create(self.filler(server))?;
+        let mut file = File::create(self.disks[server].mounted().join(FILLER))?;
         let mut fill = move || {
             let mut piece = &[0x55; PIECE][..];
             while !piece.is_empty() {
@@ -288,20 +260,8 @@ impl Servers {
         Ok(())
     }
 
-    fn fill_all(&mut self) -> Result<()> {
-        (0..3).try_for_each(|server| self.fill(server))
-    }
-
     fn empty(&mut self, server: usize) -> Result<()> {
         self.fillers.remove(&server);
-        Ok(fs::remove_file(self.filler(server))?)
-    }
-
-    fn empty_all(&mut self) -> Result<()> {
-        (0..3).try_for_each(|server| self.empty(server))
-    }
-
-    fn filler(&self, server: usize) -> PathBuf {
-        self.disks[server].mounted().join("filler")
+        Ok(fs::remove_file(self.disks[server].mounted().join(FILLER))?)
     }
 }

@@ -6,9 +6,8 @@
 
 mod failing;
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use rand::SeedableRng;
@@ -16,12 +15,14 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom;
 
 use super::strace::{self, Point};
-use super::{OFTEN, Site, any_end, load};
+use super::{SEGMENT, Site, any_end, load};
 use crate::load::WAIT;
 use crate::server;
-use crate::task::{End, Result};
+use crate::task::{Context as _, End, Result};
 
 const WRITERS: u64 = 4;
+/// Most points that are replaced because a server did not reach them.
+const REPLACED: u64 = 400;
 /// Longest wait for a server to reach its point.
 const REACHED: Duration = Duration::from_millis(1500);
 /// Length of the run whose calls are recorded.
@@ -52,219 +53,144 @@ enum When {
     Again,
 }
 
+const KINDS: [When; 4] = [When::Start, When::Run, When::Snapshot, When::Again];
+
 pub(crate) async fn run(asked: &Asked) -> Result<End> {
+    if let Err(why) = if asked.eio { strace::probe_attaching() } else { strace::probe() } {
+        return Ok(End::Skipped(why.to_string()));
+    }
     let executable = asked.options.executable()?;
     if asked.eio {
         return failing::run(&executable).await;
     }
-    if let Some(why) = strace::why_not() {
-        return Ok(End::Skipped(why));
-    }
     println!("killpoints: {} points, seed {}: {}", asked.points, asked.options.seed, executable.display());
     let begin = Instant::now();
-    let mut server = Server::new(&executable)?;
-    let candidates = server.candidates().await;
-    let candidates = server.site.stop(candidates).await?;
-    let points = Mutex::new(draw(candidates, asked.points, asked.options.seed));
-    let tried = async || {
-        let mut server = Server::new(&executable)?;
-        let tried = server.attempts(&points).await;
-        server.site.stop(tried).await
+    let mut site = Site::prepare(&executable, 1, SEGMENT, 0)?;
+    let candidates = candidates(&mut site).await;
+    let candidates = site.stop(candidates).await?;
+    println!("killpoints: calls seen that change the disk: {}", by_kind(&candidates));
+    let points = RefCell::new(Points::draw(candidates, asked.points, asked.options.seed));
+    let server = async || {
+        let mut site = Site::prepare(&executable, 1, SEGMENT, WRITERS)?;
+        let ended = attempts(&mut site, &points).await;
+        site.stop(ended).await
     };
     // Two servers try points at the same time.
-    let (mut total, other) = tokio::try_join!(tried(), tried())?;
-    total.add(other);
-    let Total { distinct, missed, acknowledged, of: [start, run, snapshots, again] } = total;
-    let (reached, distinct) = (start + run + snapshots + again, distinct.len() as u64);
-    println!(
-        "{reached} kill points, {distinct} of them distinct ({start} at a first start, {run} in a run, {snapshots} at snapshots, {again} at a start again; \
-         {missed} more not reached): {acknowledged} acknowledged writes, 0 lost, recovered each time ({:.0} s)",
-        begin.elapsed().as_secs_f64()
-    );
-    if distinct < asked.points {
-        return Err(format!("only {distinct} distinct points of {} were reached", asked.points).into());
-    }
+    let (one, other) = tokio::try_join!(server(), server())?;
+    let Points { reached, missed, .. } = points.take();
+    let distinct = reached.iter().flatten().count() as u64;
+    println!("{distinct} distinct kill points ({}; {missed} more not reached)", by_kind(&reached));
+    println!("  {} acknowledged writes, 0 lost, recovered each time ({:.0?})", one + other, begin.elapsed());
+    ensure!(distinct >= asked.points, "only {distinct} distinct points of {} were reached", asked.points);
     Ok(End::Passed)
 }
 
-/// The points that were tried.
+fn by_kind(points: &[BTreeSet<Point>; 4]) -> String {
+    let [start, run, snapshots, again] = points.each_ref().map(BTreeSet::len);
+    format!("{start} at a first start, {run} in a run, {snapshots} at snapshots, {again} at a start again")
+}
+
+/// The points of each kind, in the order of [`KINDS`]. Each point is tried once.
 #[derive(Default)]
-struct Total {
-    /// Points reached.
-    distinct: BTreeSet<(When, Point)>,
-    /// Number of points reached of each kind.
-    of: [u64; 4],
+struct Points {
+    untried: [Vec<Point>; 4],
+    /// Number of points that are still to be tried.
+    wanted: [u64; 4],
+    reached: [BTreeSet<Point>; 4],
     /// Number of points not reached.
     missed: u64,
-    acknowledged: u64,
-}
-
-impl Total {
-    fn add(&mut self, other: Total) {
-        self.distinct.extend(other.distinct);
-        self.missed += other.missed;
-        self.acknowledged += other.acknowledged;
-        self.of.iter_mut().zip(other.of).for_each(|(sum, more)| *sum += more);
-    }
-}
-
-/// Points to try, and how many must be reached of each kind. Each point is tried once.
-struct Points {
-    kinds: [(When, u64, Vec<Point>); 4],
 }
 
 impl Points {
+    fn draw(candidates: [BTreeSet<Point>; 4], times: u64, seed: u64) -> Points {
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let mut untried = candidates.map(Vec::from_iter);
+        untried.iter_mut().for_each(|points| points.shuffle(&mut random));
+        let (share, again) = (times * 3 / 10, times / 10);
+        Points { untried, wanted: [share, times - 2 * share - again, share, again], ..Points::default() }
+    }
+
     fn next(&mut self) -> Option<(When, Point)> {
-        for at in 0..self.kinds.len() {
-            let (when, wanted, points) = &mut self.kinds[at];
-            if *wanted == 0 {
-                continue;
-            }
-            if let Some(point) = points.pop() {
+        // The run has most points, so it gets what other kinds lack.
+        for when in KINDS.into_iter().chain([When::Run]) {
+            let (wanted, untried) = (&mut self.wanted[when as usize], &mut self.untried[when as usize]);
+            if let Some(point) = untried.pop_if(|_| *wanted > 0) {
                 *wanted -= 1;
-                return Some((*when, point));
+                return Some((when, point));
             }
-            let left = std::mem::take(wanted);
-            self.add(When::Run, if at == When::Run as usize { 0 } else { left });
+            self.wanted[When::Run as usize] += std::mem::take(wanted);
         }
-        // The run gets the points that other kinds lack.
-        let (when, wanted, points) = &mut self.kinds[When::Run as usize];
-        *wanted = wanted.checked_sub(1)?;
-        points.pop().map(|point| (*when, point))
+        None
     }
 
-    fn add(&mut self, when: When, more: u64) {
-        self.kinds[when as usize].1 += more;
-    }
-
-    /// Lets another point take the place of one that was not reached, as long as there is patience.
-    fn missed(&mut self, when: When, patience: &mut u64) {
-        if *patience > 0 {
-            *patience -= 1;
-            self.add(when, 1);
-        }
+    /// Lets another point take the place of one that was not reached.
+    fn miss(&mut self, when: When) {
+        self.missed += 1;
+        self.wanted[when as usize] += u64::from(self.missed <= REPLACED);
     }
 }
 
-/// Draws points of each kind. The run has most points: it gets what other kinds lack.
-fn draw(candidates: [(When, BTreeSet<Point>); 4], times: u64, seed: u64) -> Points {
-    let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
-    let mut left = times;
-    let mut kinds = candidates.map(|(when, points)| {
-        let mut points: Vec<Point> = points.into_iter().collect();
-        points.shuffle(&mut random);
-        let tenths = if when == When::Again { 1 } else { 3 };
-        let share = (times * tenths / 10).min(points.len() as u64);
-        left -= share;
-        (when, share, points)
-    });
-    kinds[When::Run as usize].1 += left;
-    Points { kinds }
-}
-
-/// A server that is alone in its cluster.
-struct Server {
-    site: Site,
-    /// Number of data directories so far.
-    directories: u64,
-}
-
-impl Server {
-    fn new(executable: &Path) -> Result<Self> {
-        Ok(Server { site: Site::prepare(executable, 1, &OFTEN, WRITERS)?, directories: 0 })
-    }
-
-    /// Tries points until none is left.
-    async fn attempts(&mut self, points: &Mutex<Points>) -> Result<Total> {
-        let (mut total, mut patience) = (Total::default(), 200);
-        let points = || points.lock().unwrap_or_else(PoisonError::into_inner);
-        loop {
-            let Some((when, point)) = points().next() else { return Ok(total) };
-            let reached = self.attempt(when, &point).await;
-            if reached.map_err(|problem| format!("{when:?}, killed at {point}: {problem}"))? {
-                total.of[when as usize] += 1;
-                total.distinct.insert((when, point));
-            } else {
-                total.missed += 1;
-                points().missed(when, &mut patience);
-            }
-            total.acknowledged += self.site.load.acknowledged();
-        }
-    }
-
-    /// Tries a point, and returns whether the server reached it. Afterwards the server must start and have all acknowledged writes.
-    async fn attempt(&mut self, when: When, point: &Point) -> Result<bool> {
-        self.site.kill().await?;
-        if when != When::Again {
-            self.empty(WRITERS)?;
-        }
-        self.site.start(&strace::killing(point, &self.site.cluster.directory(0)))?;
-        let reached = tokio::time::timeout(REACHED, any_end(&mut self.site.cluster)).await;
-        if let Ok(ended) = &reached
-            && !ended.contains("SIGKILL")
-        {
-            return Err(ended.clone().into());
-        }
-        self.site.kill().await?;
-        self.site.start(&[])?;
-        self.site.check(false).await?;
-        Ok(reached.is_ok())
-    }
-
-    /// Gives the server an empty data directory, and starts new writers.
-    fn empty(&mut self, writers: u64) -> Result<()> {
-        if self.directories > 0 {
-            std::fs::remove_dir_all(self.site.cluster.directory(0))?;
-        }
-        self.directories += 1;
-        self.site.load = load(&self.site.cluster, writers);
-        let root = self.site.cluster.log(0).with_extension("data");
-        self.site.cluster.keep_data_in(&root.join(self.directories.to_string()));
-        Ok(())
-    }
-
-    /// Records the calls of a first start, of a run with its snapshots, and of a start after that.
-    async fn candidates(&mut self) -> Result<[(When, BTreeSet<Point>); 4]> {
-        self.empty(0)?;
-        let start = self.look(Duration::ZERO).await?;
-        let again = self.look(Duration::ZERO).await?;
-        self.empty(WRITERS)?;
-        let run = self.look(LOOK).await?;
-        let on_snapshots = |point: &Point| {
-            point.file.as_ref().is_some_and(|file| file.contains("snap"))
-                || point.call.starts_with("unlink")
-                || point.call.starts_with("rename")
-        };
-        let (snapshots, run): (BTreeSet<_>, BTreeSet<_>) =
-            run.into_iter().map(|(on_file, _)| on_file).partition(on_snapshots);
-        let start: BTreeSet<_> = start.into_iter().map(|(on_file, _)| on_file).collect();
-        let again: BTreeSet<_> = again.into_iter().map(|(_, on_any)| on_any).collect();
-        println!(
-            "killpoints: calls seen that change the disk: {} at a first start, {} in a run, {} at snapshots, {} at a start again",
-            start.len(),
-            run.len(),
-            snapshots.len(),
-            again.len()
-        );
-        Ok([(When::Start, start), (When::Run, run), (When::Snapshot, snapshots), (When::Again, again)])
-    }
-
-    /// Starts the server, and returns its calls on its data directory until a while after it leads.
-    async fn look(&mut self, after: Duration) -> Result<Vec<(Point, Point)>> {
-        let trace = self.site.cluster.log(0).with_extension("trace");
-        self.site.start(&strace::looking(&trace))?;
-        self.site.cluster.leader(WAIT).await?;
-        tokio::time::sleep(after).await;
-        self.site.kill().await?;
-        // The end of the last line may be missing.
-        let text = std::fs::read(&trace).map_err(|error| format!("strace has written no trace: {error}"))?;
-        let calls = strace::read(&String::from_utf8_lossy(&text), &self.site.cluster.directory(0));
-        if calls.is_empty() {
-            Err("strace has recorded no call on the data directory".into())
+/// Tries points until none is left. Returns the number of acknowledged writes.
+async fn attempts(site: &mut Site, points: &RefCell<Points>) -> Result<u64> {
+    let mut acknowledged = 0;
+    loop {
+        let Some((when, point)) = points.borrow_mut().next() else { return Ok(acknowledged) };
+        if attempt(site, when, &point).await.context(format!("{when:?}, killed at {point}"))? {
+            points.borrow_mut().reached[when as usize].insert(point);
         } else {
-            Ok(calls)
+            points.borrow_mut().miss(when);
         }
+        acknowledged += site.load.acknowledged();
     }
+}
+
+/// Tries a point, and returns whether the server reached it. Afterwards the server must start and have all acknowledged writes.
+async fn attempt(site: &mut Site, when: When, point: &Point) -> Result<bool> {
+    site.kill().await?;
+    if when != When::Again {
+        empty(site)?;
+    }
+    site.start(&strace::killing(point, &site.cluster.directory(0)))?;
+    let reached = tokio::time::timeout(REACHED, any_end(&mut site.cluster)).await;
+    if let Ok(ended) = &reached {
+        ensure!(ended.contains("SIGKILL"), "{ended}");
+    }
+    site.kill().await?;
+    site.start(&[])?;
+    site.check(false).await?;
+    Ok(reached.is_ok())
+}
+
+/// Removes the data directory, and starts new writers.
+fn empty(site: &mut Site) -> std::io::Result<()> {
+    site.load = load(&site.cluster, WRITERS);
+    let directory = site.cluster.directory(0);
+    if directory.exists() { std::fs::remove_dir_all(directory) } else { Ok(()) }
+}
+
+/// Records the calls of a first start, of a run with its snapshots, and of a start after that. The site begins without writers.
+async fn candidates(site: &mut Site) -> Result<[BTreeSet<Point>; 4]> {
+    let (start, _) = look(site, Duration::ZERO).await?;
+    let (_, again) = look(site, Duration::ZERO).await?;
+    empty(site)?;
+    let (run, _) = look(site, LOOK).await?;
+    let (snapshots, run) = run.into_iter().partition(|Point { call, file, .. }| {
+        let on_snapshot = file.as_ref().is_some_and(|file| file.contains("snap"));
+        on_snapshot || call.starts_with("unlink") || call.starts_with("rename")
+    });
+    Ok([start, run, snapshots, again])
+}
+
+/// Starts the server, and returns its calls on its data directory until a while after it leads: counted by file, and over all files.
+async fn look(site: &mut Site, after: Duration) -> Result<(BTreeSet<Point>, BTreeSet<Point>)> {
+    let trace = site.cluster.log(0).with_extension("trace");
+    site.start(&strace::looking(&trace))?;
+    site.cluster.leader(WAIT).await?;
+    tokio::time::sleep(after).await;
+    site.kill().await?;
+    let calls = strace::read(&strace::written(&trace)?, &site.cluster.directory(0));
+    ensure!(!calls.is_empty(), "strace has recorded no call on the data directory");
+    Ok(calls.into_iter().unzip())
 }
 
 #[cfg(test)]
@@ -277,21 +203,18 @@ mod tests {
 
     /// Draws points, of which the first few of each kind are not reached.
     fn drawn(counts: [u32; 4], times: u64, unreached: u64) -> [usize; 4] {
-        let whens = [When::Start, When::Run, When::Snapshot, When::Again];
-        let mut kinds =
-            whens.into_iter().zip(counts).map(|(when, n)| (when, points(&format!("{when:?}"), n)));
-        let kinds = [(); 4].map(|()| kinds.next().expect("four"));
-        let (mut points, mut patience, mut missed) = (draw(kinds, times, 7), 200, [0; 4]);
+        let kinds = KINDS.map(|when| points(&format!("{when:?}"), counts[when as usize]));
+        let (mut points, mut missed) = (Points::draw(kinds, times, 7), [0; 4]);
         let mut reached = BTreeSet::new();
         while let Some((when, point)) = points.next() {
             if missed[when as usize] < unreached {
                 missed[when as usize] += 1;
-                points.missed(when, &mut patience);
+                points.miss(when);
             } else {
                 assert!(reached.insert((when, point)), "twice");
             }
         }
-        whens.map(|when| reached.iter().filter(|(of, _)| *of == when).count())
+        KINDS.map(|when| reached.iter().filter(|(of, _)| *of == when).count())
     }
 
     #[test]

@@ -15,9 +15,9 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use super::disk::{Disk, Journal};
-use super::{OFTEN, Site, strace};
+use super::{SEGMENT, Site, strace};
 use crate::server;
-use crate::task::{End, Result};
+use crate::task::{Context as _, End, Result};
 
 /// Cuts between two lines of progress.
 const LINE: u64 = 20;
@@ -42,28 +42,20 @@ pub(crate) struct Asked {
 }
 
 pub(crate) async fn run(asked: &Asked) -> Result<End> {
-    if let Some(why) = Disk::why_not() {
-        return Ok(End::Skipped(why));
+    if let Err(why) = Disk::probe() {
+        return Ok(End::Skipped(why.to_string()));
     }
-    let tears = strace::why_not();
     let disk = Disk::make(MEGABYTES)?;
     let executable = asked.options.executable()?;
     let mut sites = Vec::new();
     for servers in [3, 1] {
-        let mut site = Site::prepare(&executable, servers, &OFTEN, WRITERS)?;
+        let mut site = Site::prepare(&executable, servers, SEGMENT, WRITERS)?;
         site.cluster.keep_data_in(&disk.mounted().join(format!("of-{servers}")));
         sites.push(site);
     }
-    println!(
-        "powercut: {} cuts, seed {}: servers of {}",
-        asked.cuts,
-        asked.options.seed,
-        executable.display()
-    );
-    if let Some(why) = &tears {
-        println!("powercut: no batch is torn: {why}");
-    }
-    let mut ended = cuts(asked, &disk, &mut sites, tears.is_none()).await;
+    println!("powercut: {} cuts, seed {}: {}", asked.cuts, asked.options.seed, executable.display());
+    let tears = strace::probe().inspect_err(|why| println!("powercut: no batch is torn: {why}")).is_ok();
+    let mut ended = cuts(asked, &disk, &mut sites, tears).await;
     for site in sites {
         ended = site.stop(ended).await;
     }
@@ -79,17 +71,14 @@ async fn cuts(asked: &Asked, disk: &Disk, sites: &mut [Site], tears: bool) -> Re
     for number in 1..=asked.cuts {
         let tear = tears && random.random_bool(0.5);
         let under = if tear { strace::delaying(LATE) } else { Vec::new() };
-        for site in sites.iter_mut() {
-            site.start(&under)?;
-        }
+        sites.iter_mut().try_for_each(|site| site.start(&under))?;
         // Some cuts hit servers that have never run, or that still recover from the last cut.
         if random.random_bool(0.25) {
             in_recovery += 1;
             tokio::time::sleep(Duration::from_millis(random.random_range(0..250))).await;
         } else {
             for site in sites.iter_mut() {
-                let checked = site.check(number % LINE == 0).await;
-                checked.map_err(|problem| format!("after cut {}: {problem}", number - 1))?;
+                site.check(number % LINE == 0).await.context(format!("after cut {}", number - 1))?;
             }
             tokio::time::sleep(Duration::from_millis(random.random_range(0..600))).await;
         }
@@ -103,49 +92,36 @@ async fn cuts(asked: &Asked, disk: &Disk, sites: &mut [Site], tears: bool) -> Re
                 }
             }
         }
-        let journal = if random.random_bool(0.75) { Journal::Lost } else { Journal::Written };
-        disk.cut(journal)?;
+        disk.cut(if random.random_bool(0.75) { Journal::Lost } else { Journal::Written })?;
         for site in sites.iter_mut() {
             site.kill().await?;
         }
         disk.unmount()?;
-        tearing::put(disk, &sectors)?;
+        sectors.iter().try_for_each(|(place, bytes)| disk.put(*place, bytes))?;
         disk.mount(MOUNTS[random.random_range(0..MOUNTS.len())])?;
-        torn += torn_ends(sites).map_err(|problem| format!("after cut {number}: {problem}"))?;
+        for Site { cluster, .. } in sites.iter() {
+            for server in 0..cluster.size() {
+                let found = tearing::inspect(&cluster.directory(server)).context(format!("cut {number}"))?;
+                torn += u64::from(found.is_some_and(|(report, _)| report.torn.is_some()));
+            }
+        }
         if number % LINE == 0 {
-            let (acknowledged, seconds) = (acknowledged(sites), begin.elapsed().as_secs_f64());
-            println!(
-                "powercut: {number} cuts, {acknowledged} acknowledged writes, {torn} torn ends, {seconds:.0} s"
-            );
+            let (writes, time) = (acknowledged(sites), begin.elapsed());
+            println!("powercut: {number} cuts, {writes} acknowledged writes, {torn} torn ends, {time:.0?}");
         }
     }
     for site in sites.iter_mut() {
         site.start(&[])?;
-        site.check(true).await.map_err(|problem| format!("at the end: {problem}"))?;
+        site.check(true).await.context("at the end")?;
     }
     let sessions: u64 = sites.iter().map(|site| site.load.counts().sessions).sum();
-    println!(
-        "{} power cuts: {} acknowledged writes, 0 lost; {torn} starts on a torn end, after {tearing} cuts that were to tear a batch \
-         ({in_recovery} cuts right after a start; {sessions} sessions; {:.0} s)",
-        asked.cuts,
-        acknowledged(sites),
-        begin.elapsed().as_secs_f64()
-    );
-    if acknowledged(sites) == 0 {
-        return Err("no write was acknowledged, so the cuts have shown nothing".into());
-    }
-    if tears && asked.cuts >= TORN && torn == 0 {
-        return Err("no start found a torn batch, so the cuts have not tested that".into());
-    }
+    let (cuts, writes, time) = (asked.cuts, acknowledged(sites), begin.elapsed());
+    println!("{cuts} power cuts: {writes} acknowledged writes, 0 lost ({sessions} sessions; {time:.0?})");
+    println!("  {torn} starts on a torn end, after {tearing} cuts that were to tear a batch");
+    println!("  {in_recovery} cuts right after a start");
+    ensure!(writes > 0, "no write was acknowledged, so the cuts have shown nothing");
+    ensure!(!tears || cuts < TORN || torn > 0, "no start found a torn batch, so that is not tested");
     Ok(End::Passed)
-}
-
-/// Returns the number of servers that will find an incomplete batch at the end of their log.
-fn torn_ends(sites: &[Site]) -> Result<u64> {
-    let clusters = sites.iter().map(|site| &site.cluster);
-    let directories =
-        clusters.flat_map(|cluster| (0..cluster.size()).map(|server| cluster.directory(server)));
-    directories.map(|directory| Ok(u64::from(tearing::is_torn(&directory)?))).sum()
 }
 
 fn acknowledged(sites: &[Site]) -> u64 {

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
-use super::disk;
-use crate::task::Result;
+use crate::task::{Context as _, Result};
 
 /// Calls that change what is on a disk.
 const CALLS: &str = "pwrite64,pwritev,pwritev2,write,writev,fdatasync,fsync,rename,renameat,renameat2,\
@@ -15,74 +14,26 @@ const CALLS: &str = "pwrite64,pwritev,pwritev2,write,writev,fdatasync,fsync,rena
 /// Traces all threads, from the background. `--seccomp-bpf` would be quicker, but then strace can't kill a thread that enters a call.
 const STRACE: &str = "strace -D -f -qq";
 
-/// Longest wait for strace to be attached to a process.
-const ATTACHED: Duration = Duration::from_secs(10);
-
-/// Returns why strace does not work on this machine. Tries it with a shell.
-pub(super) fn why_not() -> Option<String> {
-    let missing = disk::missing("strace");
-    missing.or_else(|| tried().err().map(|problem| format!("strace does not work here: {problem}")))
+/// Checks that strace works on this machine: it must kill a shell at a system call.
+pub(super) fn probe() -> Result<()> {
+    let strace = killing(&Point { call: "chdir".into(), file: None, nth: 1 }, Path::new("/"));
+    let ran = Command::new("strace").args(&strace[1..]).args(["sh", "-c", "cd /"]).output();
+    let ran = ran.context("strace is not installed")?;
+    let killed = ran.status.signal() == Some(rustix::process::Signal::KILL.as_raw());
+    ensure!(killed, "strace does not work here: {ran:?}");
+    Ok(())
 }
 
-/// Returns why strace can't attach to a running process on this machine. Tries it with a shell.
-pub(super) fn why_not_attached() -> Option<String> {
-    why_not().or_else(|| {
-        attached().err().map(|problem| format!("strace can't attach to a process here: {problem}"))
-    })
-}
-
-/// Checks that strace kills a shell at a system call.
-fn tried() -> Result<()> {
-    let inject = "-e trace=chdir -e inject=chdir:signal=SIGKILL:when=1";
-    let mut strace = words(&format!("{STRACE} -o /dev/null {inject} sh -c"));
-    strace.push("cd /".into());
-    let ran = Command::new(&strace[0]).args(&strace[1..]).output()?;
-    if ran.status.signal() == Some(rustix::process::Signal::KILL.as_raw()) {
-        return Ok(());
-    }
-    Err(format!("{}; {}", ran.status, String::from_utf8_lossy(&ran.stderr).trim()).into())
-}
-
-/// Checks that strace lets a call of a running shell fail.
-fn attached() -> Result<()> {
-    let mut shell = Command::new("sh")
-        .args(["-c", "read line; cd /"])
-        .stdin(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()?;
-    let pid = shell.id().to_string();
-    let inject = words(&format!("-qq -o /dev/null -e trace=chdir -e inject=chdir:error=EIO -p {pid}"));
-    let mut strace = Command::new("strace").args(inject).stderr(Stdio::piped()).spawn()?;
-    let traced = traced(&pid, &mut strace);
-    // The shell waits for a line, or for the end of its input.
-    drop(shell.stdin.take());
-    let ended = shell.wait()?;
-    let _ = strace.kill();
-    let said = strace.wait_with_output()?.stderr;
-    if traced && !ended.success() {
-        return Ok(());
-    }
-    Err(format!("{ended}; {}", String::from_utf8_lossy(&said).trim()).into())
-}
-
-/// Waits until a process is traced. Returns false if strace ends or does not attach.
-fn traced(pid: &str, strace: &mut Child) -> bool {
-    let begin = Instant::now();
-    let tracer = || {
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-        let tracer = status.lines().find_map(|line| line.strip_prefix("TracerPid:").map(str::trim));
-        tracer.is_some_and(|tracer| tracer != "0")
-    };
-    while begin.elapsed() < ATTACHED {
-        if tracer() {
-            return true;
-        }
-        if !matches!(strace.try_wait(), Ok(None)) {
-            return false;
-        }
-        std::thread::sleep(Duration::from_millis(2));
-    }
-    false
+/// Checks that strace can attach to a process on this machine: it must let a call of a running shell fail.
+pub(super) fn probe_attaching() -> Result<()> {
+    probe()?;
+    let script = "for attempt in $(seq 1000); do cd / || exit 7; sleep 0.01; done";
+    let mut shell = Command::new("sh").args(["-c", script]).stderr(Stdio::null()).spawn()?;
+    // Strace ends with the shell, or when it can't attach.
+    let ran = Command::new("strace").args(failing(shell.id(), "chdir", 1, Path::new("/dev/null"))).output();
+    shell.kill()?;
+    ensure!(shell.wait()?.code() == Some(7), "strace can't attach to a process here: {ran:?}");
+    Ok(())
 }
 
 /// The n-th call of one kind by one thread, on one file or on any file.
@@ -115,7 +66,7 @@ pub(super) fn looking(to: &Path) -> Vec<String> {
 pub(super) fn killing(Point { call, file, nth }: &Point, directory: &Path) -> Vec<String> {
     let inject = format!("inject={call}:signal=SIGKILL:when={nth}");
     let strace = words(&format!("{STRACE} -o /dev/null -e trace={call} -e {inject}"));
-    [strace, file.iter().flat_map(|file| ["-P".into(), path(directory, file)]).collect()].concat()
+    [strace, only(directory, file.as_slice())].concat()
 }
 
 /// Returns a command line under which each sync of a program begins late. Until then, what the program has written is not durable.
@@ -124,21 +75,21 @@ pub(super) fn delaying(by: Duration) -> Vec<String> {
     words(&format!("{STRACE} --seccomp-bpf -o /dev/null -e trace=fdatasync -e {inject}"))
 }
 
-/// Returns arguments of strace that let the n-th call of each thread of a running process fail, if it is on one of these files. The calls
-/// are written to `to`.
-pub(super) fn failing(
-    pid: u32,
-    call: &str,
-    files: &[String],
-    nth: u32,
-    directory: &Path,
-    to: &Path,
-) -> Vec<String> {
-    let inject = format!("inject={call}:error=EIO:when={nth}");
-    let mut strace = words(&format!("-f -qq -y -s 0 -e trace={call} -e {inject} -p {pid} -o"));
-    strace.push(to.display().to_string());
-    strace.extend(files.iter().flat_map(|file| ["-P".to_owned(), path(directory, file)]));
-    strace
+/// Returns arguments of strace that let the n-th call of each thread of a running process fail. The calls are written to `to`.
+pub(super) fn failing(pid: u32, call: &str, nth: u32, to: &Path) -> Vec<String> {
+    let line = format!("-f -qq -y -s 0 -e trace={call} -e inject={call}:error=EIO:when={nth} -p {pid} -o");
+    [words(&line), vec![to.display().to_string()]].concat()
+}
+
+/// Returns arguments that limit strace to calls on some files of a directory. The empty name means the directory itself.
+pub(super) fn only(directory: &Path, files: &[String]) -> Vec<String> {
+    let path = |file: &str| if file.is_empty() { directory.to_owned() } else { directory.join(file) };
+    files.iter().flat_map(|file| ["-P".into(), path(file).display().to_string()]).collect()
+}
+
+/// Reads the output of strace. The end of its last line may be missing.
+pub(super) fn written(to: &Path) -> Result<String> {
+    Ok(String::from_utf8_lossy(&std::fs::read(to).context("strace has written no trace")?).into())
 }
 
 /// Returns the files of the first call that failed, from the output of strace. A rename has two files.
@@ -146,8 +97,7 @@ pub(super) fn injected(trace: &str, directory: &Path) -> Option<Vec<String>> {
     let directory = directory.display().to_string();
     // Begin of each call whose line a call of another thread has interrupted.
     let mut begun: BTreeMap<&str, &str> = BTreeMap::new();
-    for line in trace.lines() {
-        let Some((thread, rest)) = line.split_once(' ') else { continue };
+    for (thread, rest) in trace.lines().filter_map(|line| line.split_once(' ')) {
         if rest.ends_with("<unfinished ...>") {
             begun.insert(thread, rest);
         } else if rest.ends_with("(INJECTED)") {
@@ -166,18 +116,12 @@ fn name(text: &str) -> String {
     name.trim_start_matches('/').to_owned()
 }
 
-fn path(directory: &Path, file: &str) -> String {
-    let path = if file.is_empty() { directory.to_owned() } else { directory.join(file) };
-    path.display().to_string()
-}
-
 /// Returns the calls on files of a directory, from the output of strace. Each call is counted among those on its file, and among all.
 pub(super) fn read(trace: &str, directory: &Path) -> Vec<(Point, Point)> {
     let directory = directory.display().to_string();
     let mut counts: BTreeMap<(&str, &str, Option<String>), u32> = BTreeMap::new();
     let mut calls = Vec::new();
-    for line in trace.lines() {
-        let Some((thread, rest)) = line.split_once(' ') else { continue };
+    for (thread, rest) in trace.lines().filter_map(|line| line.split_once(' ')) {
         let Some((call, arguments)) = rest.trim_start().split_once('(') else { continue };
         if !call.chars().all(|c| c.is_ascii_alphanumeric()) {
             // The rest of an interrupted line.

@@ -1,32 +1,15 @@
 //! Chooses the bit to flip.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
+use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
-use rand::seq::IndexedRandom as _;
-use rand::{RngExt as _, SeedableRng as _};
+use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
-use super::layout::{Class, Effect, Layout, Part, Side};
+use super::layout::{Class, Effect, Part, Side};
 
 /// The random choices of one cluster.
-pub(super) struct Draw(pub(super) Xoshiro256PlusPlus);
-
-impl Draw {
-    pub(super) fn new(seed: u64, cluster: u64) -> Self {
-        Draw(Xoshiro256PlusPlus::seed_from_u64(seed ^ cluster << 32))
-    }
-
-    /// Returns a number below a bound.
-    pub(super) fn below(&mut self, bound: usize) -> usize {
-        self.0.random_range(0..bound)
-    }
-
-    /// Returns true once in so many calls.
-    pub(super) fn once_in(&mut self, times: u32) -> bool {
-        self.0.random_ratio(1, times)
-    }
-}
+pub(super) type Draw = Xoshiro256PlusPlus;
 
 /// How often bytes of a class are hit. A file has few bytes of some classes, but these must be hit too.
 type Aims = [(usize, Class, Option<Side>)];
@@ -75,8 +58,7 @@ pub(super) struct Flip {
 impl Flip {
     /// Chooses a bit of a part.
     pub(super) fn within(draw: &mut Draw, part: &Part) -> Flip {
-        let at = draw.0.random_range(part.bytes.clone());
-        Flip { part: part.clone(), at, bit: draw.below(8) as u8 }
+        Flip { part: part.clone(), at: draw.random_range(part.bytes.clone()), bit: draw.random_range(0..8) }
     }
 }
 
@@ -88,26 +70,19 @@ impl fmt::Display for Flip {
 }
 
 /// Returns all classes that are hit.
-pub(super) fn classes() -> BTreeSet<Class> {
-    READ.iter().chain(UNREAD).map(|(_, class, _)| *class).collect()
+pub(super) fn classes() -> impl Iterator<Item = Class> {
+    READ.iter().chain(UNREAD).map(|(_, class, _)| *class)
 }
 
 /// Chooses a bit of a directory: one that a start must detect, or one of the others.
-pub(super) fn flip(draw: &mut Draw, layout: &Layout, detected: bool) -> Option<Flip> {
+pub(super) fn flip(draw: &mut Draw, parts: &[Part], detected: bool) -> Option<Flip> {
     let aims = if detected { READ } else { UNREAD };
     let aims: Vec<_> = aims.iter().flat_map(|aim| std::iter::repeat_n(aim, aim.0)).collect();
     // A directory may have no bytes of a class.
-    for _ in 0..100 {
-        let (_, class, side) = aims.choose(&mut draw.0)?;
-        let fits = |part: &&Part| {
-            (part.effect != Effect::None) == detected
-                && part.class == *class
-                && side.is_none_or(|side| part.side == side)
-        };
-        let parts: Vec<&Part> = layout.parts.iter().filter(fits).collect();
-        if let Some(part) = parts.choose(&mut draw.0) {
-            return Some(Flip::within(draw, part));
-        }
-    }
-    None
+    (0..100).find_map(|_| {
+        let (_, class, side) = aims.choose(draw)?;
+        let parts = parts.iter().filter(|part| (part.effect != Effect::None) == detected);
+        let parts = parts.filter(|part| part.class == *class && side.is_none_or(|side| part.side == side));
+        parts.choose(draw).map(|part| Flip::within(draw, part))
+    })
 }

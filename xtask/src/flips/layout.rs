@@ -103,6 +103,8 @@ pub(super) struct Part {
     pub(super) bytes: Range<usize>,
     pub(super) class: Class,
     pub(super) side: Side,
+    /// Index of the log record to which the bytes belong.
+    pub(super) index: Option<u64>,
     pub(super) effect: Effect,
 }
 
@@ -136,9 +138,7 @@ impl Layout {
         let older = snapshots[..usable.unwrap_or(0)].iter().filter(|snapshot| !snapshot.whole);
         let quiet_damage = older.map(|snapshot| snapshot.name.clone()).collect();
         let mut layout = Layout { parts: Vec::new(), log, contents, snapshots, known_damage, quiet_damage };
-        if layout.gap(0, usable) {
-            return Err("the log does not reach back to a whole snapshot".into());
-        }
+        ensure!(!layout.gap(0, usable), "the log does not reach back to a whole snapshot");
         let mut parts = Vec::new();
         layout.manifests(image, &mut parts)?;
         layout.mark(image, &mut parts);
@@ -149,14 +149,13 @@ impl Layout {
                 parts.push(part(name, 0..bytes.len(), Class::UnusedSegment, Effect::None));
             }
         }
-        parts.retain(|part: &Part| !part.bytes.is_empty());
-        layout.parts = parts;
-        Ok(layout)
+        parts.retain(|part| !part.bytes.is_empty());
+        Ok(Layout { parts, ..layout })
     }
 
     /// Returns the highest index in the log and the snapshots.
     pub(super) fn last(&self) -> u64 {
-        self.contents.last().0.max(self.snapshots.last().map_or(0, |snapshot| snapshot.index))
+        self.contents.last().0.max(self.snapshots.last().map_or(0, |snapshot| snapshot.id.0))
     }
 
     /// Returns the number of undamaged records and snapshots.
@@ -170,8 +169,8 @@ impl Layout {
     fn gap(&self, from: usize, usable: Option<usize>) -> bool {
         // The whole log is valid, so a part of it is valid too.
         let Ok(contents) = log::contents(&self.log[from..]) else { return true };
-        let start = usable.map_or((0, 0), |usable| self.snapshots[usable].id());
-        let newest = self.snapshots.last().map_or((0, 0), SnapshotFile::id);
+        let start = usable.map_or((0, 0), |usable| self.snapshots[usable].id);
+        let newest = self.snapshots.last().map_or((0, 0), |snapshot| snapshot.id);
         if newest.0 > start.0 {
             !(contents.holds(start) && contents.holds(newest))
         } else {
@@ -186,17 +185,13 @@ impl Layout {
             let header = header(bytes, 0, *b"ATOMIXMF").ok_or(format!("{name}: its header fails"))?;
             let end = HEADER + u32_at(header, 24) as usize;
             let payload = bytes.get(HEADER..end).ok_or(format!("{name} is too short"))?;
-            if crc32c::crc32c(payload) != u32_at(header, 28) {
-                return Err(format!("{name}: its payload fails"));
-            }
+            ensure!(crc32c::crc32c(payload) == u32_at(header, 28), "{name}: its payload fails");
             generations.push(u64_at(header, 16));
             parts.push(part(name, 0..HEADER, Class::ManifestHeader, Effect::Mended));
             parts.push(part(name, HEADER..end, Class::ManifestPayload, Effect::Mended));
             parts.push(part(name, end..bytes.len(), Class::Unused, Effect::None));
         }
-        if generations[0] != generations[1] {
-            return Err(format!("the manifests are of generations {generations:?}"));
-        }
+        ensure!(generations[0] == generations[1], "the manifests are of generations {generations:?}");
         Ok(())
     }
 
@@ -218,59 +213,50 @@ impl Layout {
     }
 
     fn of_snapshots(&self, usable: Option<usize>, parts: &mut Vec<Part>) {
-        for (at, snapshot) in self.snapshots.iter().enumerate() {
-            let name = &snapshot.name;
-            if Some(at) < usable && snapshot.whole {
-                parts.push(part(name, 0..snapshot.length, Class::OlderSnapshot, Effect::None));
-            }
-            if Some(at) != usable {
-                continue;
-            }
-            let older = self.snapshots[..at].iter().rposition(|older| older.whole);
-            let effect = if self.gap(0, older) { Effect::Abstains } else { Effect::Mended };
-            let data = HEADER..HEADER + snapshot.size;
-            parts.push(part(name, 0..HEADER, Class::SnapshotHeader, effect));
-            parts.push(part(name, data.end..snapshot.length, Class::SnapshotDescription, effect));
-            parts.push(part(name, data, Class::SnapshotData, effect));
+        let Some(usable) = usable else { return };
+        let SnapshotFile { name, length, size, .. } = &self.snapshots[usable];
+        let older = &self.snapshots[..usable];
+        for older in older.iter().filter(|older| older.whole) {
+            parts.push(part(&older.name, 0..older.length, Class::OlderSnapshot, Effect::None));
         }
+        let fallback = older.iter().rposition(|older| older.whole);
+        let effect = if self.gap(0, fallback) { Effect::Abstains } else { Effect::Mended };
+        parts.push(part(name, 0..HEADER, Class::SnapshotHeader, effect));
+        parts.push(part(name, HEADER..HEADER + size, Class::SnapshotData, effect));
+        parts.push(part(name, HEADER + size..*length, Class::SnapshotDescription, effect));
     }
 
     fn of_log(&self, usable: Option<usize>, parts: &mut Vec<Part>) {
-        let snapshot = usable.map_or(0, |usable| self.snapshots[usable].index);
+        let snapshot = usable.map_or(0, |usable| self.snapshots[usable].id.0);
+        let side = |index| if index <= snapshot { Side::Before } else { Side::Behind };
         for (place, file) in self.log.iter().enumerate() {
             // A start drops the log up to the damage if the snapshot covers that part.
             let covered = self.log.get(place + 1).is_some_and(|next| next.base.0 <= snapshot);
             let effect =
                 if covered && !self.gap(place + 1, usable) { Effect::Mended } else { Effect::Abstains };
             let batch = file.records.last().map(|record| record.batch);
-            let mut push = |bytes, class, side, effect| {
-                parts.push(Part { file: file.name.clone(), bytes, class, side, effect });
-            };
-            push(0..HEADER, Class::SegmentHeader, side(file.base.0, snapshot), effect);
+            let part = |bytes, class, effect| part(&file.name, bytes, class, effect);
+            parts.push(Part { side: side(file.base.0), ..part(0..HEADER, Class::SegmentHeader, effect) });
             for record in &file.records {
                 let last = place + 1 == self.log.len() && Some(record.batch) == batch;
-                let side = if last { Side::Last } else { side(record.index, snapshot) };
+                let (side, index) = (if last { Side::Last } else { side(record.id.0) }, Some(record.id.0));
                 let (header, payload) = if record.is_trailer() {
                     (Class::TrailerHeader, Class::TrailerCount)
                 } else {
                     (Class::RecordHeader, Class::Payload)
                 };
-                let begin = record.at + HEADER;
-                push(record.at..begin, header, side, effect);
-                push(begin..begin + record.length, payload, side, effect);
-                push(begin + record.length..record.end(), Class::Alignment, side, Effect::None);
+                let (begin, end) = (record.at + HEADER, record.at + HEADER + record.length);
+                parts.push(Part { side, index, ..part(record.at..begin, header, effect) });
+                parts.push(Part { side, index, ..part(begin..end, payload, effect) });
+                parts.push(Part { side, index, ..part(end..record.end(), Class::Alignment, Effect::None) });
             }
-            push(file.end..file.length, Class::Unused, Side::Neither, Effect::None);
+            parts.push(part(file.end()..file.length, Class::Unused, Effect::None));
         }
     }
 }
 
-fn side(index: u64, snapshot: u64) -> Side {
-    if index <= snapshot { Side::Before } else { Side::Behind }
-}
-
 pub(super) fn part(file: &str, bytes: Range<usize>, class: Class, effect: Effect) -> Part {
-    Part { file: file.into(), bytes, class, side: Side::Neither, effect }
+    Part { file: file.into(), bytes, class, side: Side::Neither, index: None, effect }
 }
 
 /// Returns the 64 bytes at an offset if they are a valid header with that magic.
@@ -345,7 +331,7 @@ pub(super) mod tests {
     fn a_directory_is_understood_to_its_last_byte() {
         let image = written();
         let layout = Layout::of(&image).expect("whole");
-        let entries: Vec<_> = layout.contents.entries.iter().map(|entry| (entry.index, entry.term)).collect();
+        let entries: Vec<_> = layout.contents.entries.iter().map(|entry| entry.id).collect();
         let wanted: Vec<_> = (1..=13).map(|index| (index, if index > 10 { 2 } else { 1 })).collect();
         assert_eq!((entries, layout.last()), (wanted, 13));
         assert!(layout.log.len() > 2 && layout.snapshots.len() == 2, "{layout:?}");

@@ -1,6 +1,7 @@
 //! Reads the bytes of the log.
 
 use super::layout::{HEADER, Image, header, u32_at, u64_at};
+use crate::server::segment_number;
 
 /// Records begin at multiples of this.
 const ALIGNMENT: usize = 8;
@@ -18,16 +19,13 @@ pub(super) struct LogFile {
     follows: (u64, usize),
     seed: u32,
     pub(super) records: Vec<Record>,
-    /// Where the next record would begin.
-    pub(super) end: usize,
     pub(super) length: usize,
 }
 
 impl LogFile {
-    /// Drops the records behind an offset: the log has gone on in another segment from there.
-    fn cut(&mut self, end: usize) {
-        self.records.retain(|record| record.end() <= end);
-        self.end = self.records.last().map_or(HEADER, Record::end);
+    /// Returns where the next record would begin.
+    pub(super) fn end(&self) -> usize {
+        self.records.last().map_or(HEADER, Record::end)
     }
 
     /// Returns the checksum that the next record must repeat.
@@ -44,8 +42,8 @@ pub(super) struct Record {
     pub(super) length: usize,
     kind: u8,
     pub(super) batch: u64,
-    pub(super) index: u64,
-    pub(super) term: u64,
+    /// Index and term.
+    pub(super) id: (u64, u64),
     /// Checksum of its header.
     crc: u32,
     /// Kind, time, and checksum of the payload. They are equal in all logs that have the entry.
@@ -55,11 +53,6 @@ pub(super) struct Record {
 impl Record {
     pub(super) fn is_trailer(&self) -> bool {
         self.kind == TRAILER
-    }
-
-    /// Index and term.
-    fn id(&self) -> (u64, u64) {
-        (self.index, self.term)
     }
 
     /// Offset of the next record.
@@ -73,32 +66,24 @@ impl Record {
 /// # Errors
 /// If a segment does not follow the one before, or has no valid header.
 pub(super) fn read(image: &Image) -> Result<Vec<LogFile>, String> {
-    let mut files: Vec<LogFile> = Vec::new();
-    let mut headless = Vec::new();
+    let (mut files, mut headless) = (Vec::<LogFile>::new(), Vec::new());
+    // The names have a fixed length, so their order is that of the numbers.
     for (name, bytes) in &image.files {
-        let number = name.strip_prefix("log-").and_then(|rest| rest.strip_suffix(".seg"));
-        let Some(number) = number.and_then(|digits| u64::from_str_radix(digits, 16).ok()) else { continue };
-        match segment(name, number, bytes) {
-            Some(file) => files.push(file),
-            None => headless.push((number, name)),
+        let Some(number) = segment_number(name) else { continue };
+        let Some(file) = segment(name, number, bytes) else {
+            headless.push(name);
+            continue;
+        };
+        // Only a segment behind the newest one may lack its header: it is prepared for later entries.
+        ensure!(headless.is_empty(), "no valid header in {headless:?}");
+        if let Some(before) = files.last_mut() {
+            // The log has gone on in this segment, so later records of the one before do not count.
+            before.records.retain(|record| record.end() <= file.follows.1);
+            let (wanted, found) =
+                ((file.follows, file.seed), ((before.number, before.end()), before.chain()));
+            ensure!(wanted == found, "{name} follows segment, end and checksum {wanted:?}, not {found:?}");
         }
-    }
-    files.sort_by_key(|file| file.number);
-    // A segment behind the newest one is prepared for later entries.
-    let newest = files.last().map_or(0, |file| file.number);
-    if let Some((_, name)) = headless.iter().find(|(number, _)| *number < newest) {
-        return Err(format!("{name} has no valid header"));
-    }
-    for at in 1..files.len() {
-        let (number, end) = files[at].follows;
-        files[at - 1].cut(end);
-        let (before, file) = (&files[at - 1], &files[at]);
-        if (number, end, file.seed) != (before.number, before.end, before.chain()) {
-            let (name, wanted, found) = (&file.name, &before.name, before.end);
-            return Err(format!(
-                "{name} follows segment {number} at {end}, and {wanted} is whole through {found}"
-            ));
-        }
+        files.push(file);
     }
     Ok(files)
 }
@@ -114,20 +99,12 @@ pub(super) struct Contents {
 
 impl Contents {
     pub(super) fn last(&self) -> (u64, u64) {
-        self.entries.last().map_or(self.base, Record::id)
+        self.entries.last().map_or(self.base, |entry| entry.id)
     }
 
     /// Whether the log has an entry, or begins right behind it.
     pub(super) fn holds(&self, id: (u64, u64)) -> bool {
-        id == self.base || self.entries.iter().any(|entry| entry.id() == id)
-    }
-
-    fn truncate(&mut self, id: (u64, u64)) {
-        if self.holds(id) {
-            self.entries.retain(|entry| entry.index <= id.0);
-        } else {
-            *self = Contents { base: id, entries: Vec::new() };
-        }
+        id == self.base || self.entries.iter().any(|entry| entry.id == id)
     }
 }
 
@@ -138,30 +115,19 @@ impl Contents {
 pub(super) fn contents(files: &[LogFile]) -> Result<Contents, String> {
     let base = files.first().map_or((0, 0), |file| file.base);
     let mut contents = Contents { base, entries: Vec::new() };
-    for file in files {
-        let last = contents.last();
-        if file.base != last {
-            return Err(format!("{} begins after {:?}, the log is at {last:?}", file.name, file.base));
-        }
-        for record in &file.records {
-            let (id, last) = (record.id(), contents.last());
-            let fits = match record.kind {
-                TRAILER => id == last,
-                TRUNCATION => true,
-                _ => id.0 == last.0 + 1 && id.1 >= last.1,
-            };
-            if !fits {
-                return Err(format!("{} at {}: {id:?} after {last:?}", file.name, record.at));
-            }
+    for LogFile { name, base, records, .. } in files {
+        ensure!(*base == contents.last(), "{name} begins after {base:?}, not {:?}", contents.last());
+        for record in records {
+            let (id, last) = (record.id, contents.last());
             match record.kind {
-                TRAILER => {}
-                TRUNCATION => contents.truncate(id),
-                _ => contents.entries.push(record.clone()),
+                TRAILER => ensure!(id == last, "{name} at {}: trailer of {id:?} after {last:?}", record.at),
+                TRUNCATION if contents.holds(id) => contents.entries.retain(|entry| entry.id.0 <= id.0),
+                TRUNCATION => contents = Contents { base: id, entries: Vec::new() },
+                _ if id.0 == last.0 + 1 && id.1 >= last.1 => contents.entries.push(record.clone()),
+                _ => bail!("{name} at {}: {id:?} after {last:?}", record.at),
             }
         }
-        if file.records.last().is_some_and(|record| !record.is_trailer()) {
-            return Err(format!("{}: its last batch has no end", file.name));
-        }
+        ensure!(records.last().is_none_or(Record::is_trailer), "{name}: its last batch has no end");
     }
     Ok(contents)
 }
@@ -170,20 +136,11 @@ pub(super) fn contents(files: &[LogFile]) -> Result<Contents, String> {
 fn segment(name: &str, number: u64, bytes: &[u8]) -> Option<LogFile> {
     let head = header(bytes, 0, *b"ATOMIXLG").filter(|head| u64_at(head, 16) == number)?;
     let skipped = u32_at(head, 52);
-    let follows = if skipped == u32::MAX { 0 } else { number - 1 - u64::from(skipped) };
-    let seed = u32_at(head, 48);
-    let mut file = LogFile {
-        name: name.into(),
-        number,
-        base: (u64_at(head, 32), u64_at(head, 40)),
-        follows: (follows, u32_at(head, 56) as usize * ALIGNMENT),
-        seed,
-        records: Vec::new(),
-        end: HEADER,
-        length: bytes.len(),
-    };
+    let before = if skipped == u32::MAX { 0 } else { number - 1 - u64::from(skipped) };
+    let follows = (before, u32_at(head, 56) as usize * ALIGNMENT);
+    let (base, seed, length) = ((u64_at(head, 32), u64_at(head, 40)), u32_at(head, 48), bytes.len());
+    let mut file = LogFile { name: name.into(), number, base, follows, seed, records: Vec::new(), length };
     while let Some(record) = record(&file, bytes) {
-        file.end = record.end();
         file.records.push(record);
     }
     Some(file)
@@ -191,26 +148,13 @@ fn segment(name: &str, number: u64, bytes: &[u8]) -> Option<LogFile> {
 
 /// Reads the record behind those read so far.
 fn record(file: &LogFile, bytes: &[u8]) -> Option<Record> {
-    let head = bytes.get(file.end..file.end + HEADER)?;
-    let crc = u32_at(head, 60);
+    let at = file.end();
+    let (head, rest) = bytes.get(at..)?.split_at_checked(HEADER)?;
+    let (length, payload_crc, crc) = (u32_at(head, 0) as usize, u32_at(head, 12), u32_at(head, 60));
     let sealed = crc == crc32c::crc32c_append(file.seed, &head[..60]);
-    if !sealed || u64_at(head, 16) != file.number || u32_at(head, 56) != file.chain() {
-        return None;
-    }
-    let (at, length) = (file.end, u32_at(head, 0) as usize);
-    let payload = bytes.get(at + HEADER..at + HEADER + length)?;
-    let payload_crc = u32_at(head, 12);
-    if crc32c::crc32c(payload) != payload_crc {
-        return None;
-    }
-    Some(Record {
-        at,
-        crc,
-        length,
-        kind: head[4],
-        batch: u64_at(head, 24),
-        index: u64_at(head, 32),
-        term: u64_at(head, 40),
-        content: (head[5], u64_at(head, 48), payload_crc),
-    })
+    let chained = u64_at(head, 16) == file.number && u32_at(head, 56) == file.chain();
+    let whole = sealed && chained && crc32c::crc32c(rest.get(..length)?) == payload_crc;
+    let [batch, index, term, time] = [24, 32, 40, 48].map(|field| u64_at(head, field));
+    let content = (head[5], time, payload_crc);
+    whole.then_some(Record { at, length, kind: head[4], batch, id: (index, term), crc, content })
 }

@@ -3,66 +3,51 @@
 use std::collections::BTreeMap;
 
 use super::layout::{Image, Layout};
+use super::reader::Reader;
 use super::round::Cluster;
 use super::servers::{SERVERS, address};
-use crate::task::Result;
+use crate::task::{Context as _, Result};
 
 impl Cluster {
     /// Compares the logs of the stopped servers, starts them again, and checks that no acknowledged write is missing.
     pub(super) async fn end(mut self) -> Result<()> {
         self.load.stop().await;
-        let before = self.load.shared().record().acknowledged();
-        self.compare_states(&before).await?;
-        // While one server after the other stops, a log may get entries that are never committed.
-        let committed = (0..SERVERS).map(|server| self.servers.status(server).commit_index.0).min();
-        let mut layouts = Vec::new();
-        for server in 0..SERVERS {
-            self.servers.stop(server, true).await?;
-            let layout = Layout::of(&Image::of(&self.servers.directory(server))?);
-            layouts.push(layout.map_err(|problem| format!("{}: {problem}", address(server)))?);
-        }
-        let compared = compare_logs(&layouts, committed.unwrap_or(0))?;
+        let committed = self.compare_states_and_stop().await?;
+        self.compare_logs(committed)?;
         for server in 0..SERVERS {
             self.servers.start(server, false).await?;
         }
-        self.compare_states(&before).await?;
+        self.compare_states_and_stop().await?;
+        self.tally.lock().acknowledged += self.load.acknowledged();
+        Ok(())
+    }
+
+    /// Checks that all servers have the same state, with all acknowledged writes, and stops them. Returns an index that all have committed.
+    async fn compare_states_and_stop(&mut self) -> Result<u64> {
+        for server in 0..SERVERS {
+            let read = Reader::begin(&self.load, server).await?.end(&self.servers).await?;
+            ensure!(read.equals_leader, "{} has another state than the leader", address(server));
+        }
+        // While one server after the other stops, a log may get entries that are never committed.
+        let committed = (0..SERVERS).map(|server| self.servers.status(server).commit_index.0).min();
         for server in 0..SERVERS {
             self.servers.stop(server, true).await?;
         }
-        let mut tally = self.tally();
-        tally.compared += compared;
-        tally.acknowledged += self.load.acknowledged();
-        Ok(())
+        Ok(committed.unwrap_or(0))
     }
 
-    /// Checks that all servers have the same state, with all acknowledged writes.
-    async fn compare_states(&self, before: &BTreeMap<String, u64>) -> Result<()> {
-        let (session, map) = self.servers.net.clients().open(None).await?;
-        let found = map.entries().await?;
-        self.load.shared().record().check(before, &found)?;
-        let _ = session.close().await;
+    /// Checks that all logs have the same committed entries, as far as they have them.
+    fn compare_logs(&self, committed: u64) -> Result<()> {
+        let mut all = BTreeMap::new();
         for server in 0..SERVERS {
-            if super::reader::everything(&self.servers, &self.load.shared(), server).await? != found {
-                return Err(format!("{} has another state than the leader", address(server)).into());
+            let layout = Layout::of(&Image::of(&self.servers.directory(server))?).context(address(server))?;
+            for entry in layout.contents.entries.iter().filter(|entry| entry.id.0 <= committed) {
+                let (index, own) = (entry.id.0, (entry.id, entry.content));
+                let (other, first) = *all.entry(index).or_insert((server, own));
+                ensure!(first == own, "servers {other} and {server} have different entries at index {index}");
+                self.tally.lock().compared += u64::from(other != server);
             }
         }
         Ok(())
     }
-}
-
-/// Checks that all logs have the same committed entries, as far as they have them. Returns how many entries were compared.
-fn compare_logs(layouts: &[Layout], committed: u64) -> Result<u64> {
-    let mut compared = 0;
-    let mut all = BTreeMap::new();
-    for (server, layout) in layouts.iter().enumerate() {
-        for entry in layout.contents.entries.iter().filter(|entry| entry.index <= committed) {
-            let (other, first) = *all.entry(entry.index).or_insert((server, (entry.term, entry.content)));
-            if first != (entry.term, entry.content) {
-                let (one, two) = (address(other), address(server));
-                return Err(format!("{one} and {two} have different entries at index {}", entry.index).into());
-            }
-            compared += u64::from(other != server);
-        }
-    }
-    Ok(compared)
 }

@@ -9,92 +9,66 @@ use atomix::{Atomix, Consistency, DistributedMap};
 use tokio::task::JoinHandle;
 
 use super::servers::{Servers, address};
-use crate::load::{Map, Shared};
-use crate::task::Result;
+use crate::load::{Load, Map, Shared};
+use crate::task::{Context as _, Result};
 
 /// Attempts to have one server answer a read by itself.
-const ATTEMPTS: usize = 40;
+const ATTEMPTS: u64 = 40;
 const BETWEEN_READS: Duration = Duration::from_millis(2);
 const PROBES: &str = "/probes";
 
 /// A session that was opened before the damage, and reads from the damaged server.
 pub(super) struct Reader {
-    own: Own,
-    all: Map,
+    pub(super) server: usize,
+    session: Atomix,
+    /// Its linearizable reads go to the leader, and its sequential reads to the server.
+    map: Map,
+    probes: DistributedMap<String, u64>,
+    load: Arc<Shared>,
     stop: Arc<AtomicBool>,
     meanwhile: JoinHandle<Result<u64>>,
 }
 
+/// What a reader has seen.
+pub(super) struct Read {
+    /// Number of single values that the server has answered.
+    pub(super) values: u64,
+    /// Whether the server had the same entries as the leader in the end. This need not hold while clients write.
+    pub(super) equals_leader: bool,
+}
+
 impl Reader {
     /// Opens the session, and reads one key after the other until [`Reader::end`].
-    pub(super) async fn begin(servers: &Servers, load: &Arc<Shared>, server: usize) -> Result<Self> {
-        let (own, all) = Own::open(servers, load, server).await?;
-        let stop = Arc::new(AtomicBool::new(false));
-        let meanwhile = tokio::spawn(read(own.map.clone(), load.clone(), stop.clone()));
-        Ok(Reader { own, all, stop, meanwhile })
-    }
-
-    /// Reads everything: from the server itself, which must have all writes that are acknowledged by now, and from the cluster. Returns how
-    /// many single values the server has answered before.
-    pub(super) async fn end(self, servers: &Servers) -> Result<u64> {
-        self.stop.store(true, Ordering::Relaxed);
-        let read = self.meanwhile.await??;
-        let answered = servers.fresh_status(self.own.server).await?.counters.queries_answered;
-        self.own.entries(servers).await?;
-        let before = self.own.load.record().acknowledged();
-        let found = self.all.entries().await?;
-        self.own.load.record().check(&before, &found)?;
-        // A session that can't be closed ends by its timeout.
-        let _ = self.own.session.close().await;
-        Ok(read.min(answered))
-    }
-}
-
-/// Returns all entries that one server has.
-pub(super) async fn everything(
-    servers: &Servers,
-    load: &Arc<Shared>,
-    server: usize,
-) -> Result<Vec<(String, Vec<u8>)>> {
-    let (own, _) = Own::open(servers, load, server).await?;
-    let found = own.entries(servers).await?;
-    let _ = own.session.close().await;
-    Ok(found)
-}
-
-/// A session whose sequential reads one server answers by itself.
-struct Own {
-    server: usize,
-    session: Atomix,
-    map: Map,
-    probes: DistributedMap<String, u64>,
-    load: Arc<Shared>,
-}
-
-impl Own {
-    /// Opens the session. Also returns the map with reads from the whole cluster.
-    async fn open(servers: &Servers, load: &Arc<Shared>, server: usize) -> Result<(Self, Map)> {
-        let (session, all) = servers.net.clients().open(Some(&address(server))).await?;
+    pub(super) async fn begin(load: &Load, server: usize) -> Result<Self> {
+        let (load, stop) = (load.shared.clone(), Arc::new(AtomicBool::new(false)));
+        let (session, map) = load.clients.open(Some(&address(server))).await?;
         let probes = session.map(PROBES).await?;
-        let map = all.with_consistency(Consistency::Sequential);
-        Ok((Own { server, session, map, probes, load: load.clone() }, all))
+        let reads = read(map.with_consistency(Consistency::Sequential), load.clone(), stop.clone());
+        Ok(Reader { server, session, map, probes, load, stop, meanwhile: tokio::spawn(reads) })
     }
 
-    /// Reads all entries from the server. It must have all writes that are acknowledged by now.
-    async fn entries(&self, servers: &Servers) -> Result<Vec<(String, Vec<u8>)>> {
+    /// Reads all entries from the server itself, and from the leader. Both must have all writes that are acknowledged by now.
+    pub(super) async fn end(self, servers: &Servers) -> Result<Read> {
+        let Reader { server, session, map, probes, load, stop, meanwhile } = self;
+        stop.store(true, Ordering::Relaxed);
+        let values = meanwhile.await??.min(servers.fresh_status(server).await?.counters.queries_answered);
         for attempt in 0..ATTEMPTS {
-            let before = self.load.record().acknowledged();
+            let before = load.record.lock().acknowledged();
             // A sequential read sees the session's own last write, and so everything before that.
-            self.probes.put("probe", &(attempt as u64)).await?;
-            let answered = servers.fresh_status(self.server).await?.counters.queries_answered;
-            let found = self.map.entries().await?;
-            let checked = self.load.record().check(&before, &found);
-            checked.map_err(|problem| format!("{}: {problem}", address(self.server)))?;
-            if servers.fresh_status(self.server).await?.counters.queries_answered > answered {
-                return Ok(found);
+            probes.put("probe", &attempt).await?;
+            let answered = servers.fresh_status(server).await?.counters.queries_answered;
+            let own = map.with_consistency(Consistency::Sequential).entries().await?;
+            load.record.lock().check(&before, &own).context(address(server))?;
+            if servers.fresh_status(server).await?.counters.queries_answered > answered {
+                let before = load.record.lock().acknowledged();
+                let of_leader = map.entries().await?;
+                load.record.lock().check(&before, &of_leader)?;
+                // A session that can't be closed ends by its timeout.
+                let _ = session.close().await;
+                return Ok(Read { values, equals_leader: own == of_leader });
             }
         }
-        Err(format!("{} answers no reads", address(self.server)).into())
+        bail!("{} answers no reads", address(server))
     }
 }
 
@@ -104,17 +78,15 @@ async fn read(map: Map, load: Arc<Shared>, stop: Arc<AtomicBool>) -> Result<u64>
     let (mut read, mut turn) = (0, 0);
     while !stop.load(Ordering::Relaxed) {
         turn += 1;
-        let Some(key) = load.record().some_key(turn * 7) else {
+        let Some(key) = load.record.lock().some_key(turn * 7) else {
             tokio::task::yield_now().await;
             continue;
         };
         // A read may fail while the server is down.
         let Ok(value) = map.get(&key).await else { continue };
-        let number = value.map_or(Ok(0), |bytes| load.record().number(&key, &bytes))?;
+        let number = value.map_or(Ok(0), |bytes| load.record.lock().number(&key, &bytes))?;
         let before = seen.insert(key.clone(), number).unwrap_or(0);
-        if number < before {
-            return Err(format!("SERVED: {key} went back from write {before} to write {number}").into());
-        }
+        ensure!(number >= before, "SERVED: {key} went back from write {before} to write {number}");
         read += 1;
         tokio::time::sleep(BETWEEN_READS).await;
     }

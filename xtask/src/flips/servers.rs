@@ -1,22 +1,21 @@
 //! Three servers in this process, with real files and a network that can be cut.
 
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use atomix::{Status, Transport};
-use atomix_server::{Server, ServerError, ServerOptions};
+use atomix_server::{Server, ServerOptions};
 use atomix_storage::StorageError;
 use atomix_storage_file::{FileOptions, FileStorage, FolderDisk};
 use atomix_transport::{Connection, Listener, MemoryNetwork, TransportError};
+use parking_lot::Mutex;
+use tokio::time::timeout;
 
-use crate::load::{Clients, wait_for};
-use crate::task::Result;
+use crate::load::{Clients, WAIT, wait_for};
+use crate::task::{Context as _, Result};
 
-/// Longest wait for a server.
-pub(super) const WAIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(5);
 pub(super) const SERVERS: usize = 3;
 const HEARTBEAT: Duration = Duration::from_millis(20);
@@ -27,52 +26,24 @@ const SNAPSHOT_LOG_BYTES: u64 = 40 << 10;
 /// Less than what a follower misses while it is down. So the leader sends it a snapshot, or entries from files.
 const LOG_MEMORY_BYTES: u64 = 20 << 10;
 
-/// A network within this process, from which servers can be cut off. Clients still reach them.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Net {
-    network: MemoryNetwork,
-    cut: Arc<Mutex<BTreeSet<String>>>,
-}
-
 /// The network of one server.
 struct Port {
-    net: Net,
+    network: MemoryNetwork,
+    cut: Arc<Mutex<Option<String>>>,
     server: String,
 }
 
 #[async_trait]
 impl Transport for Port {
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
-        if self.net.is_cut(&self.server) || self.net.is_cut(address) {
+        if self.cut.lock().as_ref().is_some_and(|cut| *cut == self.server || cut == address) {
             return Err(TransportError::Unreachable { address: address.into(), reason: "cut off".into() });
         }
-        self.net.network.connect(address).await
+        self.network.connect(address).await
     }
 
     async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
-        self.net.network.listen(address).await
-    }
-}
-
-impl Net {
-    /// How clients reach the servers.
-    pub(super) fn clients(&self) -> Clients {
-        let transport: Arc<dyn Transport> = Arc::new(self.network.clone());
-        Clients { servers: addresses(), transport: Some(transport), path: "/flips" }
-    }
-
-    fn is_cut(&self, server: &str) -> bool {
-        self.cut.lock().unwrap_or_else(PoisonError::into_inner).contains(server)
-    }
-
-    /// Cuts a server off from the other servers, or lets it reach them again.
-    pub(super) fn cut(&self, server: usize, cut: bool) {
-        let mut all = self.cut.lock().unwrap_or_else(PoisonError::into_inner);
-        if cut {
-            all.insert(address(server))
-        } else {
-            all.remove(&address(server))
-        };
+        self.network.listen(address).await
     }
 }
 
@@ -85,8 +56,11 @@ fn addresses() -> Vec<String> {
 }
 
 /// The servers, with numbers from zero.
+#[derive(Default)]
 pub(super) struct Servers {
-    pub(super) net: Net,
+    network: MemoryNetwork,
+    /// Address of the server that is cut off.
+    cut: Arc<Mutex<Option<String>>>,
     home: PathBuf,
     running: [Option<Server>; SERVERS],
 }
@@ -94,12 +68,22 @@ pub(super) struct Servers {
 impl Servers {
     /// Starts a new cluster, with its files in a directory.
     pub(super) async fn begin(home: PathBuf) -> Result<Self> {
-        let mut servers = Servers { net: Net::default(), home, running: [None, None, None] };
+        let mut servers = Servers { home, ..Servers::default() };
         for server in 0..SERVERS {
             servers.start(server, false).await?;
         }
         servers.leader().await?;
         Ok(servers)
+    }
+
+    /// Returns how clients reach the servers.
+    pub(super) fn clients(&self) -> Clients {
+        Clients { servers: addresses(), transport: Some(Arc::new(self.network.clone())), path: "/flips" }
+    }
+
+    /// Cuts one server off from the other servers, or none. Clients still reach it.
+    pub(super) fn cut_off(&self, server: Option<usize>) {
+        *self.cut.lock() = server.map(address);
     }
 
     pub(super) fn directory(&self, server: usize) -> PathBuf {
@@ -116,38 +100,30 @@ impl Servers {
         options.election_timeout = ELECTION;
         options.snapshot_log_bytes = SNAPSHOT_LOG_BYTES;
         options.log_memory_bytes = LOG_MEMORY_BYTES;
-        let storage = open(&self.directory(server)).await.map_err(ServerError::Storage)?;
-        let port = Arc::new(Port { net: self.net.clone(), server: address(server) });
-        let machine = atomix::collections::register(atomix::resource::Registry::new());
-        let started = Server::start(options, port, Box::new(storage), Box::new(machine)).await?;
-        self.running[server] = Some(started);
+        let disk = Box::new(open(self.directory(server)).await?);
+        let storage = Box::new(FileStorage::open(disk, FileOptions { segment_bytes: SEGMENT_BYTES })?);
+        let port = Port { network: self.network.clone(), cut: self.cut.clone(), server: address(server) };
+        let machine = Box::new(atomix::collections::register(atomix::resource::Registry::new()));
+        self.running[server] = Some(Server::start(options, Arc::new(port), storage, machine).await?);
         Ok(())
     }
 
     /// Stops a server, in good order or at once. When the call returns, the server does not use its directory any more.
     pub(super) async fn stop(&mut self, server: usize, in_good_order: bool) -> Result<()> {
         let stopped = self.running[server].take().ok_or("it is down already")?;
+        let hangs = format!("{} does not stop", address(server));
         if in_good_order {
-            let stopping = tokio::time::timeout(WAIT, stopped.shutdown()).await;
-            let stopped = stopping.map_err(|_| format!("{} does not stop", address(server)))?;
-            return stopped.map_err(|error| format!("{} had failed: {error}", address(server)).into());
+            return timeout(WAIT, stopped.shutdown()).await.context(hangs)?.context(address(server));
         }
         drop(stopped);
-        match open(&self.directory(server)).await {
-            Err(StorageError::InUse(_)) => Err(format!("{} does not stop", address(server)).into()),
-            // A damaged directory can't be opened, but no server uses it.
-            _ => Ok(()),
-        }
+        open(self.directory(server)).await.context(hangs).map(drop)
     }
 
-    pub(super) fn is_up(&self, server: usize) -> bool {
-        self.running[server].is_some()
-    }
-
-    /// Returns why a server has stopped by itself, if it has.
-    pub(super) async fn failure(&self, server: usize) -> Option<String> {
-        let failed = self.running[server].as_ref()?.failed();
-        tokio::time::timeout(Duration::ZERO, failed).await.ok().map(|error| error.to_string())
+    /// Checks that a server has not stopped by itself.
+    pub(super) async fn check_runs(&self, server: usize) -> Result<()> {
+        let failed = self.running[server].as_ref().ok_or("it is down")?.failed();
+        let Ok(reason) = timeout(Duration::ZERO, failed).await else { return Ok(()) };
+        bail!("{} has stopped: {reason}", address(server))
     }
 
     /// Returns the last status of a server.
@@ -157,11 +133,9 @@ impl Servers {
 
     /// Waits for a server's next status.
     pub(super) async fn fresh_status(&self, server: usize) -> Result<Status> {
-        let running = self.running[server].as_ref().ok_or("it is down")?;
-        let mut statuses = running.statuses();
+        let mut statuses = self.running[server].as_ref().ok_or("it is down")?.statuses();
         statuses.borrow_and_update();
-        let changed = tokio::time::timeout(WAIT, statuses.changed()).await;
-        changed.map_err(|_| format!("{} publishes no status", address(server)))??;
+        timeout(WAIT, statuses.changed()).await.context(format!("no status of {}", address(server)))??;
         Ok(statuses.borrow().clone())
     }
 
@@ -174,20 +148,13 @@ impl Servers {
     ) -> Result<Status> {
         let running = self.running[server].as_ref().ok_or("it is down")?;
         let mut statuses = running.statuses();
-        tokio::select! {
+        let problem = tokio::select! {
             biased;
-            found = tokio::time::timeout(WAIT, statuses.wait_for(holds)) => match found {
-                Ok(Ok(status)) => return Ok(status.clone()),
-                Ok(Err(_)) => {}
-                Err(_) => {
-                    let status = running.status();
-                    return Err(format!("{}: {what} after {WAIT:?}: {status:?}", address(server)).into());
-                }
-            },
-            _ = running.failed() => {}
-        }
-        let reason = self.failure(server).await.unwrap_or_default();
-        Err(format!("{}: {what}: it has stopped: {reason}", address(server)).into())
+            Ok(status) = statuses.wait_for(holds) => return Ok(status.clone()),
+            reason = running.failed() => format!("it has stopped: {reason}"),
+            () = tokio::time::sleep(WAIT) => format!("after {WAIT:?}: {:?}", running.status()),
+        };
+        bail!("{}: {what}: {problem}", address(server))
     }
 
     /// Waits for a leader.
@@ -197,29 +164,20 @@ impl Servers {
 
     /// Returns the leader of the latest term.
     pub(super) fn leads(&self) -> Option<usize> {
-        let statuses: Vec<(usize, Status)> =
-            (0..SERVERS).filter(|server| self.is_up(*server)).map(|s| (s, self.status(s))).collect();
-        let latest = statuses.iter().map(|(_, status)| status.term).max()?;
-        let leader = |(_, status): &&(usize, Status)| status.role == "leader" && status.term == latest;
-        statuses.iter().find(leader).map(|(server, _)| *server)
+        let statuses: Vec<Status> = (0..SERVERS).map(|server| self.status(server)).collect();
+        let latest = statuses.iter().map(|status| status.term).max()?;
+        statuses.iter().position(|status| status.role == "leader" && status.term == latest)
     }
 }
 
 /// Opens a directory. Waits while a stopping server still uses it.
-async fn open(directory: &Path) -> Result<FileStorage, StorageError> {
+async fn open(directory: PathBuf) -> Result<FolderDisk> {
     let begin = Instant::now();
     loop {
-        match try_open(directory.to_owned()).await {
+        let directory = directory.clone();
+        match tokio::task::spawn_blocking(|| FolderDisk::open(directory)).await? {
             Err(StorageError::InUse(_)) if begin.elapsed() < WAIT => tokio::time::sleep(POLL).await,
-            opened => return opened,
+            opened => return Ok(opened?),
         }
     }
-}
-
-async fn try_open(directory: PathBuf) -> Result<FileStorage, StorageError> {
-    let opening = tokio::task::spawn_blocking(move || {
-        let disk = FolderDisk::open(Path::new(&directory))?;
-        FileStorage::open(Box::new(disk), FileOptions { segment_bytes: SEGMENT_BYTES })
-    });
-    opening.await.unwrap_or_else(|error| Err(StorageError::Unusable(error.to_string())))
 }

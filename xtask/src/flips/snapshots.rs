@@ -9,18 +9,12 @@ use super::layout::{HEADER, Image, header, u32_at, u64_at};
 #[derive(Clone, Debug)]
 pub(super) struct SnapshotFile {
     pub(super) name: String,
-    pub(super) index: u64,
-    term: u64,
+    /// Index and term of its last entry.
+    pub(super) id: (u64, u64),
     pub(super) length: usize,
     /// Length of its data.
     pub(super) size: usize,
     pub(super) whole: bool,
-}
-
-impl SnapshotFile {
-    pub(super) fn id(&self) -> (u64, u64) {
-        (self.index, self.term)
-    }
 }
 
 /// Returns all snapshots in ascending order.
@@ -34,19 +28,11 @@ pub(super) fn read(image: &Image) -> Result<Vec<SnapshotFile>, String> {
         let numbers = numbers.and_then(|rest| rest.split_once('-'));
         let hex = |text| u64::from_str_radix(text, 16).ok();
         let id = numbers.and_then(|(index, term)| Some((hex(index)?, hex(term)?)));
-        let (index, term) = id.ok_or(format!("{name} is no name of a snapshot"))?;
-        let size = whole(bytes, (index, term));
-        let (length, whole) = (bytes.len(), size.is_some());
-        snapshots.push(SnapshotFile {
-            name: name.clone(),
-            index,
-            term,
-            length,
-            size: size.unwrap_or(0),
-            whole,
-        });
+        let id = id.ok_or(format!("{name} is no name of a snapshot"))?;
+        let (size, whole) = whole(bytes, id).map_or((0, false), |size| (size, true));
+        snapshots.push(SnapshotFile { name: name.clone(), id, length: bytes.len(), size, whole });
     }
-    snapshots.sort_by_key(SnapshotFile::id);
+    snapshots.sort_by_key(|snapshot| snapshot.id);
     Ok(snapshots)
 }
 

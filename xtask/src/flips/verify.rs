@@ -3,54 +3,29 @@
 
 use std::path::{Path, PathBuf};
 
-use atomix_storage_file::inspect::{Inspection, Report, Verdict};
+use atomix_storage_file::inspect::{Inspection, Report};
 
 use super::layout::{Image, Layout};
-use crate::task::{Problem, Result};
+use crate::task::Result;
 
 /// Checks a directory in which a bit of a file was flipped, or no bit.
 pub(super) async fn look(directory: &Path, layout: &Layout, flipped: Option<&str>) -> Result<()> {
-    let report = inspect(directory.to_owned()).await?;
+    let findings = inspect(directory.to_owned()).await?.findings;
     let before = layout.known_damage.iter().chain(&layout.quiet_damage);
-    let mut wanted: Vec<&str> = before.map(String::as_str).collect();
-    wanted.extend(flipped);
-    let named = |file: &str| report.findings.iter().any(|finding| finding.file.as_deref() == Some(file));
-    if let Some(file) = wanted.iter().find(|file| !named(file)) {
-        return Err(format!("{file} is damaged, and the findings are {:?}", in_words(&report)).into());
-    }
-    if wanted.is_empty() && !report.findings.is_empty() {
-        return Err(format!("no file is damaged, and the findings are {:?}", in_words(&report)).into());
-    }
+    let wanted: Vec<&str> = before.map(String::as_str).chain(flipped).collect();
+    let named = |file: &&str| findings.iter().any(|finding| finding.file.as_deref() == Some(file));
+    let right = wanted.iter().all(named) && wanted.is_empty() == findings.is_empty();
+    ensure!(right, "the damaged files are {wanted:?}, and the findings are {findings:?}");
     Ok(())
 }
 
-/// Checks a directory of which both manifests are damaged.
-pub(super) async fn look_at_lost(directory: &Path) -> Result<()> {
-    let report = inspect(directory.to_owned()).await?;
-    if report.verdict == Verdict::Lost {
-        Ok(())
-    } else {
-        Err(format!("the findings are {:?}", in_words(&report)).into())
-    }
-}
-
-fn in_words(report: &Report) -> Vec<String> {
-    report.findings.iter().map(ToString::to_string).collect()
-}
-
 /// Inspects a directory, and checks that this leaves it as it is.
-async fn inspect(directory: PathBuf) -> Result<Report> {
+pub(super) async fn inspect(directory: PathBuf) -> Result<Report> {
     let inspecting = tokio::task::spawn_blocking(move || {
         let before = Image::of(&directory)?;
-        let inspection = Inspection::of_directory(&directory);
-        let report = inspection.and_then(|mut inspection| inspection.report());
-        let report = report?;
-        let after = Image::of(&directory)?;
-        if before.files == after.files {
-            Ok::<_, Problem>(report)
-        } else {
-            Err("the inspection has changed the directory".into())
-        }
+        let report = Inspection::of_directory(&directory)?.report()?;
+        ensure!(before.files == Image::of(&directory)?.files, "the inspection has changed the directory");
+        Ok(report)
     });
     inspecting.await?
 }

@@ -1,86 +1,62 @@
 //! Checks the dependencies between the crates, and on outside crates.
 
-use super::{Ours, Outside, row_of};
+use super::{Ours, Outside, row_of, short};
+use crate::command::words;
 use crate::metadata::{Dependency, Metadata, Package};
+use crate::task::Result;
 
-#[derive(Debug, Default)]
-pub(crate) struct Edges {
-    pub(crate) crates: usize,
-    pub(crate) edges: usize,
-    pub(crate) violations: Vec<String>,
+/// Returns the number of dependencies between the crates.
+pub(super) fn count(metadata: &Metadata) -> usize {
+    metadata.ours().flat_map(Package::shipped).filter(|used| is_ours(metadata, &used.name)).count()
 }
 
-/// Compares the metadata with the table.
-pub(crate) fn check(metadata: &Metadata) -> Edges {
-    let mut found = Edges::default();
-    let ours: Vec<&str> = metadata.ours().map(|package| package.name.as_str()).collect();
-    for package in metadata.ours() {
-        found.crates += 1;
-        for dependency in package.dependencies.iter().filter(|dependency| dependency.ships()) {
-            if ours.contains(&dependency.name.as_str()) {
-                found.edges += 1;
-            }
-        }
-        found.violations.extend(check_package(metadata, package, &ours));
-    }
-    found.violations.extend(check_binaries(metadata));
-    found
-}
-
-fn check_package(metadata: &Metadata, package: &Package, ours: &[&str]) -> Vec<String> {
-    // End-to-end tests and examples may use everything, as users do.
-    if package.folder().starts_with(metadata.workspace_root.join("tests")) {
-        return Vec::new();
-    }
-    let Some(row) = row_of(&package.name) else {
-        return vec![format!("{} is not in the crate table (xtask/src/layers.rs)", package.name)];
-    };
+/// Compares the metadata with the table, and returns the violations.
+pub(super) fn check(metadata: &Metadata) -> Vec<String> {
     let mut violations = Vec::new();
-    for dependency in package.dependencies.iter().filter(|dependency| dependency.ships()) {
-        let name = dependency.name.as_str();
-        if ours.contains(&name) || row_of(name).is_some() {
-            let allowed = match row.may_use {
-                Ours::Only(names) => names.contains(&name),
-                Ours::AllBut(names) => !names.contains(&name) && name != package.name,
-            };
-            if !allowed {
-                violations.push(format!("{} -> {name}: not an edge of the crate table", package.name));
+    let is_in =
+        |package: &Package, folder| package.folder().starts_with(metadata.workspace_root.join(folder));
+    // End-to-end tests and examples may use everything, as users do.
+    for package in metadata.ours().filter(|package| !is_in(package, "tests")) {
+        let name = &package.name;
+        let Some(row) = row_of(name) else {
+            violations.push(format!("{name} is not in the crate table (xtask/src/layers.rs)"));
+            continue;
+        };
+        let problems = package.shipped().filter_map(|used| check_edge(metadata, row, used).err());
+        violations.extend(problems.map(|problem| format!("{name} -> {problem}")));
+        // With one binary in `crates/`, `cargo run` works without arguments.
+        for binary in package.binaries() {
+            if is_in(package, "crates") && (name != "atomix-cli" || binary != "atomix") {
+                violations.push(format!("{name} has the binary `{binary}`: the only one is `atomix`"));
             }
-        } else {
-            violations.extend(check_outside(package, dependency, row.outside));
         }
     }
     violations
 }
 
-fn check_outside(package: &Package, dependency: &Dependency, allowed: Outside) -> Option<String> {
-    let name = dependency.name.as_str();
-    let (Outside::Only(list) | Outside::AnyFeatures(list)) = allowed else { return None };
-    if !list.contains(&name) {
-        return Some(format!("{} -> {name}: not in its list of outside crates", package.name));
-    }
-    if matches!(allowed, Outside::Only(_)) && name == "tokio" {
-        let excess = dependency.features.iter().find(|feature| *feature != "sync");
-        if let Some(feature) = excess {
-            return Some(format!("{} -> tokio with feature `{feature}`: at most `sync`", package.name));
-        }
-        if dependency.uses_default_features {
-            return Some(format!("{} -> tokio with default features: at most `sync`", package.name));
-        }
-    }
-    None
+fn is_ours(metadata: &Metadata, name: &str) -> bool {
+    metadata.ours().any(|package| package.name == name)
+        || (name.starts_with("atomix") && row_of(name).is_some())
 }
 
-/// Checks that `crates/` has one binary, so that `cargo run` works without arguments.
-fn check_binaries(metadata: &Metadata) -> Vec<String> {
-    let crates = metadata.workspace_root.join("crates");
-    metadata
-        .ours()
-        .filter(|package| package.folder().starts_with(&crates))
-        .flat_map(|package| package.binaries().map(move |binary| (package.name.as_str(), binary)))
-        .filter(|found| *found != ("atomix-cli", "atomix"))
-        .map(|(package, binary)| format!("{package} has the binary `{binary}`: the only one is `atomix`"))
-        .collect()
+fn check_edge(metadata: &Metadata, (ours, outside): (Ours, Outside), used: &Dependency) -> Result<()> {
+    let name = used.name.as_str();
+    if is_ours(metadata, name) {
+        let allowed = match ours {
+            Ours::Only(names) => words(names).contains(&short(name)),
+            Ours::AllBut(names) => !words(names).contains(&short(name)),
+        };
+        ensure!(allowed, "{name}: not an edge of the crate table");
+    } else if let Outside::Small(names) | Outside::Full(names) = outside {
+        ensure!(words(names).contains(&name), "{name}: not in its list of outside crates");
+    }
+    if matches!(outside, Outside::Small(_)) && name == "tokio" {
+        for feature in &used.features {
+            ensure!(feature == "sync", "tokio with feature `{feature}`: at most `sync`");
+        }
+        ensure!(!used.uses_default_features, "tokio with default features: at most `sync`");
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -121,7 +97,7 @@ mod tests {
 
     #[track_caller]
     fn check_one(package: &str, dependency: Edge<'_>, expected: Option<&str>) {
-        let found = check(&metadata(&[(package, &[dependency])])).violations;
+        let found = check(&metadata(&[(package, &[dependency])]));
         match expected {
             None => assert_eq!(found, Vec::<String>::new()),
             Some(words) => {
@@ -177,6 +153,6 @@ mod tests {
         let mut metadata = metadata(&[("atomix-server", &[])]);
         metadata.packages[0].targets =
             vec![crate::metadata::Target { name: "atomixd".into(), kind: vec!["bin".into()] }];
-        assert_eq!(check(&metadata).violations.len(), 1);
+        assert_eq!(check(&metadata).len(), 1);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use super::{Purity, row_of};
+use super::{DECIDERS, WITHOUT_STD, short};
 use crate::copy;
 use crate::metadata::{Metadata, Package};
 use crate::task::Result;
@@ -20,8 +20,9 @@ const RAFT_FILE_LINES: usize = 350;
 #[derive(Debug, Default)]
 pub(crate) struct Source {
     pub(crate) files: usize,
-    pub(crate) longest_in_raft: Option<(String, usize)>,
-    pub(crate) longest: Option<(String, usize)>,
+    /// Lines and path of the longest files.
+    pub(crate) longest_in_raft: (usize, String),
+    pub(crate) longest: (usize, String),
     pub(crate) violations: Vec<String>,
 }
 
@@ -38,13 +39,11 @@ fn check_package(metadata: &Metadata, package: &Package, found: &mut Source) -> 
     if !inherits_lints(&fs::read_to_string(&package.manifest_path)?) {
         found.violations.push(format!("{} does not inherit the workspace's lints", package.name));
     }
-    let purity = row_of(&package.name).map_or(Purity::Driver, |row| row.purity);
     let root = fs::read_to_string(package.folder().join("src/lib.rs")).unwrap_or_default();
-    if purity == Purity::NoStd && !has_line(&root, NO_STD) {
-        found.violations.push(format!("{} lacks {NO_STD} in its root", package.name));
-    }
-    if purity != Purity::Driver && !has_line(&root, BAN_LIST) {
-        found.violations.push(format!("{} lacks {BAN_LIST} in its root", package.name));
+    for (crates, line) in [(&WITHOUT_STD[..], NO_STD), (&DECIDERS, BAN_LIST)] {
+        if crates.contains(&short(&package.name)) && !has_line(&root, line) {
+            found.violations.push(format!("{} lacks {line} in its root", package.name));
+        }
     }
     let mut files = BTreeMap::new();
     if package.folder().join("src").is_dir() {
@@ -56,11 +55,9 @@ fn check_package(metadata: &Metadata, package: &Package, found: &mut Source) -> 
         let name = path.strip_prefix(&metadata.workspace_root).unwrap_or(&path).display().to_string();
         found.files += 1;
         if decides(package, &path) && !has_line(&root, BAN_LIST) && !has_line(&text, BAN_LIST) {
-            found
-                .violations
-                .push(format!("{name} or its root lacks {BAN_LIST}, which files that decide need"));
+            found.violations.push(format!("{name} decides, so it or its root needs {BAN_LIST}"));
         }
-        if !is_test_file(&path) {
+        if !path.iter().any(|part| part == "tests" || part == "tests.rs") {
             check_length(package, name, lines_without_tests(&text), found);
         }
     }
@@ -74,8 +71,8 @@ fn check_length(package: &Package, name: String, lines: usize, found: &mut Sourc
     if lines > most {
         found.violations.push(format!("{name} has {lines} lines without its tests; at most {most}"));
     }
-    if longest.as_ref().is_none_or(|(_, other)| lines > *other) {
-        *longest = Some((name, lines));
+    if lines > longest.0 {
+        *longest = (lines, name);
     }
 }
 
@@ -93,22 +90,13 @@ fn lines_without_tests(text: &str) -> usize {
     text.lines().take_while(|line| line.trim() != "#[cfg(test)]").count()
 }
 
-fn is_test_file(path: &Path) -> bool {
-    path.components().any(|part| matches!(part.as_os_str().to_str(), Some("tests" | "tests.rs")))
-}
-
 fn has_line(text: &str, wanted: &str) -> bool {
     text.lines().any(|line| line.trim() == wanted)
 }
 
 fn inherits_lints(manifest: &str) -> bool {
-    manifest
-        .lines()
-        .map(str::trim)
-        .skip_while(|line| *line != "[lints]")
-        .skip(1)
-        .take_while(|line| !line.starts_with('['))
-        .any(|line| line.replace(' ', "") == "workspace=true")
+    let table = manifest.lines().map(str::trim).skip_while(|line| *line != "[lints]").skip(1);
+    table.take_while(|line| !line.starts_with('[')).any(|line| line.replace(' ', "") == "workspace=true")
 }
 
 #[cfg(test)]

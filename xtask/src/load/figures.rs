@@ -54,6 +54,11 @@ impl Figures {
         self.count() as f64 / self.time.as_secs_f64()
     }
 
+    /// Describes the median and the 99th percentile of the latency.
+    pub(crate) fn latencies(&self) -> String {
+        format!("p50 {:.2} ms, p99 {:.2} ms", self.milliseconds(0.5), self.milliseconds(0.99))
+    }
+
     /// A quantile of the latency.
     pub(crate) fn milliseconds(&self, quantile: f64) -> f64 {
         self.latency.value_at_quantile(quantile) as f64 / 1e3

@@ -75,27 +75,21 @@ impl Record {
         self.keys.entry(key.into()).or_default().sent = number;
     }
 
-    /// Records the answer to a write.
-    pub(super) fn answered<T>(
-        &mut self,
-        key: &str,
-        number: u64,
-        begin: Instant,
-        answer: &Result<T, MapError>,
-    ) {
+    /// Records the answer to a write: an acknowledgement, or an error.
+    pub(super) fn answered(&mut self, key: &str, number: u64, begin: Instant, error: Option<&MapError>) {
         let Some(written) = self.keys.get_mut(key) else { return };
-        match answer {
-            Ok(_) => {
+        match error {
+            None => {
                 written.acknowledged = number;
                 self.counts.acknowledged += 1;
                 self.figures.add(begin);
             }
-            Err(error) if error.is_not_done() => {
+            Some(error) if error.is_not_done() => {
                 written.refused.insert(number);
                 self.counts.refused += 1;
                 self.counts.full += u64::from(lacks_room(error));
             }
-            Err(_) => self.counts.unknown += 1,
+            Some(_) => self.counts.unknown += 1,
         }
     }
 
@@ -115,17 +109,11 @@ impl Record {
     /// If no write wrote it, or the cluster had answered that the write was not done.
     pub(crate) fn number(&self, key: &str, bytes: &[u8]) -> Result<u64, String> {
         let number = bytes.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-        match self.keys.get(key) {
-            Some(written) if written.refused.contains(&number) => {
-                Err(format!("SERVED: {key} has write {number}, which was answered as not done"))
-            }
-            Some(written)
-                if (1..=written.sent).contains(&number) && *bytes == value(key, number, &self.bytes) =>
-            {
-                Ok(number)
-            }
-            _ => Err(format!("SERVED: {key} has {} bytes that were never written", bytes.len())),
-        }
+        let Some(Written { sent, refused, .. }) = self.keys.get(key) else { bail!("SERVED: unknown {key}") };
+        ensure!(!refused.contains(&number), "SERVED: {key} has write {number}, answered as not done");
+        let written = (1..=*sent).contains(&number) && *bytes == value(key, number, &self.bytes);
+        ensure!(written, "SERVED: {key} has {} bytes that were never written", bytes.len());
+        Ok(number)
     }
 
     /// Checks entries that were read after `before` was taken: none is invented, and no acknowledged write is missing.
@@ -137,18 +125,14 @@ impl Record {
                 Err(problem) => wrong.push(problem),
             }
         }
-        for (key, acknowledged) in before {
+        for (key, last) in before {
             let number = there.get(key).copied().unwrap_or(0);
-            if number < *acknowledged {
-                wrong.push(format!(
-                    "LOST: {key} has write {number}, and write {acknowledged} was acknowledged"
-                ));
+            if number < *last {
+                wrong.push(format!("LOST: {key} has write {number}, and write {last} was acknowledged"));
             }
         }
-        match wrong.len() {
-            0 => Ok(()),
-            count => Err(format!("{count} wrong entries: {}", wrong.join("; ")).into()),
-        }
+        ensure!(wrong.is_empty(), "{} wrong entries: {}", wrong.len(), wrong.join("; "));
+        Ok(())
     }
 }
 

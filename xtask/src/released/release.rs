@@ -2,12 +2,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
-use crate::command::cargo;
+use crate::command::{cargo, pass, words};
 use crate::metadata::Metadata;
-use crate::task::Result;
+use crate::task::{Context as _, Result};
 
 /// Longest wait for a server or a program.
 pub(super) const WAIT: Duration = Duration::from_secs(120);
@@ -17,6 +16,7 @@ pub(super) const WAIT: Duration = Duration::from_secs(120);
 pub(super) struct Release {
     /// Name of its folder: its abbreviated commit.
     pub(super) name: String,
+    pub(super) commit: String,
     pub(super) folder: PathBuf,
     /// Where its sources and binaries are built.
     pub(super) target: PathBuf,
@@ -31,32 +31,26 @@ impl Release {
             let folder = entry?.path();
             if folder.is_dir() {
                 let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
-                releases.push(Release { target: target.join(&name), name, folder });
+                let commit = fs::read_to_string(folder.join("commit")).context(&name)?.trim().into();
+                releases.push(Release { target: target.join(&name), name, commit, folder });
             }
         }
         releases.sort_by(|a, b| a.name.cmp(&b.name));
-        if releases.is_empty() {
-            Err(format!("nothing in {}", folder.display()).into())
-        } else {
-            Ok(releases)
-        }
+        ensure!(!releases.is_empty(), "nothing in {}", folder.display());
+        Ok(releases)
     }
 
-    /// Returns a call of cargo in a copy of sources. Its binaries lie in a folder of their own. It shares the compiled dependencies of this
+    /// Runs cargo in a copy of sources. Its binaries lie in a folder of their own. It shares the compiled dependencies of this
     /// tree, as far as versions and features are equal.
-    pub(super) fn cargo(&self, sources: &Path, arguments: &[&str]) -> Result<Command> {
-        let mut command = cargo(arguments);
-        command
-            .current_dir(sources)
-            .env("CARGO_BUILD_BUILD_DIR", Metadata::load()?.target_directory)
-            .env("CARGO_TARGET_DIR", &self.target);
-        Ok(command)
+    pub(super) fn cargo(&self, sources: &Path, arguments: &str) -> Result<()> {
+        let shared = Metadata::load()?.target_directory;
+        let folders = [("CARGO_BUILD_BUILD_DIR", &shared), ("CARGO_TARGET_DIR", &self.target)];
+        pass(cargo(&words(arguments)).current_dir(sources).envs(folders))
     }
 
     /// Text of one of its files.
     pub(super) fn text(&self, file: &str) -> Result<String> {
-        let path = self.folder.join(file);
-        Ok(fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?)
+        fs::read_to_string(self.folder.join(file)).context(file)
     }
 }
 

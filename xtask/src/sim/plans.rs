@@ -2,12 +2,12 @@
 
 use std::fs;
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use atomix_testkit::sim::{self, Plan, Report, Verbosity, Violation};
 
-use crate::task::{End, Result};
+use crate::task::{Context as _, End, Result};
 
 /// Folder of plans that have failed once. Tests run all of them.
 const REGRESSIONS: &str = "crates/testkit/regressions";
@@ -16,34 +16,24 @@ const RUNS: u64 = 400;
 const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Reads a plan from a file.
-pub(super) fn read(path: &Path) -> Result<Plan, String> {
-    let place = path.display();
-    let text = fs::read_to_string(path).map_err(|error| format!("{place}: {error}"))?;
-    text.parse().map_err(|problem| format!("{place}: {problem}"))
+pub(super) fn read(path: &Path) -> Result<Plan> {
+    fs::read_to_string(path).context(path.display())?.parse().context(path.display())
 }
 
-/// Prints the trace of a run and its end. Returns whether it had no violation. `replay` is the command that repeats the run.
-pub(super) fn print(report: &Report, replay: Option<&str>) -> bool {
-    let mut out = std::io::stdout().lock();
-    for line in &report.trace {
-        // An error means that the reader has closed its end of the pipe.
-        if writeln!(out, "{line}").is_err() {
-            return false;
-        }
+/// Prints the trace of a run and its end. Returns whether it had no violation. `plan` is the file from which the run came.
+pub(super) fn print(report: Report, plan: Option<&Path>) -> bool {
+    // An error means that the reader has closed its end of the pipe.
+    if report.trace.iter().any(|line| writeln!(std::io::stdout(), "{line}").is_err()) {
+        return false;
     }
-    println!(
-        "{} events, {:.3} s simulated, {} faults, hash {:016x}",
-        report.events,
-        report.elapsed.as_secs_f64(),
-        report.plan.faults(),
-        report.hash
-    );
-    let Some(mut violation) = report.violation.clone() else {
+    let (seconds, faults, hash) = (report.elapsed.as_secs_f64(), report.plan.faults(), report.hash);
+    println!("{} events, {seconds:.3} s simulated, {faults} faults, hash {hash:016x}", report.events);
+    let Some(mut violation) = report.violation else {
         println!("0 violations");
         return true;
     };
-    if let Some(replay) = replay {
-        violation.replay = replay.to_owned();
+    if let Some(plan) = plan {
+        violation.replay = format!("cargo xtask sim --plan {} --trace", plan.display());
     }
     println!("{violation}");
     false
@@ -56,47 +46,31 @@ pub(super) fn shrink(report: &Report, mutant: Option<&str>, to_stdout: bool) -> 
         return Ok(End::Passed);
     };
     println!("{first}");
-    let begin = Instant::now();
-    let mut runs = 0;
+    let (begin, mut runs) = (Instant::now(), 0);
+    let fails = |plan: &Plan| {
+        sim::run_plan(plan, Verbosity::Silent).violation.filter(|found| found.name == first.name)
+    };
     let smallest = sim::shrink(&report.plan, |plan| {
         if runs >= RUNS || begin.elapsed() >= PATIENCE {
             return None;
         }
         runs += 1;
-        let found = sim::run_plan(plan, Verbosity::Silent).violation;
-        Some(found.is_some_and(|found| found.name == first.name))
+        Some(fails(plan).is_some())
     });
-    let again = sim::run_plan(&smallest, Verbosity::Silent).violation;
     // The simulator has an error if the plan that it has recorded does not repeat the run.
-    let violation = again.filter(|again| again.name == first.name);
-    let violation =
-        violation.ok_or(format!("the recorded plan does not repeat the violation of {}", first.name))?;
-    println!(
-        "{} of {} faults are left, after {runs} runs in {:.1} s",
-        smallest.faults(),
-        report.plan.faults(),
-        begin.elapsed().as_secs_f64()
-    );
-    let text = text(&violation, &smallest, mutant);
+    let violation = fails(&smallest).ok_or("the recorded plan does not repeat the violation")?;
+    let (left, all, seconds) = (smallest.faults(), report.plan.faults(), begin.elapsed().as_secs_f64());
+    println!("{left} of {all} faults are left, after {runs} runs in {seconds:.1} s");
+    let Violation { name, detail, at, profile, seed, .. } = violation;
+    let planted = |before: &str| mutant.map_or(String::new(), |mutant| format!("{before}{mutant}"));
+    let text =
+        format!("# {name} at {:.6} s{}: {detail}\n{smallest}", at.as_secs_f64(), planted(" with mutant "));
     if to_stdout {
         print!("{text}");
         return Ok(End::Failed);
     }
-    let path = path(&violation, mutant);
-    fs::write(&path, text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
-    let with = mutant.map_or(String::new(), |mutant| format!(" --mutant {mutant}"));
-    println!("replay: cargo xtask sim --plan {} --trace{with}", path.display());
+    let path = format!("{REGRESSIONS}/{name}-{}-{seed}{}.txt", profile.as_str(), planted("-"));
+    fs::write(&path, text).context(format!("cannot write {path}"))?;
+    println!("replay: cargo xtask sim --plan {path} --trace{}", planted(" --mutant "));
     Ok(End::Failed)
-}
-
-fn path(violation: &Violation, mutant: Option<&str>) -> PathBuf {
-    let planted = mutant.map_or(String::new(), |mutant| format!("-{mutant}"));
-    let Violation { name, profile, seed, .. } = violation;
-    Path::new(REGRESSIONS).join(format!("{name}-{}-{seed}{planted}.txt", profile.as_str()))
-}
-
-fn text(violation: &Violation, plan: &Plan, mutant: Option<&str>) -> String {
-    let Violation { name, detail, at, .. } = violation;
-    let planted = mutant.map_or(String::new(), |mutant| format!(" with mutant {mutant}"));
-    format!("# {name} at {:.6} s{planted}: {detail}\n{plan}", at.as_secs_f64())
 }

@@ -18,19 +18,13 @@ pub(super) struct Bug {
 
 /// Reads the rows of the page's tables: bug, what broke, caught by.
 pub(super) fn parse(page: &str) -> Vec<Bug> {
-    let rows =
-        page.lines().filter_map(|line| line.strip_prefix("| ")).skip_while(|row| row.starts_with("bug"));
-    let cells = rows.filter_map(|row| {
-        let cells: Vec<&str> = row.trim_end_matches(" |").split(" | ").collect();
-        (cells.len() == 3 && cells[0] != "bug").then_some(cells)
+    let bugs = page.lines().filter_map(|line| {
+        let cells: Vec<&str> = line.strip_prefix("| ")?.trim_end_matches(" |").split(" | ").collect();
+        let [name, _, caught] = cells[..] else { return None };
+        let caught_by = caught.split('`').skip(1).step_by(2).map(Into::into).collect();
+        (name != "bug").then(|| Bug { name: name.into(), not_yet: caught.contains(NOT_YET), caught_by })
     });
-    cells
-        .map(|cells| Bug {
-            name: cells[0].into(),
-            not_yet: cells[2].contains(NOT_YET),
-            caught_by: cells[2].split('`').skip(1).step_by(2).map(Into::into).collect(),
-        })
-        .collect()
+    bugs.collect()
 }
 
 impl Bug {
@@ -54,9 +48,8 @@ pub(super) fn check(bugs: &[Bug], tree: &Tree, documented: &[String], problems: 
             }
         }
     }
-    let named = |test: &str| {
-        bugs.iter().flat_map(|bug| &bug.caught_by).any(|name| name.rsplit("::").next() == Some(test))
-    };
+    let names = bugs.iter().flat_map(|bug| &bug.caught_by);
+    let named = |test: &str| names.clone().any(|name| name.rsplit("::").next() == Some(test));
     for test in tree.tests_below(TESTS).into_iter().filter(|test| !named(test)) {
         problems.push(format!("{PAGE}: {TESTS} has {test}, and no bug is caught by it"));
     }

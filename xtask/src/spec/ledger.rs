@@ -23,12 +23,10 @@ pub(super) struct Row {
 
 /// The references of one kind.
 #[derive(Debug, Default)]
-pub(super) enum Cell {
-    #[default]
-    Empty,
-    References(Vec<String>),
-    /// The reason why there is no reference.
-    Exception(String),
+pub(super) struct Cell {
+    pub(super) references: Vec<String>,
+    /// For an exception, the lines of the reason why there is no reference.
+    pub(super) reason: Vec<String>,
 }
 
 impl Row {
@@ -38,45 +36,35 @@ impl Row {
 }
 
 impl Cell {
-    pub(super) fn references(&self) -> impl Iterator<Item = &str> {
-        let references = if let Cell::References(references) = self { references.as_slice() } else { &[] };
-        references.iter().map(String::as_str)
+    pub(super) fn is_empty(&self) -> bool {
+        self.references.is_empty() && self.reason.is_empty()
     }
 
     pub(super) fn in_full(&self, between: &str) -> String {
-        match self {
-            Cell::Empty => "MISSING".into(),
-            Cell::References(references) => references.join(between),
-            Cell::Exception(reason) => format!("- {reason}"),
+        match (&self.references[..], &self.reason[..]) {
+            ([], []) => "MISSING".into(),
+            ([], reason) => format!("- {}", reason.join(" ")),
+            (references, _) => references.join(between),
         }
     }
 
     /// Describes the first reference and the number of further ones.
     pub(super) fn in_short(&self, width: usize) -> String {
-        let first = match self {
-            Cell::References(references) if references.len() > 1 => {
-                format!("{} +{}", references[0], references.len() - 1)
-            }
-            other => other.in_full(" "),
+        let first = match &self.references[..] {
+            [first, more @ ..] if !more.is_empty() => format!("{first} +{}", more.len()),
+            _ => self.in_full(" "),
         };
         let too_long = first.chars().count() > width;
         if too_long { first.chars().take(width - 1).chain(['…']).collect() } else { first }
     }
 
     fn add(&mut self, text: &str) -> Result<(), String> {
-        let reason = text.strip_prefix('-').map(str::trim);
-        match (reason, &mut *self) {
-            (Some(""), _) => return Err("an exception needs a reason".into()),
-            (Some(reason), Cell::Empty) => *self = Cell::Exception(reason.into()),
-            (Some(more), Cell::Exception(reason)) => *reason = format!("{reason} {more}"),
-            (None, Cell::Empty) => {
-                *self = Cell::References(text.split_whitespace().map(Into::into).collect())
-            }
-            (None, Cell::References(references)) => {
-                references.extend(text.split_whitespace().map(String::from));
-            }
-            _ => return Err(format!("`{text}`: a cell has references or an exception")),
+        match text.strip_prefix('-').map(str::trim) {
+            Some("") => bail!("an exception needs a reason"),
+            Some(reason) => self.reason.push(reason.into()),
+            None => self.references.extend(text.split_whitespace().map(String::from)),
         }
+        ensure!(self.references.is_empty() || self.reason.is_empty(), "`{text}`: references and a reason");
         Ok(())
     }
 }
@@ -87,9 +75,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Row>, String> {
     for line in text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
         if !line.starts_with(' ') {
             let row = head(line);
-            if rows.iter().any(|other| other.name == row.name) {
-                return Err(format!("{} stands twice", row.name));
-            }
+            ensure!(rows.iter().all(|other| other.name != row.name), "{} stands twice", row.name);
             rows.push(row);
             continue;
         }
@@ -132,8 +118,8 @@ mod tests {
         let rows = parse("# a comment\n\nR1 It leads.\n  code: a::b c::d\n  code: e::f\n  mutant: - none\n")
             .unwrap();
         assert_eq!((rows.len(), rows[0].name.as_str(), rows[0].words.as_str()), (1, "R1", "It leads."));
-        assert_eq!(rows[0].code.references().collect::<Vec<_>>(), ["a::b", "c::d", "e::f"]);
-        assert!(matches!(rows[0].test, Cell::Empty));
+        assert_eq!(rows[0].code.references, ["a::b", "c::d", "e::f"]);
+        assert!(rows[0].test.is_empty());
         assert_eq!(rows[0].mutant.in_full(" "), "- none");
     }
 

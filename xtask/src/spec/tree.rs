@@ -66,10 +66,8 @@ impl Tree {
         let (path, item) = reference.split_once("::").unwrap_or((reference, ""));
         let path = format!("crates/{path}");
         let text = self.text(&path)?;
-        if item.is_empty() || text.lines().any(|line| is_item(line.trim(), item)) {
-            return Ok(());
-        }
-        Err(format!("{path} has no item `{item}`"))
+        let found = item.is_empty() || text.lines().any(|line| is_item(line.trim(), item));
+        if found { Ok(()) } else { Err(format!("{path} has no item `{item}`")) }
     }
 }
 
@@ -90,16 +88,11 @@ fn tests_of(text: &str) -> impl Iterator<Item = &str> {
 fn is_item(line: &str, name: &str) -> bool {
     // The macros of `ids.rs` declare a type as `GroupId(u32)`.
     let is_number = line.strip_prefix(name).is_some_and(|rest| rest.starts_with("(u") && rest.ends_with(')'));
+    let keywords = ["async", "const", "enum", "fn", "mod", "static", "struct", "trait", "type", "unsafe"];
+    let words = line.split_whitespace().skip_while(|word| word.starts_with("pub"));
+    let (place, declared) = words.enumerate().find(|(_, word)| !keywords.contains(word)).unwrap_or_default();
     is_number
-        || ["fn ", "struct ", "enum ", "const ", "static ", "trait ", "type ", "mod "].iter().any(|kind| {
-            let Some((before, rest)) = line.split_once(kind) else { return false };
-            let ends = rest
-                .strip_prefix(name)
-                .is_some_and(|rest| !rest.starts_with(|c: char| c.is_alphanumeric() || c == '_'));
-            ends && before
-                .split_whitespace()
-                .all(|word| word.starts_with("pub") || ["const", "async", "unsafe"].contains(&word))
-        })
+        || (place > 0 && declared.split(|c: char| !c.is_alphanumeric() && c != '_').next() == Some(name))
 }
 
 #[cfg(test)]

@@ -5,19 +5,18 @@
 //! at the server itself after its next start.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use atomix::Status;
-use atomix_cli::cluster::Cluster;
+use atomix_cli::cluster::{Cluster, until};
 use atomix_cli::exit::Exit;
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
 
 use super::WRITERS;
-use crate::faults::{OFTEN, ON, Site, strace};
+use crate::faults::{ON, SEGMENT, Site, strace};
 use crate::load::{Load, WAIT};
-use crate::server::files;
-use crate::task::{End, Result};
+use crate::server::{files, segment_number};
+use crate::task::{Context as _, End, Result};
 
 /// The file whose call fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,33 +50,25 @@ const FAILED: &str = "failed";
 const DIRECTORY: &str = "the data directory";
 
 pub(super) async fn run(executable: &Path) -> Result<End> {
-    if let Some(why) = strace::why_not_attached() {
-        return Ok(End::Skipped(why));
-    }
     let begin = Instant::now();
-    let mut site = Site::prepare(executable, 3, &OFTEN, WRITERS)?;
+    let mut site = Site::prepare(executable, 3, SEGMENT, WRITERS)?;
     site.start(&[])?;
     let ended = rounds(&mut site).await;
     let acknowledged = site.load.acknowledged();
     site.stop(ended).await?;
-    println!(
-        "{} failed calls: each server named the file and stayed up, another led, the others went on; {acknowledged} acknowledged writes, 0 lost ({:.0} s)",
-        ROUNDS.len(),
-        begin.elapsed().as_secs_f64()
-    );
+    println!("{} failed calls: each server named the file and stayed up, the others went on", ROUNDS.len());
+    println!("  {acknowledged} acknowledged writes, 0 lost ({:.0?})", begin.elapsed());
     Ok(End::Passed)
 }
 
 async fn rounds(site: &mut Site) -> Result<()> {
     for (round, (call, of, leads)) in ROUNDS.into_iter().enumerate() {
         let leader = site.cluster.leader(WAIT).await?;
-        let victim = if leads { leader } else { (leader + 1) % site.cluster.size() };
-        let role = if leads { "leader" } else { "follower" };
+        let (victim, role) = if leads { (leader, "leader") } else { ((leader + 1) % 3, "follower") };
         let what = format!("{call} ({of:?}) of server {}, {role}", victim + 1);
         // A server makes many calls on its log, and few on other files.
         let nth = if of == Of::Log { 1 + 7 * round as u32 } else { 1 };
-        let failed = fail(site, victim, call, of, nth).await;
-        let (file, pause) = failed.map_err(|problem| format!("{what}: {problem}"))?;
+        let (file, pause) = fail(site, victim, call, of, nth).await.context(&what)?;
         println!("killpoints --eio: {what}: {file} is named; acknowledged again after {pause} ms");
     }
     Ok(())
@@ -92,24 +83,23 @@ async fn fail(site: &mut Site, victim: usize, call: &str, of: Of, nth: u32) -> R
     let led = cluster.status(victim).await.filter(|status| status.role == "leader");
     let directory = cluster.directory(victim);
     let trace = cluster.log(victim).with_extension("trace");
-    let mut strace = Command::new("strace")
-        .args(strace::failing(pid, call, &of.files(&directory)?, nth, &directory, &trace))
-        .kill_on_drop(true)
-        .spawn()?;
+    let arguments =
+        [strace::failing(pid, call, nth, &trace), strace::only(&directory, &of.files(&directory)?)];
+    let mut strace = Command::new("strace").args(arguments.concat()).kill_on_drop(true).spawn()?;
     let pause = watched(cluster, load, victim, &mut strace).await?;
     strace.kill().await?;
-    let trace = std::fs::read(&trace).map_err(|error| format!("strace has written no trace: {error}"))?;
-    let files = strace::injected(&String::from_utf8_lossy(&trace), &directory);
-    let files = files.ok_or("strace has let no call fail")?;
-    another_leads(cluster, victim, led).await?;
+    let files = strace::injected(&strace::written(&trace)?, &directory).ok_or("no call has failed")?;
+    // Another server must lead, in a later term if the victim led before.
+    let leader = cluster.leader(WAIT).await?;
+    let term = cluster.status(leader).await.ok_or("the leader does not answer")?.term;
+    let later = led.is_none_or(|led| term > led.term);
+    ensure!(leader != victim && later, "server {} leads in term {term}", leader + 1);
     load.progress(ON).await?;
     load.check().await?;
     let file = still_reports(cluster, load, victim, &files).await?;
     cluster.signal(victim, Signal::TERM)?;
     let code = cluster.ended(victim, WAIT).await?;
-    if code != Some(Exit::DataDirectory as i32) {
-        return Err(format!("the server ended with exit code {code:?}").into());
-    }
+    ensure!(code == Some(Exit::DataDirectory as i32), "the server ended with exit code {code:?}");
     cluster.start_server(victim)?;
     site.check_at(victim).await?;
     Ok((file, pause))
@@ -120,10 +110,7 @@ impl Of {
     fn files(self, directory: &Path) -> Result<Vec<String>> {
         Ok(match self {
             Of::Log => {
-                let numbers = files(directory)?.into_keys().filter_map(|name| {
-                    let digits = name.strip_prefix("log-")?.strip_suffix(".seg")?;
-                    u64::from_str_radix(digits, 16).ok()
-                });
+                let numbers = files(directory)?.into_keys().filter_map(|name| segment_number(&name));
                 let newest = numbers.max().ok_or("the server has no log")?;
                 let near = newest.saturating_sub(2)..=newest + AHEAD;
                 near.map(|number| format!("log-{number:016x}.seg")).collect()
@@ -135,41 +122,20 @@ impl Of {
     }
 }
 
-/// Checks that another server leads, in a later term if the victim led before.
-async fn another_leads(cluster: &Cluster, victim: usize, led: Option<Status>) -> Result<()> {
-    let leader = cluster.leader(WAIT).await?;
-    let status = cluster.status(leader).await.ok_or("the leader does not answer")?;
-    if leader == victim || led.is_some_and(|led| status.term <= led.term) {
-        return Err(format!("server {} leads in term {}", leader + 1, status.term).into());
-    }
-    Ok(())
-}
-
 /// Waits until the server reports its failed disk and the others go on. Returns how long no write was acknowledged, in milliseconds.
-async fn watched(cluster: &mut Cluster, load: &Load, victim: usize, strace: &mut Child) -> Result<u128> {
-    load.figures().await?;
-    let begin = Instant::now();
-    let mut reported: Option<u64> = None;
-    while begin.elapsed() < WAIT {
-        if let Some(how) = cluster.has_ended(victim) {
-            return Err(format!("the server has ended: {how}").into());
-        }
-        if let Some(how) = strace.try_wait()? {
-            return Err(format!("strace has ended: {how}").into());
-        }
-        if reported.is_some_and(|before| load.acknowledged() >= before + ON) {
-            return Ok(load.figures().await?.longest_pause.as_millis());
-        }
-        let status = cluster.status(victim).await;
-        if reported.is_none() && status.is_some_and(|status| status.role == FAILED) {
-            reported = Some(load.acknowledged());
-        }
-        tokio::time::sleep(Duration::from_millis(2)).await;
+async fn watched(cluster: &Cluster, load: &Load, victim: usize, strace: &mut Child) -> Result<u128> {
+    let goes_on = async {
+        load.figures().await?;
+        let failed = async || cluster.status(victim).await.filter(|status| status.role == FAILED);
+        until("the server to report its failed disk", WAIT, failed).await?;
+        load.progress(ON).await?;
+        load.figures().await
+    };
+    tokio::select! {
+        figures = goes_on => Ok(figures?.longest_pause.as_millis()),
+        // Strace also ends when the server does.
+        how = strace.wait() => bail!("the server or strace has ended: {}", how?),
     }
-    Err(match reported {
-        None => "the server does not report its failed disk".into(),
-        Some(_) => "the other servers acknowledge no writes".into(),
-    })
 }
 
 /// Checks that the server still answers, names one of the files whose call failed, has logged that once, and leaves its disk as it is.
@@ -179,24 +145,16 @@ async fn still_reports(cluster: &Cluster, load: &Load, victim: usize, failed: &[
     load.progress(ON).await?;
     let status = cluster.status(victim).await.ok_or("the server does not answer any more")?;
     let mut names = failed.iter().map(|file| if file.is_empty() { DIRECTORY } else { file });
-    let Some(file) = names.find(|file| status.notice.contains(file)) else {
-        return Err(
-            format!("a call on {failed:?} failed first, and the notice is {:?}", status.notice).into()
-        );
-    };
+    let file = names.find(|file| status.notice.contains(file));
+    let file = file.ok_or(format!("a call on {failed:?} failed first; the notice is {:?}", status.notice))?;
     let names_it = |words: &str| words.contains("Input/output error") && words.contains(file);
-    if !names_it(&status.notice) || status.role != FAILED || status.is_ready() || status.votes {
-        return Err(format!("unexpected status: {status:?}").into());
-    }
+    let out_of_service = status.role == FAILED && !status.is_ready() && !status.votes;
+    ensure!(names_it(&status.notice) && out_of_service, "unexpected status: {status:?}");
     let after = files(&cluster.directory(victim))?;
-    if before != after {
-        return Err(format!("the server goes on to write: {before:?}, then {after:?}").into());
-    }
+    ensure!(before == after, "the server goes on to write: {before:?}, then {after:?}");
     let log = std::fs::read_to_string(cluster.log(victim))?;
     let last_start = log.rsplit(" listening ").next().unwrap_or_default();
     let errors: Vec<&str> = last_start.lines().filter(|line| line.contains("ERROR")).collect();
-    match errors[..] {
-        [one] if names_it(one) => Ok(file.to_owned()),
-        _ => Err(format!("the server has logged other errors than this one: {errors:?}").into()),
-    }
+    ensure!(matches!(errors[..], [one] if names_it(one)), "the server has logged other errors: {errors:?}");
+    Ok(file.to_owned())
 }

@@ -15,8 +15,7 @@ use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use crate::command::output;
-use crate::faults::disk::Disk;
-use crate::task::Result;
+use crate::task::{Context as _, Result};
 
 const SECTOR: u64 = 512;
 
@@ -27,12 +26,13 @@ type Sector = (u64, Vec<u8>);
 pub(super) fn half(directory: &Path, random: &mut Xoshiro256PlusPlus) -> Result<Vec<Sector>> {
     let Some((file, begin, end)) = last_batch(directory)? else { return Ok(Vec::new()) };
     let path = directory.join(file);
-    let bytes = fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let bytes = fs::read(&path).context(path.display())?;
     let sectors: Vec<u64> = (begin / SECTOR..end.div_ceil(SECTOR)).collect();
     if sectors.len() < 2 {
         return Ok(Vec::new());
     }
-    let places = places(&path)?;
+    let places = runs(&output(Command::new("filefrag").args(["-e", "-b512"]).arg(&path))?);
+    ensure!(!places.is_empty(), "filefrag reports no sectors of {}", path.display());
     let first = random.random_range(1..sectors.len());
     let written: Vec<u64> = match random.random_range(0..4) {
         0 => sectors[..first].to_vec(),
@@ -49,60 +49,31 @@ pub(super) fn half(directory: &Path, random: &mut Xoshiro256PlusPlus) -> Result<
     Ok(written.into_iter().filter_map(sector).collect())
 }
 
-/// Writes sectors to a disk that is not mounted.
-pub(super) fn put(disk: &Disk, sectors: &[Sector]) -> Result<()> {
-    sectors.iter().try_for_each(|(place, bytes)| disk.put(*place, bytes))
-}
-
-/// Whether the next start finds an incomplete batch.
-pub(super) fn is_torn(directory: &Path) -> Result<bool> {
-    Ok(inspect(directory, |report, _| Ok(report.torn.is_some()))?.unwrap_or(false))
-}
-
 /// Returns the segment of a log's last batch, with the begin and the end of the batch.
 fn last_batch(directory: &Path) -> Result<Option<(String, u64, u64)>> {
-    let found = inspect(directory, |report, inspection| {
-        let newest = report.segments.into_iter().rfind(|file| file.part == Part::Log);
-        let Some(newest) = newest else { return Ok(None) };
-        let mut last = None;
-        inspection.records(Index(0), Index(u64::MAX), &mut |record| {
-            if *record.file == *newest.file && last.is_none_or(|(batch, _)| batch < record.batch) {
-                last = Some((record.batch, record.offset));
-            }
-        })?;
-        Ok(last.map(|(_, begin)| (newest.file, begin, newest.end)))
-    });
-    Ok(found?.flatten())
+    let Some((report, mut inspection)) = inspect(directory)? else { return Ok(None) };
+    let Some(newest) = report.segments.iter().rfind(|file| file.part == Part::Log) else { return Ok(None) };
+    let mut last = None;
+    inspection.records(Index(0), Index(u64::MAX), &mut |record| {
+        if *record.file == *newest.file && last.is_none_or(|(batch, _)| batch < record.batch) {
+            last = Some((record.batch, record.offset));
+        }
+    })?;
+    Ok(last.map(|(_, begin)| (newest.file.clone(), begin, newest.end)))
 }
 
 /// Inspects a data directory. Returns `None` if it is not one yet.
-fn inspect<T>(
-    directory: &Path,
-    look: impl FnOnce(Report, &mut Inspection) -> Result<T, StorageError>,
-) -> Result<Option<T>> {
-    let looked = Inspection::of_directory(directory).and_then(|mut inspection| {
-        let report = inspection.report()?;
-        look(report, &mut inspection)
-    });
-    match looked {
-        Ok(found) => Ok(Some(found)),
+pub(super) fn inspect(directory: &Path) -> Result<Option<(Report, Inspection)>> {
+    match Inspection::of_directory(directory).and_then(|mut opened| Ok((opened.report()?, opened))) {
         // The power failed before the server had synced anything.
         Err(StorageError::Foreign(_) | StorageError::Unusable(_)) => Ok(None),
-        Err(error) => Err(format!("{}: {error}", directory.display()).into()),
+        found => found.map(Some).context(directory.display()),
     }
 }
 
 /// Returns where each run of a file's sectors begins: in the file, and on the disk.
-fn places(file: &Path) -> Result<BTreeMap<u64, u64>> {
-    let places = runs(&output(Command::new("filefrag").args(["-e", "-b512"]).arg(file))?);
-    if places.is_empty() {
-        Err(format!("filefrag reports no sectors of {}", file.display()).into())
-    } else {
-        Ok(places)
-    }
-}
-
-/// Reads the runs from the output of filefrag: `   0:        0..     127:     272384..    272511:    128:             last,eof`.
+///
+/// Reads the output of filefrag: `   0:        0..     127:     272384..    272511:    128:             last,eof`.
 fn runs(output: &str) -> BTreeMap<u64, u64> {
     let runs = output.lines().filter_map(|line| {
         let mut columns = line.split(':');
