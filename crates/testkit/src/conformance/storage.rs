@@ -13,7 +13,7 @@ use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{
     ClusterTime, Configuration, Entry, EntryId, EntryKind, Identity, Incarnation, Index, Term, WriteBatch,
 };
-use atomix_storage::{Recovered, SnapshotWriter, Storage, StorageReader};
+use atomix_storage::{Recovered, SnapshotWriter, Storage, StorageError, StorageReader};
 
 pub use crash::{Moment, Recorded, crashes};
 pub use exclusive::{Door, exclusive};
@@ -119,6 +119,32 @@ impl Server {
         self.write(WriteBatch { identity: Some(identity()), ..WriteBatch::default() });
     }
 
+    /// Writes the identity, and then the entries `1..=last` of term 1.
+    fn begin_log(&mut self, last: u64) {
+        self.identify();
+        self.append(entries(1, 1..=last));
+    }
+
+    /// Replaces all entries after `kept`, in one batch.
+    fn replace(&mut self, kept: EntryId, entries: impl Into<Vec<Entry>>) {
+        let entries = entries.into();
+        self.write(WriteBatch { truncate_after: Some(kept), entries, ..WriteBatch::default() });
+    }
+
+    fn read(&mut self, from: u64, through: u64) -> Result<Option<Vec<Entry>>, StorageError> {
+        self.reader().entries(Index(from), Index(through), u64::MAX)
+    }
+
+    fn compact(&mut self, through: u64) {
+        self.storage().compact(Index(through)).expect("compacts");
+    }
+
+    /// Checks that the storage does not publish this snapshot.
+    fn refuses(&mut self, meta: &SnapshotMeta, why: &str) {
+        let refused = self.storage().publish(meta);
+        assert!(matches!(refused, Err(StorageError::BadSnapshot(_))), "{why}: {meta:?}: {refused:?}");
+    }
+
     fn snapshot(&mut self, last: EntryId, data: &[u8]) -> SnapshotMeta {
         let mut writer = self.writer();
         let meta = finish_snapshot(&mut *writer, last, data);
@@ -151,29 +177,21 @@ fn configuration(index: u64) -> Configuration {
     Configuration { index: Index(index), next_server_id: index + 4, ..Configuration::default() }
 }
 
-fn term(term: u64) -> Term {
-    Term(term)
-}
-
-fn index(index: u64) -> Index {
-    Index(index)
-}
-
-fn id(term: Term, index: Index) -> EntryId {
-    EntryId::new(term, index)
+fn id(term: u64, index: u64) -> EntryId {
+    EntryId::new(Term(term), Index(index))
 }
 
 /// An entry with content that depends on its term and index. Lengths vary.
-fn entry(term: Term, index: Index) -> Entry {
-    let kind = if index.0 % 7 == 1 { EntryKind::NoOp } else { EntryKind::Session };
-    let length = if kind == EntryKind::NoOp { 0 } else { (index.0 * 37 + term.0 * 11) % 300 };
-    let seed = term.0 * 31 + index.0;
+fn entry(term: u64, index: u64) -> Entry {
+    let kind = if index % 7 == 1 { EntryKind::NoOp } else { EntryKind::Session };
+    let length = if kind == EntryKind::NoOp { 0 } else { (index * 37 + term * 11) % 300 };
+    let seed = term * 31 + index;
     let payload = (0..length).map(|at| (seed + at) as u8).collect();
-    Entry { id: id(term, index), time: ClusterTime(index.0 * 10), kind, payload }
+    Entry { id: id(term, index), time: ClusterTime(index * 10), kind, payload }
 }
 
-fn entries(of: Term, indexes: impl IntoIterator<Item = u64>) -> Vec<Entry> {
-    indexes.into_iter().map(|at| entry(of, index(at))).collect()
+fn entries(term: u64, indexes: impl IntoIterator<Item = u64>) -> Vec<Entry> {
+    indexes.into_iter().map(|at| entry(term, at)).collect()
 }
 
 fn describe(last: EntryId, data: &[u8]) -> SnapshotMeta {
@@ -197,4 +215,15 @@ fn finish_snapshot(writer: &mut dyn SnapshotWriter, last: EntryId, data: &[u8]) 
     let meta = describe(last, data);
     writer.finish(&meta).expect("finishes");
     meta
+}
+
+/// Reads a whole snapshot in pieces of at most `most` bytes, and compares it with `data`.
+fn check_snapshot(reader: &mut dyn StorageReader, last: EntryId, data: &[u8], most: usize) {
+    let mut found = Vec::new();
+    while found.len() < data.len() {
+        let piece = reader.snapshot(last, found.len() as u64, most).expect("reads").expect("is there");
+        assert!(!piece.is_empty() && piece.len() <= most);
+        found.extend_from_slice(&piece);
+    }
+    assert!(found == data, "the snapshot of {} bytes has changed", data.len());
 }

@@ -1,10 +1,10 @@
 //! States that a crash may leave.
 
-use atomix_protocol::{Entry, HardState, Index, ServerId, WriteBatch};
+use atomix_protocol::{Entry, HardState, Index, ServerId, Term, WriteBatch};
 use atomix_storage::{Recovered, SnapshotWriter, Storage};
 
 use super::model::Model;
-use super::{Place, configuration, entries, finish_snapshot, id, identity, index, term};
+use super::{Place, configuration, entries, finish_snapshot, id, identity};
 
 /// Data on a device that is recorded, so that a crash can be simulated at any operation.
 pub trait Recorded {
@@ -53,17 +53,14 @@ pub fn crashes(fresh: &mut dyn FnMut() -> Box<dyn Recorded>) -> u64 {
             place.watch();
         }
         for step in change {
-            let states = step.run(&mut *storage, &mut *writer, &mut model);
-            allowed.extend(states);
+            allowed.extend(step.run(&mut *storage, &mut *writer, &mut model));
         }
-        place.crashes(Moment::During, &mut |place| {
-            played += 1;
-            check(place, &allowed, Moment::During);
-        });
-        place.crashes(Moment::After, &mut |place| {
-            played += 1;
-            check(place, &[model.clone()], Moment::After);
-        });
+        for (moment, allowed) in [(Moment::During, allowed), (Moment::After, vec![model])] {
+            place.crashes(moment, &mut |place| {
+                played += 1;
+                check(place, &allowed, moment);
+            });
+        }
     }
     played
 }
@@ -114,10 +111,10 @@ impl Step {
                 return states;
             }
             Step::Finish(at, length) => {
-                finish_snapshot(writer, id(term(1), index(*at)), &vec![*at as u8; *length]);
+                finish_snapshot(writer, id(1, *at), &vec![*at as u8; *length]);
             }
             Step::Publish(at, length) => {
-                let meta = finish_snapshot(writer, id(term(1), index(*at)), &vec![*at as u8; *length]);
+                let meta = finish_snapshot(writer, id(1, *at), &vec![*at as u8; *length]);
                 storage.publish(&meta).expect("publishes");
                 model.publish(&meta);
             }
@@ -133,31 +130,27 @@ type Case = (&'static str, Vec<Step>, Vec<Step>);
 fn cases() -> Vec<Case> {
     let empty = WriteBatch::default();
     let identify = || Step::Write(WriteBatch { identity: Some(identity()), ..empty.clone() });
-    let append = |from, through| {
-        Step::Write(WriteBatch { entries: entries(term(1), from..=through), ..empty.clone() })
-    };
-    let vote = |of| HardState { term: term(of), voted_for: Some(ServerId(of)) };
+    let append =
+        |from, through| Step::Write(WriteBatch { entries: entries(1, from..=through), ..empty.clone() });
+    let vote = |of| HardState { term: Term(of), voted_for: Some(ServerId(of)) };
     let whole = WriteBatch {
         identity: Some(identity()),
         configuration: Some(configuration(1)),
-        abstention: Some(Some(index(9))),
+        abstention: Some(Some(Index(9))),
         hard_state: Some(vote(1)),
-        entries: entries(term(1), 1..=3),
+        entries: entries(1, 1..=3),
         ..empty.clone()
     };
     let replacing = WriteBatch {
         configuration: Some(configuration(2)),
         abstention: Some(None),
         hard_state: Some(vote(3)),
-        truncate_after: Some(id(term(1), index(4))),
-        entries: entries(term(3), 5..=9),
+        truncate_after: Some(id(1, 4)),
+        entries: entries(3, 5..=9),
         ..empty.clone()
     };
-    let installing = WriteBatch {
-        truncate_after: Some(id(term(1), index(20))),
-        entries: entries(term(3), 21..=22),
-        ..empty.clone()
-    };
+    let installing =
+        WriteBatch { truncate_after: Some(id(1, 20)), entries: entries(3, 21..=22), ..empty.clone() };
     vec![
         ("in the first start", vec![], vec![]),
         ("in the first batch", vec![], vec![Step::Write(whole)]),

@@ -1,9 +1,9 @@
 //! Only one process at a time may use the data.
 
-use atomix_protocol::WriteBatch;
+use atomix_protocol::{Index, WriteBatch};
 use atomix_storage::{Storage, StorageError};
 
-use super::{entries, identity, index, term};
+use super::{entries, identity};
 
 /// Data that may be in use. Each call tries to open the data, while earlier results still exist.
 pub type Door = Box<dyn FnMut() -> Result<Box<dyn Storage>, StorageError>>;
@@ -16,10 +16,10 @@ pub fn exclusive(fresh: &mut dyn FnMut() -> Door) {
     let mut door = fresh();
     let mut first = opened(&mut door).expect("nobody uses it");
     let batch =
-        WriteBatch { identity: Some(identity()), entries: entries(term(1), 1..=3), ..WriteBatch::default() };
+        WriteBatch { identity: Some(identity()), entries: entries(1, 1..=3), ..WriteBatch::default() };
     first.write(&batch).expect("writes");
     refused(&mut door, "it is open");
-    let more = WriteBatch { entries: entries(term(1), 4..=5), ..WriteBatch::default() };
+    let more = WriteBatch { entries: entries(1, 4..=5), ..WriteBatch::default() };
     first.write(&more).expect("nothing has happened to the first");
     let (mut reader, writer) =
         (first.reader().expect("a reader"), first.snapshot_writer().expect("a snapshot writer"));
@@ -27,13 +27,13 @@ pub fn exclusive(fresh: &mut dyn FnMut() -> Door) {
     refused(&mut door, "its side objects live");
     drop(writer);
     refused(&mut door, "one of its side objects lives");
-    let _ = reader.entries(index(1), index(5), u64::MAX);
+    let _ = reader.entries(Index(1), Index(5), u64::MAX);
     drop(reader);
     let mut found = Vec::new();
     let mut second = door().expect("it is free again");
     let recovered = second.recover(&mut |entry| found.push(entry)).expect("recovers");
     assert_eq!(recovered.identity, Some(identity()));
-    assert_eq!(found, entries(term(1), 1..=5));
+    assert_eq!(found, entries(1, 1..=5));
 }
 
 fn opened(door: &mut Door) -> Result<Box<dyn Storage>, StorageError> {

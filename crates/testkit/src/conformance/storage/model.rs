@@ -38,30 +38,24 @@ impl Model {
 
     /// Returns each state in which a crash may leave a batch: after no field, after each field, and after each entry.
     pub(super) fn prefixes(&self, batch: &WriteBatch) -> Vec<Model> {
-        let mut states = vec![self.clone()];
-        let mut then = |change: &dyn Fn(&mut Model)| {
-            let mut next = states.last().expect("the first is there").clone();
-            change(&mut next);
-            states.push(next);
-        };
-        if let Some(identity) = batch.identity {
-            then(&|model| model.recovered.identity = Some(identity));
-        }
-        if let Some(configuration) = &batch.configuration {
-            then(&|model| model.recovered.configuration = Some(configuration.clone()));
-        }
-        if let Some(abstention) = batch.abstention {
-            then(&|model| model.recovered.abstention = abstention);
-        }
-        if let Some(hard_state) = batch.hard_state {
-            then(&|model| model.recovered.hard_state = hard_state);
-        }
+        let (mut model, mut states) = (self.clone(), vec![self.clone()]);
+        model.recovered.identity = batch.identity.or(model.recovered.identity);
+        states.push(model.clone());
+        model.recovered.configuration = batch.configuration.clone().or(model.recovered.configuration);
+        states.push(model.clone());
+        model.recovered.abstention = batch.abstention.unwrap_or(model.recovered.abstention);
+        states.push(model.clone());
+        model.recovered.hard_state = batch.hard_state.unwrap_or(model.recovered.hard_state);
+        states.push(model.clone());
         if let Some(id) = batch.truncate_after {
-            then(&|model| model.truncate_after(id));
+            model.truncate_after(id);
+            states.push(model.clone());
         }
         for entry in &batch.entries {
-            then(&|model| model.entries.push(entry.clone()));
+            model.entries.push(entry.clone());
+            states.push(model.clone());
         }
+        states.dedup();
         states
     }
 

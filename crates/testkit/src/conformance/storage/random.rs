@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use atomix_protocol::{Entry, EntryId, HardState, Index, ServerId, WriteBatch};
+use atomix_protocol::{Entry, EntryId, HardState, Index, ServerId, Term, WriteBatch};
 use atomix_storage::{SnapshotWriter, StorageReader};
 use bytes::Bytes;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
 use super::model::Model;
-use super::{Place, Server, configuration, describe, entry, finish_snapshot, id, identity, index, term};
+use super::{Place, Server, configuration, describe, entry, finish_snapshot, id, identity};
 
 /// Number of histories, and of steps in each.
 const HISTORIES: u64 = 8;
@@ -99,7 +99,7 @@ impl History {
         (1..=count)
             .map(|at| {
                 of += u64::from(self.draw(5) == 0);
-                let entry = entry(term(of), index(last.index.0 + at));
+                let entry = entry(of, last.index.0 + at);
                 let length = [0, 1, 63, 64, 4_096, 70_000][self.draw(6) as usize];
                 let filled = Bytes::from(vec![at as u8; length]);
                 if self.draw(4) == 0 { Entry { payload: filled, ..entry } } else { entry }
@@ -115,9 +115,9 @@ impl History {
     /// Replaces uncommitted entries with those of another leader.
     fn replace(&mut self) {
         let (start, last) = (self.model.start(), self.model.last());
-        let kept = index(start.index.0 + self.draw(last.index.0 - start.index.0 + 1));
+        let kept = Index(start.index.0 + self.draw(last.index.0 - start.index.0 + 1));
         let kept = self.model.id_at(kept).expect("the log has it");
-        let entries = self.entries_after(id(term(last.term.0 + 1), kept.index));
+        let entries = self.entries_after(id(last.term.0 + 1, kept.index.0));
         self.write(&WriteBatch { truncate_after: Some(kept), entries, ..WriteBatch::default() });
     }
 
@@ -130,11 +130,11 @@ impl History {
             batch.configuration = Some(configuration(self.draw(1_000)));
         }
         if self.draw(2) == 0 {
-            batch.abstention = Some((self.draw(2) == 0).then_some(index(self.draw(100))));
+            batch.abstention = Some((self.draw(2) == 0).then_some(Index(self.draw(100))));
         }
         if self.draw(2) == 0 {
             let voted_for = (self.draw(2) == 0).then_some(ServerId(self.draw(5)));
-            batch.hard_state = Some(HardState { term: term(self.draw(1_000)), voted_for });
+            batch.hard_state = Some(HardState { term: Term(self.draw(1_000)), voted_for });
         }
         if self.draw(2) == 0 {
             batch.entries = self.entries_after(self.model.last());
@@ -155,7 +155,7 @@ impl History {
     /// Takes a snapshot of a state in the log.
     fn snapshot(&mut self) {
         let (start, last) = (self.model.start(), self.model.last());
-        let at = index(start.index.0 + self.draw(last.index.0 - start.index.0 + 1));
+        let at = Index(start.index.0 + self.draw(last.index.0 - start.index.0 + 1));
         if let Some(last) = self.model.id_at(at).filter(|last| *last != EntryId::ZERO) {
             self.publish(last);
         }
@@ -166,7 +166,7 @@ impl History {
         let start = self.model.start();
         let of = self.model.last().term.0 + 1;
         let at = self.draw(self.model.last().index.0 - start.index.0 + 5) + start.index.0 + 1;
-        let last = id(term(of), index(at));
+        let last = id(of, at);
         self.publish(last);
         self.compacted = last.index;
         if self.draw(3) == 0 {
@@ -178,14 +178,14 @@ impl History {
     }
 
     fn compact(&mut self) {
-        let through = index(self.draw(self.model.last().index.0 + 2));
+        let through = Index(self.draw(self.model.last().index.0 + 2));
         self.server.storage().compact(through).expect("compacts");
         self.compacted = self.compacted.max(through.min(self.model.start().index));
     }
 
     /// Begins a snapshot and does not finish it, or finishes it with a wrong checksum.
     fn abandon(&mut self) {
-        let last = id(term(9_999), index(self.draw(9_999)));
+        let last = id(9_999, self.draw(9_999));
         let (bytes, refused) = (vec![7; self.draw(100_000) as usize], self.draw(2) == 0);
         let writer = &mut self.sides().writer;
         writer.begin(last).expect("begins");
@@ -205,8 +205,8 @@ impl History {
 
     fn read_log(&mut self) {
         let last = self.model.last().index.0;
-        let from = index(self.draw(last + 3));
-        let through = index(self.draw(last + 3));
+        let from = Index(self.draw(last + 3));
+        let through = Index(self.draw(last + 3));
         let found = self.sides().reader.entries(from, through, u64::MAX).expect("reads");
         let there = self.model.entries(from, through);
         // Compaction may keep entries that it could remove.
