@@ -1,21 +1,22 @@
 //! `cargo xtask mutants`: deliberate bugs, each to be caught by the checker named for it.
 //!
 //! Each bug (mutant) is a patch in `xtask/mutants`. All patches are applied to a copy of the source, which is built once. A switch selects
-//! one bug at run time. The head of a patch names checkers, and where they must catch the bug: in ordinary seeds, in a scenario for this
-//! bug, or in both. The same seed and scenario must pass without the bug. A timeout or an assertion of the code itself does not count.
+//! one bug at run time. The head of a patch names checkers, and where they must catch the bug: in ordinary seeds, or in a scenario of the
+//! simulator. It may also name an ordinary test that must fail. The same seed, scenario and test must pass without the bug. A timeout or an
+//! assertion of the code itself does not count.
 
 mod hunt;
 mod list;
 mod patch;
 mod planted;
-mod scenarios;
+mod test;
 
 use std::io::Write as _;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use atomix_testkit::sim::{self, Options};
 
-use crate::task::{End, Result, usage};
+use crate::task::{End, Result};
 
 use hunt::{Effort, Found};
 pub(crate) use list::Mutant;
@@ -52,11 +53,15 @@ pub(crate) fn run(asked: &Asked) -> Result<End> {
     crate::seeds::hush();
     if planted::is_planted() {
         for mutant in chosen {
-            hunt::search(mutant, asked.effort)?.print();
+            println!("{}", serde_json::json!(hunt::search(mutant, asked.effort)?));
         }
         return Ok(End::Passed);
     }
-    Ok(report(&chosen, asked.effort, &Planted::build(&all, false)?)?.into())
+    let planted = Planted::copy(&all)?;
+    if chosen.iter().any(|mutant| mutant.is_simulated()) {
+        planted.build(false)?;
+    }
+    Ok(report(&chosen, asked.effort, &planted)?.into())
 }
 
 fn chosen<'a>(asked: &Asked, all: &'a [Mutant]) -> Result<Vec<&'a Mutant>> {
@@ -68,54 +73,48 @@ fn chosen<'a>(asked: &Asked, all: &'a [Mutant]) -> Result<Vec<&'a Mutant>> {
         let first = usize::try_from(day).unwrap_or(0).wrapping_mul(ROTATING) % all.len().max(1);
         return Ok(all.iter().cycle().skip(first).take(ROTATING.min(all.len())).collect());
     }
-    let named = |name: &String| {
-        let found = all.iter().find(|mutant| mutant.name == *name);
-        found.ok_or_else(|| usage(format!("there is no mutant `{name}`")))
-    };
-    asked.names.iter().map(named).collect()
+    asked.names.iter().map(|name| Mutant::named(all, name)).collect()
 }
 
 fn print_list(mutants: &[Mutant]) {
     let mut out = std::io::stdout().lock();
     for mutant in mutants {
-        let (caught_by, hunted_in) = (mutant.checkers.join(", "), mutant.hunted_in());
         // An error means that the reader has seen enough.
-        let _ = writeln!(out, "{}  {}\n     caught by {caught_by} in {hunted_in}", mutant.name, mutant.bug);
+        let _ = writeln!(out, "{}  {}\n     caught by {}", mutant.name, mutant.bug, mutant.caught_by());
     }
 }
 
 /// Searches for mutants. Returns whether the named checkers caught all of them.
 fn report(mutants: &[&Mutant], effort: Effort, planted: &Planted) -> Result<bool> {
-    println!(
-        "{:<7} {:<8} {:>6} {:>6}  {:<9} {:>7}  {:<8} others",
-        "mutant", "by seed", "seed", "seeds", "directed", "s", "without"
-    );
+    println!("mutant  by seed    seed  seeds  directed        s  without  others");
     let mut good = true;
     for mutant in mutants {
         let begin = Instant::now();
-        let found = planted.search(mutant, effort)?;
-        let clean = passes_without(mutant, &found);
+        let mut found =
+            if mutant.is_simulated() { planted.search(mutant, effort)? } else { Found::default() };
+        let mut clean = passes_without(mutant, &found);
+        if let Some(test) = &mutant.test {
+            clean &= planted.test(test, None)?.is_none();
+            match planted.test(test, Some(mutant))? {
+                Some(panic) if test.expects(&panic) => found.directed = Some("test".into()),
+                other => found.others.extend(other),
+            }
+        }
         // A dash means that the patch does not name this kind of search.
-        let result = |meant: bool, found: Option<&str>| match found {
-            Some(checker) => checker.to_owned(),
-            None if meant => "ALIVE".to_owned(),
-            None => "-".to_owned(),
-        };
-        let (by_seed, directed) = (found.by_seed.as_ref(), found.directed.as_deref());
+        let missed = |meant: bool| if meant { "ALIVE" } else { "-" };
+        let by_seed = found.by_seed.as_ref().map_or(missed(mutant.seeds.is_some()), |(checker, _)| checker);
+        let is_directed = mutant.directed.is_some() || mutant.test.is_some();
+        let directed = found.directed.as_deref().unwrap_or(missed(is_directed));
         println!(
-            "{:<7} {:<8} {:>6} {:>6}  {:<9} {:>7.1}  {:<8} {}",
+            "{:<7} {by_seed:<8} {:>6} {:>6}  {directed:<9} {:>7.1}  {:<8} {}",
             mutant.name,
-            result(mutant.seeds.is_some(), by_seed.map(|(checker, _)| checker.as_str())),
-            by_seed.map_or("-".to_owned(), |(_, seed)| seed.to_string()),
+            found.by_seed.as_ref().map_or("-".to_owned(), |(_, seed)| seed.to_string()),
             found.seeds,
-            result(mutant.directed.is_some(), directed),
             begin.elapsed().as_secs_f64(),
             if clean { "passes" } else { "FAILS" },
             found.others.join(" ")
         );
-        good &= clean
-            && mutant.seeds.is_some() == by_seed.is_some()
-            && mutant.directed.is_some() == directed.is_some();
+        good &= clean && by_seed != "ALIVE" && directed != "ALIVE";
     }
     Ok(good)
 }

@@ -8,9 +8,10 @@ use std::time::Duration;
 use atomix_protocol::peer::*;
 use atomix_protocol::*;
 use atomix_raft::{ChunkOutcome, Config, Input, Output, Raft, Recovered, Refused, Role};
-use atomix_testkit::scenario::Machine;
-use atomix_testkit::scenario::words::*;
 use bytes::Bytes;
+
+use crate::harness::Machine;
+use crate::harness::words::*;
 
 /// Proposes a command, which is sent at once.
 fn propose(machine: &mut Machine) -> Result<EntryId, Refused> {

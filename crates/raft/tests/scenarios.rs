@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use atomix_testkit::scenario::{directed, record, run};
+use crate::harness::text::{record, run};
 
 #[test]
 fn the_texts_say_what_happens() {
@@ -13,6 +13,7 @@ fn the_texts_say_what_happens() {
     assert!(paths.len() >= 10, "tests/scenarios must contain the scenario texts");
     let mut failures = Vec::new();
     for path in paths {
+        println!("{}", path.display());
         let text = fs::read_to_string(&path).unwrap();
         let outcome = if std::env::var_os("UPDATE").is_some() {
             record(&text).map(|recorded| fs::write(&path, recorded).unwrap())
@@ -22,11 +23,4 @@ fn the_texts_say_what_happens() {
         failures.extend(outcome.err().map(|error| format!("{}: {error}", path.display())));
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-}
-
-#[test]
-fn the_directed_histories_are_safe() {
-    assert_eq!(directed::figure_8(), Ok(()));
-    assert_eq!(directed::commit_bound(), Ok(()));
-    assert_eq!(directed::late_acknowledgement(), Ok(()));
 }

@@ -30,13 +30,14 @@
 
 mod client;
 mod deliveries;
+#[cfg(test)]
+mod resource_tests;
 mod session;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{self, Poll, Waker};
@@ -79,10 +80,9 @@ struct World {
     machine: Box<dyn StateMachine>,
     /// Clock of the sessions. Cluster time is its value in whole milliseconds.
     clock: watch::Sender<LocalTime>,
+    /// All sessions that were ever opened.
     clients: BTreeMap<SessionId, Client>,
     asked: Vec<Asked>,
-    /// Number of sessions that were ever opened.
-    opened: u64,
 }
 
 impl Loopback {
@@ -95,7 +95,6 @@ impl Loopback {
             clock: watch::Sender::new(LocalTime::ZERO),
             clients: BTreeMap::new(),
             asked: Vec::new(),
-            opened: 0,
         };
         Loopback { world: Arc::new(Mutex::new(world)) }
     }
@@ -170,11 +169,7 @@ impl Loopback {
     pub fn unmute(&self, session: SessionId) {
         let mut world = self.world.lock();
         world.client(session).expect("only an open session can be muted").is_muted = false;
-        let mut told = vec![Effect::Published { session, atomic: false }];
-        while !told.is_empty() {
-            told = world.deliver(&told);
-        }
-        world.answer_delivered();
+        world.deliver_all(vec![Effect::Published { session, atomic: false }]);
     }
 
     /// Closes a session. Its resources are cleaned up as after [`Loopback::expire`].
@@ -258,13 +253,17 @@ impl World {
     /// Appends an entry to the log and applies it.
     fn append(&mut self, entry: &SessionEntry) -> Vec<Effect> {
         let effects = self.append_one(entry);
-        let mut told = effects.clone();
+        self.deliver_all(effects.clone());
+        effects
+    }
+
+    /// Delivers events until none is left, and answers the queries that waited for them.
+    fn deliver_all(&mut self, mut effects: Vec<Effect>) {
         // Acknowledgements are entries too. A clean-up that continues with them may publish more events.
-        while !told.is_empty() {
-            told = self.deliver(&told);
+        while !effects.is_empty() {
+            effects = self.deliver(&effects);
         }
         self.answer_delivered();
-        effects
     }
 
     fn append_one(&mut self, entry: &SessionEntry) -> Vec<Effect> {
@@ -307,11 +306,11 @@ impl World {
     }
 
     fn open(&mut self, timeout: Duration) -> SessionId {
-        self.opened += 1;
+        let number = self.clients.len() as u128 + 1;
         let effects = self.append(&SessionEntry::Open(Open {
-            client: ClientId(self.opened.into()),
+            client: ClientId(number),
             attempt: 1,
-            key: SessionKey(self.opened.into()),
+            key: SessionKey(number),
             principal: String::new(),
             timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
         }));

@@ -6,7 +6,7 @@ use atomix_protocol::{Configuration, Member, MemberKind, ServerId};
 
 /// Whether the condition holds for more than half of the voters. In a joint configuration, it must also hold for more
 /// than half of the outgoing voters.
-pub(crate) fn has_quorum(configuration: &Configuration, holds: impl Fn(&Member) -> bool) -> bool {
+pub fn has_quorum(configuration: &Configuration, holds: impl Fn(&Member) -> bool) -> bool {
     let count = |ids: &[ServerId]| {
         let held = ids.iter().filter(|id| configuration.member(**id).is_some_and(&holds)).count();
         2 * held > ids.len()
@@ -18,7 +18,7 @@ pub(crate) fn has_quorum(configuration: &Configuration, holds: impl Fn(&Member) 
 
 /// Checks that a configuration may follow another (§4.3). Voters change only through joint consensus. Only learners become voters. No id is
 /// given twice.
-pub(crate) fn follows(before: &Configuration, next: &Configuration) -> Result<(), &'static str> {
+pub fn follows(before: &Configuration, next: &Configuration) -> Result<(), &'static str> {
     let voters = |configuration: &Configuration| configuration.voters().collect::<Vec<_>>();
     let (old, new) = (voters(before), voters(next));
     match (&before.outgoing_voters, &next.outgoing_voters) {

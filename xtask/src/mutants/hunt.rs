@@ -4,7 +4,6 @@ use atomix_testkit::sim::{self, Options, Profile};
 use serde::{Deserialize, Serialize};
 
 use super::list::Mutant;
-use super::scenarios;
 use crate::seeds::each_seed;
 use crate::task::Result;
 
@@ -23,18 +22,12 @@ pub(super) struct Effort {
 pub(super) struct Found {
     /// The named checker that found a violation in a seed, and that seed.
     pub(super) by_seed: Option<(String, u64)>,
-    /// The named checker that found a violation in the scenario.
+    /// The named checker that found a violation in the scenario, or `test` if the named test failed.
     pub(super) directed: Option<String>,
     /// Number of seeds that were run.
     pub(super) seeds: u64,
-    /// Other checkers that found a violation.
+    /// Other checkers that found a violation, and an unexpected failure of the test.
     pub(super) others: Vec<String>,
-}
-
-impl Found {
-    pub(super) fn print(&self) {
-        println!("{}", serde_json::json!(self));
-    }
 }
 
 /// Searches in the seeds and in the scenario that the patch names.
@@ -48,7 +41,7 @@ pub(super) fn search(mutant: &Mutant, effort: Effort) -> Result<Found> {
     if let Some((_, scenario)) = mutant.directed
         && let Err(violation) = scenario()
     {
-        let checker = scenarios::checker(&violation).to_owned();
+        let checker = violation.split(':').next().unwrap_or_default().to_owned();
         found.directed = Some(checker).filter(|checker| mutant.checkers.contains(checker));
     }
     Ok(found)

@@ -3,14 +3,22 @@
 use std::fs;
 use std::path::Path;
 
-use atomix_testkit::sim::Profile;
+use atomix_testkit::sim::{self, Profile};
 
 use super::patch::{self, Hunk};
-use super::scenarios::{self, Scenario};
-use crate::task::Result;
+use super::test::Test;
+use crate::task::{Result, usage};
 
 /// The folder of the patches.
 pub(crate) const FOLDER: &str = "xtask/mutants";
+
+/// A scenario of the simulator, with its name. Its error begins with the name of a checker.
+type Scenario = (&'static str, fn() -> std::result::Result<(), String>);
+
+const SCENARIOS: [Scenario; 2] = [
+    ("sim::a_mark_from_before_a_truncation", sim::a_mark_from_before_a_truncation),
+    ("sim::wrong_copies", sim::wrong_copies),
+];
 
 /// A deliberate bug.
 #[derive(Debug)]
@@ -22,8 +30,10 @@ pub(crate) struct Mutant {
     /// Profile of the simulator whose ordinary seeds must catch it.
     pub(super) seeds: Option<Profile>,
     /// Scenario that must catch it.
-    pub(super) directed: Option<(&'static str, Scenario)>,
-    /// Checkers that may catch it.
+    pub(super) directed: Option<Scenario>,
+    /// Test that must catch it.
+    pub(super) test: Option<Test>,
+    /// Checkers that may catch it in the seeds and in the scenario.
     pub(super) checkers: Vec<String>,
     pub(super) hunks: Vec<Hunk>,
 }
@@ -47,6 +57,12 @@ impl Mutant {
         Ok(mutants)
     }
 
+    /// Returns the mutant with this name.
+    pub(super) fn named<'a>(all: &'a [Mutant], name: &str) -> Result<&'a Mutant> {
+        let found = all.iter().find(|mutant| mutant.name == name);
+        found.ok_or_else(|| usage(format!("there is no mutant `{name}`")))
+    }
+
     fn parse(name: &str, text: &str) -> Result<Mutant> {
         let (head, _) =
             text.split_once("\n\n").ok_or("there is no empty line between its head and its diff")?;
@@ -60,7 +76,8 @@ impl Mutant {
             Some(other) => return Err(format!("seeds: there is no profile `{other}`").into()),
         };
         let directed = field("directed").map(|name| {
-            scenarios::named(name).ok_or(format!("directed: xtask/src/mutants/scenarios.rs has no `{name}`"))
+            let found = SCENARIOS.into_iter().find(|(other, _)| *other == name);
+            found.ok_or(format!("directed: there is no scenario `{name}`"))
         });
         let checkers = field("checkers").unwrap_or_default().split_whitespace().map(Into::into).collect();
         let mutant = Mutant {
@@ -68,14 +85,18 @@ impl Mutant {
             bug: field("bug").ok_or("`bug:` is missing: what is wrong, in words")?.into(),
             seeds,
             directed: directed.transpose()?,
+            test: field("test").map(|test| Test::parse(test, field("fails"))).transpose()?,
             checkers,
             hunks: patch::parse(text)?,
         };
-        if mutant.checkers.is_empty() {
+        if mutant.is_simulated() && mutant.checkers.is_empty() {
             return Err("`checkers:` is missing: the invariants whose violation catches it".into());
         }
-        if mutant.seeds.is_none() && mutant.directed.is_none() {
-            return Err("`seeds:` or `directed:` is missing: where the checkers must catch it".into());
+        if !mutant.is_simulated() && mutant.test.is_none() {
+            return Err("`seeds:`, `directed:` or `test:` is missing: what must catch it".into());
+        }
+        if mutant.directed.is_some() && mutant.test.is_some() {
+            return Err("it has both `directed:` and `test:`".into());
         }
         mutant.check_switches()?;
         Ok(mutant)
@@ -83,27 +104,28 @@ impl Mutant {
 
     /// Checks that its bug depends on its own switch. Otherwise every run would have the bug.
     fn check_switches(&self) -> Result<()> {
-        let mut switches = 0;
-        for line in self.hunks.iter().flat_map(Hunk::added) {
-            for call in line.split("mutant::active(\"").skip(1) {
-                let name = call.split('"').next().unwrap_or_default();
-                if name != self.name {
-                    return Err(format!("it uses the switch of `{name}`").into());
-                }
-                switches += 1;
-            }
-        }
-        if switches == 0 {
+        let added = self.hunks.iter().flat_map(Hunk::added);
+        let calls = added.flat_map(|line| line.split("mutant::active(\"").skip(1));
+        let switches: Vec<&str> = calls.filter_map(|call| call.split('"').next()).collect();
+        if switches.is_empty() {
             return Err(format!("nothing in it calls `mutant::active(\"{}\")`", self.name).into());
         }
-        Ok(())
+        let other = switches.iter().find(|name| **name != self.name);
+        other.map_or(Ok(()), |name| Err(format!("it uses the switch of `{name}`").into()))
     }
 
-    /// Describes where the checkers must catch it.
-    pub(super) fn hunted_in(&self) -> String {
-        let seeds = self.seeds.map(|profile| format!("seeds {}", profile.as_str()));
-        let directed = self.directed.map(|(name, _)| name.to_owned());
-        seeds.into_iter().chain(directed).collect::<Vec<_>>().join(", ")
+    /// Whether the simulator must catch it.
+    pub(super) fn is_simulated(&self) -> bool {
+        self.seeds.is_some() || self.directed.is_some()
+    }
+
+    /// Describes what must catch it.
+    pub(super) fn caught_by(&self) -> String {
+        let checkers = self.checkers.join(", ");
+        let seeds = self.seeds.map(|profile| format!("{checkers} in seeds {}", profile.as_str()));
+        let directed = self.directed.map(|(name, _)| format!("{checkers} in {name}"));
+        let test = self.test.as_ref().map(|test| format!("the test {}::{}", test.package, test.name));
+        seeds.into_iter().chain(directed).chain(test).collect::<Vec<_>>().join(" and ")
     }
 }
 
@@ -111,14 +133,14 @@ impl Mutant {
 mod tests {
     use super::*;
 
-    const GOOD: &str = "bug: it is wrong\nseeds: core\ndirected: directed::figure_8\ncheckers: I3 I4\n\n\
+    const GOOD: &str = "bug: it is wrong\nseeds: core\ntest: raft rules figure_8\nfails: lost\ncheckers: I3 I4\n\n\
                         +++ b/a.rs\n@@ -1 +1 @@\n-right\n+if mutant::active(\"B01\")\n";
 
     #[test]
     fn a_head_is_read() {
         let mutant = Mutant::parse("B01", GOOD).expect("a mutant");
         assert_eq!((mutant.bug.as_str(), mutant.checkers.len()), ("it is wrong", 2));
-        assert_eq!(mutant.hunted_in(), "seeds core, directed::figure_8");
+        assert_eq!(mutant.caught_by(), "I3, I4 in seeds core and the test raft::figure_8");
     }
 
     #[test]
@@ -126,13 +148,29 @@ mod tests {
         for (good, bad, problem) in [
             ("bug: it is wrong\n", "", "`bug:` is missing: what is wrong, in words"),
             ("core", "small", "seeds: there is no profile `small`"),
-            ("figure_8", "figure_9", "directed: xtask/src/mutants/scenarios.rs has no `directed::figure_9`"),
+            ("test: raft rules", "directed:", "directed: there is no scenario `figure_8`"),
+            ("raft rules", "raft", "test: expected CRATE TARGET NAME"),
+            ("fails: lost\n", "", "`fails:` is missing: a part of the test's message"),
             ("\"B01\"", "\"B02\"", "it uses the switch of `B02`"),
             ("mutant::active", "active", "nothing in it calls `mutant::active(\"B01\")`"),
         ] {
             assert!(GOOD.contains(good));
             let found = Mutant::parse("B01", &GOOD.replace(good, bad)).map_err(|found| found.to_string());
             assert_eq!(found.err().as_deref(), Some(problem));
+        }
+    }
+
+    /// Finds renamed tests without a build.
+    #[test]
+    fn every_named_test_exists() {
+        let root = crate::task::root();
+        for mutant in Mutant::all(root).expect("readable") {
+            let Some(test) = mutant.test else { continue };
+            let mut files = std::collections::BTreeMap::new();
+            crate::copy::read(root, &Path::new("crates").join(&test.package), &mut files).expect("readable");
+            let function = format!("fn {}(", test.name.rsplit("::").next().expect("a name"));
+            let exists = files.values().any(|bytes| String::from_utf8_lossy(bytes).contains(&function));
+            assert!(exists, "{}: {} has no test {}", mutant.name, test.package, test.name);
         }
     }
 

@@ -12,14 +12,8 @@ pub(super) struct Hunk {
     file: String,
     /// Its first line according to the patch, from 0.
     line: usize,
-    lines: Vec<(Kind, String)>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    Context,
-    Removed,
-    Added,
+    /// Its lines, each with its sign: `+`, `-`, or a blank for context.
+    lines: Vec<(char, String)>,
 }
 
 /// Lines that replace lines of the original.
@@ -33,38 +27,29 @@ struct Edit<'a> {
 
 /// Reads a unified diff. Ignores the lines before its first file.
 pub(super) fn parse(diff: &str) -> Result<Vec<Hunk>, String> {
-    let mut hunks: Vec<Hunk> = Vec::new();
-    let (mut file, mut missing) = (None, (0, 0));
-    for line in diff.lines() {
-        let kind = match line.as_bytes().first() {
-            _ if missing == (0, 0) => None,
-            Some(b'+') => Some(Kind::Added),
-            Some(b'-') => Some(Kind::Removed),
+    let (mut hunks, mut file, mut rest) = (Vec::new(), None, diff.lines());
+    while let Some(line) = rest.next() {
+        file = line.strip_prefix("+++ b/").or(file);
+        let Some(head) = line.strip_prefix("@@ -") else { continue };
+        let file = file.ok_or("a hunk without a file")?.into();
+        let ((first, mut old), (_, mut new)) =
+            ranges(head).ok_or(format!("`{line}` is no head of a hunk"))?;
+        let mut lines = Vec::new();
+        while old + new > 0 {
+            let line = rest.next().ok_or("its last hunk is shorter than its head says")?;
             // An editor may have cut off the blank of an empty line.
-            Some(b' ') | None => Some(Kind::Context),
-            _ => return Err(format!("`{line}` is no line of a diff")),
-        };
-        if let (Some(kind), Some(hunk)) = (kind, hunks.last_mut()) {
-            let of = |kind_counts: bool, left: usize| {
-                left.checked_sub(usize::from(kind_counts)).ok_or("a hunk is longer than its head says")
+            let sign = line.chars().next().unwrap_or(' ');
+            (old, new) = match (sign, old, new) {
+                ('-', 1.., _) => (old - 1, new),
+                ('+', _, 1..) => (old, new - 1),
+                (' ', 1.., 1..) => (old - 1, new - 1),
+                _ => return Err(format!("`{line}` does not fit the head of its hunk")),
             };
-            missing = (of(kind != Kind::Added, missing.0)?, of(kind != Kind::Removed, missing.1)?);
-            hunk.lines.push((kind, line.get(1..).unwrap_or_default().into()));
-        } else if let Some(path) = line.strip_prefix("+++ ") {
-            let path = path.split('\t').next().unwrap_or(path);
-            file = Some(path.strip_prefix("b/").unwrap_or(path).to_owned());
-        } else if let Some(head) = line.strip_prefix("@@ -") {
-            let file = file.clone().ok_or("a hunk without a file")?;
-            let ((first, old), (_, new)) = ranges(head).ok_or(format!("`{line}` is no head of a hunk"))?;
-            missing = (old, new);
-            hunks.push(Hunk { file, line: first.saturating_sub(1), lines: Vec::new() });
+            lines.push((sign, line.get(1..).unwrap_or_default().into()));
         }
+        hunks.push(Hunk { file, line: first.saturating_sub(1), lines });
     }
-    match missing {
-        (0, 0) if !hunks.is_empty() => Ok(hunks),
-        (0, 0) => Err("it changes nothing".into()),
-        _ => Err("its last hunk is shorter than its head says".into()),
-    }
+    if hunks.is_empty() { Err("it changes nothing".into()) } else { Ok(hunks) }
 }
 
 /// Reads the start and the length of both sides: `12,7 +12,8 @@ …`.
@@ -78,43 +63,30 @@ fn ranges(head: &str) -> Option<((usize, usize), (usize, usize))> {
     Some((range(old)?, range(new)?))
 }
 
+/// Returns the text of the lines that have one of these signs.
+fn with_signs<'a>(lines: &'a [(char, String)], signs: &str) -> Vec<&'a str> {
+    lines.iter().filter(|(sign, _)| signs.contains(*sign)).map(|(_, line)| line.as_str()).collect()
+}
+
 impl Hunk {
     /// Returns the lines that it adds.
-    pub(super) fn added(&self) -> impl Iterator<Item = &str> {
-        self.lines.iter().filter(|(kind, _)| *kind == Kind::Added).map(|(_, line)| line.as_str())
+    pub(super) fn added(&self) -> Vec<&str> {
+        with_signs(&self.lines, "+")
     }
 
     /// Finds the place where it applies. If the context has changed, less context is enough, as long as only one place fits. Returns the
     /// line, and the number of context lines that are left out at the beginning.
     fn find(&self, original: &[&str]) -> Option<(usize, usize)> {
-        let context = |(kind, _): &&(Kind, String)| *kind == Kind::Context;
-        let (head, tail) = (
-            self.lines.iter().take_while(context).count(),
-            self.lines.iter().rev().take_while(context).count(),
-        );
-        let old: Vec<&str> = self
-            .lines
-            .iter()
-            .filter(|(kind, _)| *kind != Kind::Added)
-            .map(|(_, line)| line.as_str())
-            .collect();
+        let head = self.lines.iter().take_while(|(sign, _)| *sign == ' ').count();
+        let tail = self.lines.iter().rev().take_while(|(sign, _)| *sign == ' ').count();
+        let old = with_signs(&self.lines, " -");
         for kept in (0..=head.max(tail)).rev() {
             let (skipped, cut) = (head.saturating_sub(kept), tail.saturating_sub(kept));
             let old = old.get(skipped..old.len().saturating_sub(cut)).filter(|old| !old.is_empty())?;
-            let places: Vec<usize> = original
-                .windows(old.len())
-                .enumerate()
-                .filter(|(_, lines)| lines == &old)
-                .map(|(at, _)| at)
-                .collect();
-            let whole = skipped == 0 && cut == 0;
-            match places[..] {
-                [] => {}
-                [at] => return Some((at, skipped)),
-                _ if whole => {
-                    return places.into_iter().min_by_key(|at| at.abs_diff(self.line)).map(|at| (at, 0));
-                }
-                _ => return None,
+            let places = (0..original.len()).filter(|at| original[*at..].starts_with(old));
+            if let Some(nearest) = places.clone().min_by_key(|at| at.abs_diff(self.line)) {
+                let whole = skipped == 0 && cut == 0;
+                return (whole || places.count() == 1).then_some((nearest, skipped));
             }
         }
         None
@@ -124,23 +96,14 @@ impl Hunk {
         let (mut at, skipped) = self
             .find(original)
             .ok_or_else(|| format!("{patch} no longer applies: {}:{}", self.file, self.line + 1))?;
-        let mut edits: Vec<Edit<'_>> = Vec::new();
-        let mut open = false;
-        for (kind, line) in &self.lines[skipped..] {
-            if *kind == Kind::Context {
-                (open, at) = (false, at + 1);
-                continue;
+        let mut edits = Vec::new();
+        // Runs of context and runs of changes alternate.
+        for run in self.lines[skipped..].chunk_by(|a, b| (a.0 == ' ') == (b.0 == ' ')) {
+            let old = with_signs(run, " -").len();
+            if run[0].0 != ' ' {
+                edits.push(Edit { patch, at, removed: old, added: with_signs(run, "+") });
             }
-            if !open {
-                edits.push(Edit { patch, at, removed: 0, added: Vec::new() });
-                open = true;
-            }
-            let Some(edit) = edits.last_mut() else { continue };
-            if *kind == Kind::Added {
-                edit.added.push(line);
-            } else {
-                (edit.removed, at) = (edit.removed + 1, at + 1);
-            }
+            at += old;
         }
         Ok(edits)
     }

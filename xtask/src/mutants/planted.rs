@@ -10,15 +10,18 @@ use std::process::Command;
 use super::hunt::{Effort, Found};
 use super::list::Mutant;
 use super::patch;
+use super::test::Test;
 use crate::command::{cargo, output, pass};
 use crate::copy;
 use crate::metadata::Metadata;
-use crate::task::{End, Result, usage};
+use crate::task::{End, Result};
 
 /// The package and binary of the copy.
 const PACKAGE: &str = "xtask-mutants";
 /// The environment variable that selects the bug of a process.
 const SWITCH: &str = "ATOMIX_MUTANT";
+/// The profile of this process, and of the planted binary.
+const PROFILE: &str = if cfg!(debug_assertions) { "debug" } else { "release" };
 /// Files and folders that are copied.
 const COPIED: [&str; 5] = ["Cargo.toml", "Cargo.lock", "crates", "tests", "xtask"];
 
@@ -33,40 +36,50 @@ pub(crate) fn elsewhere(mutant: &str) -> Result<Option<End>> {
         return Ok(None);
     }
     let mutants = Mutant::all(crate::task::root())?;
-    if !mutants.iter().any(|other| other.name == mutant) {
-        return Err(usage(format!("there is no mutant `{mutant}`")));
-    }
+    Mutant::named(&mutants, mutant)?;
     let task: Vec<String> = std::env::args().skip(1).collect();
-    let planted = Planted::build(&mutants, task.first().is_some_and(|task| task == "flips"))?;
+    let planted = Planted::copy(&mutants)?;
+    planted.build(task.first().is_some_and(|task| task == "flips"))?;
     let code = planted.command(mutant).args(task).status()?.code().unwrap_or(1);
     Ok(Some(End::Code(u8::try_from(code).unwrap_or(1).into())))
 }
 
-/// A built binary with all bugs in it, each behind its switch.
+/// A copy of the source with all bugs in it, each behind its switch.
 pub(super) struct Planted {
-    binary: PathBuf,
+    folder: PathBuf,
+    /// The target folder of the original, which has the dependencies already.
+    target: PathBuf,
 }
 
 impl Planted {
-    /// Updates the copy and builds it, in the profile of this process. Tasks with real servers are half of the work, so they are optional.
-    pub(super) fn build(mutants: &[Mutant], with_servers: bool) -> Result<Planted> {
+    /// Updates the copy.
+    pub(super) fn copy(mutants: &[Mutant]) -> Result<Planted> {
         let target = Metadata::load()?.target_directory;
         let folder = target.join("mutants");
         let files = source(crate::task::root(), mutants)?;
         copy::write(&folder, &files).map_err(|error| format!("{}: {error}", folder.display()))?;
-        let mut build = cargo(&["build", "--quiet", "--offline", "--package", PACKAGE]);
-        // The target folder has the dependencies already.
-        build.current_dir(&folder).arg("--target-dir").arg(&target);
-        let profile = if cfg!(debug_assertions) { "debug" } else { "release" };
-        if profile == "release" {
-            build.arg("--release");
-        }
-        if !with_servers {
-            build.arg("--no-default-features");
-        }
+        Ok(Planted { folder, target })
+    }
+
+    fn cargo(&self, task: &str) -> Command {
+        let mut command = cargo(&[task, "--quiet", "--target-dir"]);
+        command.arg(&self.target).current_dir(&self.folder);
+        command
+    }
+
+    /// Builds the binary, in the profile of this process. Tasks with real servers are half of the work, so they are optional.
+    pub(super) fn build(&self, with_servers: bool) -> Result<()> {
+        let mut build = self.cargo("build");
+        build.args(["--offline", "--package", PACKAGE]);
+        build.args((PROFILE == "release").then_some("--release"));
+        build.args((!with_servers).then_some("--no-default-features"));
         pass(&mut build)
-            .map_err(|problem| format!("the source with all mutants does not build: {problem}"))?;
-        Ok(Planted { binary: target.join(profile).join(PACKAGE) })
+            .map_err(|problem| format!("the source with all mutants does not build: {problem}").into())
+    }
+
+    /// Builds and runs a test, with one bug or none. Returns the report of its panic, if it fails.
+    pub(super) fn test(&self, test: &Test, mutant: Option<&Mutant>) -> Result<Option<String>> {
+        test.run(self.cargo("test").env(SWITCH, mutant.map_or("", |mutant| &mutant.name)))
     }
 
     /// Searches for a mutant, in a process with that bug.
@@ -79,7 +92,7 @@ impl Planted {
 
     /// Returns a call of the binary with one bug.
     fn command(&self, mutant: &str) -> Command {
-        let mut command = Command::new(&self.binary);
+        let mut command = Command::new(self.target.join(PROFILE).join(PACKAGE));
         command.env(SWITCH, mutant);
         command
     }
@@ -112,18 +125,11 @@ fn source(root: &Path, mutants: &[Mutant]) -> Result<BTreeMap<PathBuf, Vec<u8>>>
 /// Returns a manifest of the copy, in which each crate can use the switch. Versions and the name of this tool differ from the original, so
 /// that cargo does not confuse the binaries of the two sources.
 fn manifest(path: &Path, text: &str) -> String {
-    let mut lines = Vec::new();
-    for line in text.lines() {
-        match line {
-            "name = \"xtask\"" => lines.push(format!("name = \"{PACKAGE}\"")),
-            "[dependencies]" if path.starts_with("crates") => {
-                lines.extend([line.into(), "mutant = { path = \"../mutant\" }".into()]);
-            }
-            _ => match line.strip_prefix("version = \"").and_then(|rest| rest.strip_suffix('"')) {
-                Some(version) => lines.push(format!("version = \"{version}+mutants\"")),
-                None => lines.push(line.into()),
-            },
-        }
-    }
-    lines.join("\n") + "\n"
+    let rewrite = |line: &str| match line {
+        "name = \"xtask\"" => format!("name = \"{PACKAGE}\"\n"),
+        "[dependencies]" if path.starts_with("crates") => format!("{line}\nmutant.path = \"../mutant\"\n"),
+        _ if line.starts_with("version = \"") => format!("{}+mutants\"\n", line.trim_end_matches('"')),
+        _ => format!("{line}\n"),
+    };
+    text.lines().map(rewrite).collect()
 }

@@ -75,7 +75,7 @@ fn i14_a_word_of_consensus_is_heard_from_members_only() {
         let mut solo = Solo::member(3);
         let link = solo.greeted_by(hello.clone());
         solo.hear(link, &Frame::Peer(heartbeat(5)));
-        assert_eq!(solo.engine.status(solo.now).term, Term(0), "{hello:?}");
+        assert_eq!(solo.engine.status(solo.now).term, Term(0), "a stranger is heard: {hello:?}");
         assert!(solo.is_closed(link));
     }
     let mut solo = Solo::member(3);

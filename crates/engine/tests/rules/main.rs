@@ -6,6 +6,7 @@ mod clients;
 mod damaged;
 mod disk;
 mod events;
+mod expiry;
 mod failed;
 mod failover;
 mod full;

@@ -186,7 +186,7 @@ fn s6_a_contact_at_a_leader_without_a_majority_is_not_confirmed() {
     }
     let until = world.clients[client].core.valid_until();
     world.run(Duration::from_secs(2));
-    assert_eq!(world.clients[client].core.valid_until(), until);
+    assert_eq!(world.clients[client].core.valid_until(), until, "a contact was confirmed");
 }
 
 #[test]

@@ -5,9 +5,10 @@ use atomix_protocol::peer::{
 };
 use atomix_protocol::{ClusterTime, Configuration, EntryId, HardState, Index, MemberKind, Round, Term};
 use atomix_raft::{ChunkOutcome, Config, Input, Recovered, Role};
-use atomix_testkit::scenario::Machine;
-use atomix_testkit::scenario::words::*;
 use bytes::Bytes;
+
+use crate::harness::Machine;
+use crate::harness::words::*;
 
 /// Returns one of three voters in term 2. These entries are left of a log that had acknowledged entries through `until`.
 fn damaged(until: u64, terms: &[u64]) -> Machine {

@@ -5,8 +5,9 @@ use std::time::Duration;
 use atomix_protocol::peer::{AppendEntriesReply, PeerMessage, TimeoutNow};
 use atomix_protocol::{Index, Term};
 use atomix_raft::Config;
-use atomix_testkit::scenario::words::*;
-use atomix_testkit::scenario::{Machine, Running};
+
+use crate::harness::words::*;
+use crate::harness::{Cluster, Machine};
 
 /// Returns a leader of term 1. Entry 2 is durable, and its disk has not written entry 3. Servers 2 and 3 sent these
 /// replies, so at least entry 2 is committed.
@@ -69,18 +70,18 @@ fn d5_who_was_told_already_is_not_crossed_by_another() {
 fn d5_a_last_word_is_enough() {
     for (leases, behind) in [(0, 0), (300, 0), (0, 2), (300, 3)] {
         let config = Config { promise: Duration::from_millis(leases), ..Config::default() };
-        let mut running = Running::new(3, &[], config);
-        running.elect_first(1);
-        running.run(500);
+        let mut cluster = Cluster::of_voters(3, &[], config);
+        cluster.elect_first(1);
+        cluster.run(500);
         // A voter with a shorter log gets no TimeoutNow.
         if behind > 0 {
-            running.hold(1, behind);
+            cluster.hold(1, behind);
         }
-        running.propose(1).unwrap();
-        running.run(100);
-        running.fail(1);
-        running.run(5);
+        cluster.propose(1, "command").unwrap();
+        cluster.run(100);
+        cluster.fail(1);
+        cluster.run(5);
         let heir = if behind == 2 { 3 } else { 2 };
-        assert_eq!((running.leader(), running.verdict()), (Some(heir), Ok(())), "{leases} {behind}");
+        assert_eq!(cluster.leader(), Some(heir), "{leases} {behind}");
     }
 }

@@ -3,19 +3,20 @@
 use atomix_protocol::Index;
 use atomix_protocol::peer::{AppendEntriesReply, PeerMessage};
 use atomix_raft::{Config, Input, Refused};
-use atomix_testkit::scenario::words::*;
-use atomix_testkit::scenario::{Machine, Running};
+
+use crate::harness::words::*;
+use crate::harness::{Cluster, Machine};
 
 /// Runs three servers with these priorities for a while, under server 1. These disks are full.
-fn led(priorities: &[u8], full: &[u64]) -> Running {
-    let mut running = Running::new(3, priorities, Config::default());
-    running.elect_first(1);
-    running.run(1_000);
+fn led(priorities: &[u8], full: &[u64]) -> Cluster {
+    let mut cluster = Cluster::of_voters(3, priorities, Config::default());
+    cluster.elect_first(1);
+    cluster.run(1_000);
     for id in full {
-        running.step(*id, Input::Room(false));
-        running.run(300);
+        cluster.input(*id, Input::Room(false));
+        cluster.run(300);
     }
-    running
+    cluster
 }
 
 #[test]
@@ -42,28 +43,28 @@ fn d5_a_leader_without_room_gives_way_to_a_voter_that_has_it() {
         (&[0, 0, 0], &[3, 2, 1], 1),
         (&[0, 9, 0], &[2], 1),
     ] {
-        let mut running = led(priorities, full);
-        assert_eq!(running.leader(), Some(expected), "priorities {priorities:?}, full {full:?}");
-        running.run(30_000);
-        assert_eq!(running.leader(), Some(expected), "{priorities:?}, {full:?}: and it stays so");
-        assert_eq!((running.failed_transfers(), running.verdict()), (&[][..], Ok(())));
+        let mut cluster = led(priorities, full);
+        assert_eq!(cluster.leader(), Some(expected), "priorities {priorities:?}, full {full:?}");
+        cluster.run(30_000);
+        assert_eq!(cluster.leader(), Some(expected), "{priorities:?}, {full:?}: and it stays so");
+        assert_eq!(cluster.failed_transfers, []);
     }
 }
 
 #[test]
 fn d5_a_leader_that_finds_nobody_with_room_goes_on_and_so_do_its_own_entries() {
-    let mut running = led(&[], &[3, 2, 1]);
-    let term = running.raft(1).unwrap().term();
+    let mut cluster = led(&[], &[3, 2, 1]);
+    let term = cluster.raft(1).term();
     // Only the caller knows which entries it should refuse when the disk is full.
-    assert!(running.propose(1).is_ok());
-    running.run(10_000);
-    assert_eq!((running.leader(), running.raft(1).unwrap().term()), (Some(1), term));
-    running.step(2, Input::Room(true));
-    running.run(300);
-    assert_eq!(running.leader(), Some(2), "server 2 has free disk space again");
-    running.step(1, Input::Room(true));
-    running.run(30_000);
-    assert_eq!(running.leader(), Some(2), "free space on the old leader does not move leadership back");
+    assert!(cluster.propose(1, "command").is_ok());
+    cluster.run(10_000);
+    assert_eq!((cluster.leader(), cluster.raft(1).term()), (Some(1), term));
+    cluster.input(2, Input::Room(true));
+    cluster.run(300);
+    assert_eq!(cluster.leader(), Some(2), "server 2 has free disk space again");
+    cluster.input(1, Input::Room(true));
+    cluster.run(30_000);
+    assert_eq!(cluster.leader(), Some(2), "free space on the old leader does not move leadership back");
 }
 
 /// Between two attempts there is a pause, so that disks with changing free space do not move leadership around.
@@ -90,12 +91,12 @@ fn d5_full_disks_do_not_pass_leadership_around() {
 /// A leader that hands over refuses commands, also with a full disk. Clients retry.
 #[test]
 fn d5_nothing_is_taken_while_a_leader_with_room_is_sought() {
-    let mut running = led(&[], &[]);
-    running.hang(3, true);
-    running.hang(2, true);
-    running.propose(1).unwrap();
-    running.step(1, Input::Room(false));
-    assert_eq!(running.propose(1), Err(Refused::HandingOver));
+    let mut cluster = led(&[], &[]);
+    cluster.hang(3, true);
+    cluster.hang(2, true);
+    cluster.propose(1, "command").unwrap();
+    cluster.input(1, Input::Room(false));
+    assert_eq!(cluster.propose(1, "command"), Err(Refused::HandingOver));
 }
 
 /// A voter that lacks committed entries could not win an election.
@@ -183,15 +184,15 @@ fn d5_a_new_leader_takes_commands_before_all_have_said_whether_they_have_room() 
 /// Both ways to lose the leader: the link closes, or heartbeats are missing.
 #[test]
 fn d5_a_server_without_room_lets_the_others_lead() {
-    for gone in [Running::stop, Running::isolate] {
+    for gone in [Cluster::stop, Cluster::isolate] {
         for case in 0..12 {
             let full = 2 + case % 2;
-            let mut running = led(&[], &[full]);
-            running.run(case * 150);
-            gone(&mut running, 1);
-            assert_eq!(running.elect_but(1), Some(5 - full), "case {case}");
+            let mut cluster = led(&[], &[full]);
+            cluster.run(case * 150);
+            gone(&mut cluster, 1);
+            assert_eq!(cluster.elect_but(1), Some(5 - full), "case {case}");
             assert_eq!(
-                running.raft(full).unwrap().marks().full_hand_over,
+                cluster.raft(full).marks().full_hand_over,
                 0,
                 "case {case}: the server with the full disk never led"
             );

@@ -6,11 +6,12 @@ use atomix_protocol::change::{Change, ChangeRefused, TransferRefused};
 use atomix_protocol::peer::PeerMessage;
 use atomix_protocol::{Index, MemberKind, ServerId};
 use atomix_raft::{Config, Output};
-use atomix_testkit::scenario::words::*;
-use atomix_testkit::scenario::{Cluster, Machine, Running, Settings};
 
-const LEADER: ServerId = ServerId(1);
-const DAMAGED: ServerId = ServerId(3);
+use crate::harness::words::*;
+use crate::harness::{Cluster, Machine, Settings};
+
+const LEADER: u64 = 1;
+const DAMAGED: u64 = 3;
 
 /// Returns a leader of term 1. It and both followers hold entries 1 to 6.
 fn leader(config: Config) -> Machine {
@@ -74,7 +75,7 @@ fn cluster(config: Config, keep: u64) -> Cluster {
         cluster.snapshot(LEADER);
     }
     cluster.crash(DAMAGED, 0);
-    assert!(cluster.damage(DAMAGED, Index(keep)));
+    assert!(cluster.server_mut(DAMAGED).damage(Index(keep)));
     cluster.restart(DAMAGED);
     cluster
 }
@@ -88,7 +89,6 @@ fn agree(cluster: &mut Cluster) {
         cluster.tick(Duration::from_millis(50));
         cluster.settle();
     }
-    assert_eq!(cluster.checker().violation(), None);
     assert!(cluster.agreed().is_some());
 }
 
@@ -98,10 +98,10 @@ fn d4_a_damaged_log_is_repaired_by_entries_or_by_a_snapshot() {
     for (config, installs) in [(Config::default(), 0), (small, 1)] {
         for keep in [0, 3, 6] {
             let mut cluster = cluster(config.clone(), keep);
-            assert!(cluster.is_damaged(DAMAGED) && cluster.raft(DAMAGED).abstains_until().is_some());
+            assert!(cluster.server(DAMAGED).is_damaged() && cluster.raft(DAMAGED).abstains_until().is_some());
             agree(&mut cluster);
             assert_eq!(cluster.leader(), Some(LEADER), "the leader stays the same");
-            assert!(!cluster.is_damaged(DAMAGED), "server 3 votes again");
+            assert!(!cluster.server(DAMAGED).is_damaged(), "server 3 votes again");
             assert_eq!(cluster.raft(DAMAGED).marks().snapshot_installed, installs, "keep {keep}");
             assert!(cluster.raft(LEADER).marks().match_went_back > 0);
         }
@@ -115,13 +115,13 @@ fn d4_what_was_committed_by_a_copy_that_is_lost_is_not_lost() {
     let mut cluster = Cluster::new(Settings::default());
     cluster.campaign(LEADER);
     cluster.settle();
-    cluster.isolate(ServerId(2));
+    cluster.isolate(2);
     let entry = cluster.propose(LEADER, "counted twice").expect("it leads");
     cluster.deliver_link(LEADER, DAMAGED);
     cluster.persist(DAMAGED);
     cluster.deliver_link(DAMAGED, LEADER);
     cluster.crash(DAMAGED, 0);
-    assert!(cluster.damage(DAMAGED, entry.index.previous()));
+    assert!(cluster.server_mut(DAMAGED).damage(entry.index.previous()));
     cluster.restart(DAMAGED);
     cluster.persist(LEADER);
     assert_eq!(cluster.raft(LEADER).commit_index(), entry.index);
@@ -134,36 +134,35 @@ fn d4_what_was_committed_by_a_copy_that_is_lost_is_not_lost() {
     assert_eq!(cluster.leader(), None, "server 2 lacks the committed entry");
     cluster.restart(LEADER);
     agree(&mut cluster);
-    assert!(cluster.checker().ledger().contains_key(&entry.index));
+    assert!(cluster.checker.ledger.contains_key(&entry.index));
 }
 
 /// Leadership is not handed to a server that could not win an election.
 #[test]
 fn d4_nobody_who_abstains_is_to_take_over() {
-    let mut running = Running::new(3, &[0, 0, 9], Config::default());
-    running.elect_first(1);
-    running.propose(1).unwrap();
-    running.isolate(2);
-    running.run(400);
-    running.stop(3);
+    let mut cluster = Cluster::of_voters(3, &[0, 0, 9], Config::default());
+    cluster.elect_first(1);
+    cluster.propose(1, "command").unwrap();
+    cluster.isolate(2);
+    cluster.run(400);
+    cluster.stop(3);
     // Server 3 holds less than it had acknowledged, and its disk hangs.
-    running.damage(3, 0);
-    running.start(3);
-    running.hang(3, true);
-    running.run(400);
-    assert_eq!(running.raft(3).unwrap().abstains_until(), Some(Index(2)));
-    assert_eq!(running.leader(), Some(1), "server 3 answers, and forms a quorum with the leader");
+    cluster.server_mut(3).damage(Index(0));
+    cluster.restart(3);
+    cluster.hang(3, true);
+    cluster.run(400);
+    assert_eq!(cluster.raft(3).abstains_until(), Some(Index(2)));
+    assert_eq!(cluster.leader(), Some(1), "server 3 answers, and forms a quorum with the leader");
     for to in [None, Some(3)] {
-        assert_eq!(running.transfer(1, to), Err(TransferRefused::Nobody));
+        assert_eq!(cluster.transfer(1, to), Err(TransferRefused::Nobody));
     }
-    running.run(20_000);
-    let told = running.take_sent().into_iter().any(|(_, _, m)| matches!(m, PeerMessage::TimeoutNow(_)));
+    cluster.run(20_000);
+    let told = cluster.take_sent().into_iter().any(|(_, _, m)| matches!(m, PeerMessage::TimeoutNow(_)));
     assert!(!told, "a server that repairs its log gets no TimeoutNow, whatever its priority");
-    running.heal();
-    running.hang(3, false);
-    running.run(20_000);
-    assert_eq!((running.leader(), running.raft(3).unwrap().abstains_until()), (Some(3), None));
-    assert_eq!(running.verdict(), Ok(()));
+    cluster.heal();
+    cluster.hang(3, false);
+    cluster.run(20_000);
+    assert_eq!((cluster.leader(), cluster.raft(3).abstains_until()), (Some(3), None));
 }
 
 /// A learner that repairs its log would add to the voters without voting.
@@ -175,18 +174,18 @@ fn d4_a_learner_that_abstains_is_not_promoted() {
     cluster.propose(LEADER, "command").expect("it leads");
     cluster.settle();
     cluster.crash(DAMAGED, 0);
-    assert!(cluster.damage(DAMAGED, Index(1)));
+    assert!(cluster.server_mut(DAMAGED).damage(Index(1)));
     cluster.restart(DAMAGED);
     let beat = |cluster: &mut Cluster| {
         cluster.tick_one(LEADER);
-        cluster.deliver_link(LEADER, ServerId(2));
-        cluster.deliver_link(ServerId(2), LEADER);
+        cluster.deliver_link(LEADER, 2);
+        cluster.deliver_link(2, LEADER);
         cluster.deliver_link(LEADER, DAMAGED);
         cluster.deliver_link(DAMAGED, LEADER);
     };
     let promote = |cluster: &mut Cluster| {
         let expected = cluster.raft(LEADER).configuration().index;
-        let set_kind = vec![(DAMAGED, MemberKind::Voter)];
+        let set_kind = vec![(ServerId(DAMAGED), MemberKind::Voter)];
         cluster.change(LEADER, &Change { expected, set_kind, ..Change::default() })
     };
     (0..10).for_each(|_| beat(&mut cluster));
@@ -194,9 +193,13 @@ fn d4_a_learner_that_abstains_is_not_promoted() {
     (0..10).for_each(|_| beat(&mut cluster));
     // The learner has acknowledged the whole log. Its disk is still recording the end of the repair.
     let (raft, last) = (cluster.raft(DAMAGED), cluster.raft(LEADER).last().index);
-    assert!(raft.durable_index() == last && raft.abstains_until().is_some() && cluster.is_writing(DAMAGED));
+    assert!(
+        raft.durable_index() == last
+            && raft.abstains_until().is_some()
+            && cluster.server(DAMAGED).is_writing()
+    );
     let refused = promote(&mut cluster);
-    assert_eq!(refused, Err(ChangeRefused::NotCaughtUp { server: DAMAGED, behind: 0 }));
+    assert_eq!(refused, Err(ChangeRefused::NotCaughtUp { server: ServerId(DAMAGED), behind: 0 }));
     cluster.persist(DAMAGED);
     beat(&mut cluster);
     assert!(promote(&mut cluster).is_ok());

@@ -1,14 +1,14 @@
 //! Reads by lease, and the promises behind them. There is one test per part of the rule, and one per bug in other
-//! implementations. `testkit::scenario::leadership` covers drifting clocks and closed links.
+//! implementations. `directed::leadership` covers drifting clocks and closed links.
 
 use std::time::Duration;
 
 use atomix_protocol::peer::*;
 use atomix_protocol::{ClusterTime, EntryId, Index, LocalTime, MemberKind, Round, ServerId, Term};
-use atomix_raft::{Config, ConfigError, Input, Output, Raft, Role};
-use atomix_testkit::scenario::Running;
+use atomix_raft::{Config, ConfigError, Input, Output, Role};
 
-use crate::single::{Single, append_reply, later_term};
+use super::single::{Single, append_reply, later_term};
+use crate::harness::Cluster;
 
 const PROMISE: Duration = Duration::from_millis(300);
 
@@ -16,63 +16,62 @@ fn config() -> Config {
     Config { promise: PROMISE, ..Config::default() }
 }
 
-fn led(config: Config) -> Running {
-    crate::led(Running::new(3, &[], config))
+fn led(config: Config) -> Cluster {
+    super::led(Cluster::of_voters(3, &[], config))
 }
 
-fn holds(running: &Running, id: u64) -> bool {
-    running.raft(id).is_some_and(|raft| raft.lease_holds(running.local(id)))
+fn holds(cluster: &Cluster, id: u64) -> bool {
+    cluster.raft(id).lease_holds(cluster.local(id))
 }
 
-fn by_lease(running: &Running) -> Vec<bool> {
-    running.answered().iter().map(|(_, lease)| *lease).collect()
+fn by_lease(cluster: &Cluster) -> Vec<bool> {
+    cluster.answered.iter().map(|(_, lease)| *lease).collect()
 }
 
 #[test]
 fn a_read_by_lease_costs_no_message() {
-    let mut running = led(config());
+    let mut cluster = led(config());
     for _ in 0..100 {
-        running.read(1).unwrap();
+        cluster.read_next(1).unwrap();
     }
-    assert_eq!((by_lease(&running), running.take_sent()), (vec![true; 100], vec![]));
-    assert_eq!(running.raft(1).map(|raft| raft.marks().read_by_lease), Some(100));
+    assert_eq!((by_lease(&cluster), cluster.take_sent()), (vec![true; 100], vec![]));
+    assert_eq!(cluster.raft(1).marks().read_by_lease, 100);
 }
 
 #[test]
 fn without_a_promise_there_is_no_lease() {
-    let mut running = led(Config::default());
-    running.read(1).unwrap();
-    running.run(1);
-    assert_eq!((by_lease(&running), holds(&running, 1)), (vec![false], false));
+    let mut cluster = led(Config::default());
+    cluster.read_next(1).unwrap();
+    cluster.run(1);
+    assert_eq!((by_lease(&cluster), holds(&cluster, 1)), (vec![false], false));
 }
 
 #[test]
 fn it_lasts_as_long_as_the_drift_allows_from_the_last_round_that_a_quorum_answered() {
-    let mut running = led(config());
-    running.isolate(1);
+    let mut cluster = led(config());
+    cluster.isolate(1);
     let length = 300 * 95 / 105;
-    running.run(length - 50);
-    assert!(holds(&running, 1), "the last round is at most a heartbeat old");
-    running.run(51);
-    assert!(!holds(&running, 1));
-    let _ = running.read(1);
-    assert!(by_lease(&running).is_empty());
+    cluster.run(length - 50);
+    assert!(holds(&cluster, 1), "the last round is at most a heartbeat old");
+    cluster.run(51);
+    assert!(!holds(&cluster, 1));
+    let _ = cluster.read_next(1);
+    assert!(by_lease(&cluster).is_empty());
 }
 
 #[test]
 fn a_new_leader_waits_for_its_first_entry_all_the_same() {
-    let mut running = led(config());
+    let mut cluster = led(config());
     // Heartbeats are answered at once, but entries are not. So server 2 has a lease before it has committed anything.
-    [1, 3].into_iter().for_each(|id| running.hang(id, true));
-    running.propose(1).unwrap();
-    running.run(20);
-    running.stop(1);
-    running.start(1);
-    [1, 3].into_iter().for_each(|id| running.hang(id, false));
-    let next = running.elect().expect("somebody leads");
-    running.read(next).unwrap();
-    running.run(50);
-    assert_eq!(running.verdict(), Ok(()));
+    [1, 3].into_iter().for_each(|id| cluster.hang(id, true));
+    cluster.propose(1, "command").unwrap();
+    cluster.run(20);
+    cluster.stop(1);
+    cluster.restart(1);
+    [1, 3].into_iter().for_each(|id| cluster.hang(id, false));
+    let next = cluster.elect().expect("somebody leads");
+    cluster.read_next(next).unwrap();
+    cluster.run(50);
     let mut leader = one_of_three(1, config(), Term(0));
     leader.lead();
     leader.answer(2, Index(0));
@@ -172,20 +171,20 @@ fn a_process_that_comes_up_keeps_what_the_one_before_may_have_promised() {
 fn a_follower_that_restarted_under_leases_takes_over_at_once() {
     let config = Config { promise: Duration::from_millis(200), ..Config::default() };
     for restarted in [0, 2, 3] {
-        let mut running = led(config.clone());
+        let mut cluster = led(config.clone());
         if restarted > 0 {
-            running.stop(restarted);
-            running.run(20);
-            running.start(restarted);
+            cluster.stop(restarted);
+            cluster.run(20);
+            cluster.restart(restarted);
         }
-        running.run(10_000);
+        cluster.run(10_000);
         if restarted == 3 {
-            running.propose(1).unwrap();
-            running.run(10);
+            cluster.propose(1, "command").unwrap();
+            cluster.run(10);
         }
-        assert_eq!(running.transfer(1, Some(2)), Ok(ServerId(2)));
-        running.run(40);
-        assert_eq!((running.leader(), running.verdict()), (Some(2), Ok(())), "{restarted} had restarted");
+        assert_eq!(cluster.transfer(1, Some(2)), Ok(ServerId(2)));
+        cluster.run(40);
+        assert_eq!(cluster.leader(), Some(2), "{restarted} had restarted");
     }
 }
 
@@ -275,59 +274,58 @@ fn a_lease_counts_from_the_sending_of_a_round() {
 /// leader's entries.
 #[test]
 fn openraft_1747_a_lease_that_outlives_a_transfer() {
-    let mut running = led(config());
+    let mut cluster = led(config());
     // The old leader does not hear the new one, whose entries are committed without it.
-    [2, 3].into_iter().for_each(|other| running.cut(other, 1));
-    running.transfer(1, Some(2)).unwrap();
-    assert!(!holds(&running, 1));
+    [2, 3].into_iter().for_each(|other| cluster.cut(other, 1));
+    cluster.transfer(1, Some(2)).unwrap();
+    assert!(!holds(&cluster, 1));
     for _ in 0..400 {
-        running.run(1);
-        let _ = running.read(1);
-        let _ = running.propose(2);
+        cluster.run(1);
+        let _ = cluster.read_next(1);
+        let _ = cluster.propose(2, "command");
     }
-    assert_eq!((running.verdict(), running.leader()), (Ok(()), Some(2)));
-    assert!(running.committed() > Index(100));
+    assert_eq!(cluster.leader(), Some(2));
+    assert!(cluster.committed() > Index(100));
 }
 
 #[test]
 fn a_lease_that_was_given_up_resumes_with_a_fresh_round() {
-    let mut running = led(config());
-    running.hold(1, 3);
-    running.transfer(1, Some(3)).unwrap();
-    running.run(599);
-    assert!(!holds(&running, 1), "although server 2 keeps answering");
-    running.read(1).unwrap();
-    running.run(1);
-    assert_eq!(by_lease(&running), [false]);
-    running.run(150);
-    assert_eq!((running.failed_transfers().len(), holds(&running, 1)), (1, true));
+    let mut cluster = led(config());
+    cluster.hold(1, 3);
+    cluster.transfer(1, Some(3)).unwrap();
+    cluster.run(599);
+    assert!(!holds(&cluster, 1), "although server 2 keeps answering");
+    cluster.read_next(1).unwrap();
+    cluster.run(1);
+    assert_eq!(by_lease(&cluster), [false]);
+    cluster.run(150);
+    assert_eq!((cluster.failed_transfers.len(), holds(&cluster, 1)), (1, true));
     // The TimeoutNow for server 3 arrives now. Server 2 and the leader have made newer promises, which still bind them.
-    let before = running.raft(1).map(Raft::term);
-    running.release(1, 3);
+    let before = cluster.raft(1).term();
+    cluster.release(1, 3);
     for _ in 0..2_000 {
-        running.run(1);
-        let _ = running.read(1);
-        let _ = running.leader().map(|leader| running.propose(leader));
-        assert_eq!(running.verdict(), Ok(()));
+        cluster.run(1);
+        let _ = cluster.read_next(1);
+        let _ = cluster.leader().map(|leader| cluster.propose(leader, "command"));
     }
-    assert!(running.raft(1).map(Raft::term) >= before);
+    assert!(cluster.raft(1).term() >= before);
 }
 
 /// Found by the simulator (seed 13514): a heartbeat behind the TimeoutNow made all followers promise again, so the
 /// successor never got a vote.
 #[test]
 fn promises_do_not_hold_up_a_hand_over() {
-    let mut running = Running::new(5, &[0, 5, 0, 0, 0], config());
-    running.elect_first(1);
-    running.run(3_500);
-    assert_eq!((running.leader(), running.verdict()), (Some(2), Ok(())));
+    let mut cluster = Cluster::of_voters(5, &[0, 5, 0, 0, 0], config());
+    cluster.elect_first(1);
+    cluster.run(3_500);
+    assert_eq!(cluster.leader(), Some(2));
     // Heartbeats are sent while the TimeoutNow is in flight.
-    running.hold(2, 3);
-    assert_eq!(running.transfer(2, Some(3)), Ok(ServerId(3)));
-    running.run(200);
-    running.release(2, 3);
-    running.run(5);
-    assert_eq!((running.leader(), running.verdict()), (Some(3), Ok(())));
+    cluster.hold(2, 3);
+    assert_eq!(cluster.transfer(2, Some(3)), Ok(ServerId(3)));
+    cluster.run(200);
+    cluster.release(2, 3);
+    cluster.run(5);
+    assert_eq!(cluster.leader(), Some(3));
 }
 
 #[test]
@@ -362,18 +360,17 @@ fn promises(outputs: &[Output]) -> Vec<u32> {
 /// etcd-io/raft#397 and etcd-io/etcd#20418: after a pause, a leader answered reads from outdated knowledge.
 #[test]
 fn etcd_raft_397_a_leader_that_stood_still_answers_nothing_by_lease() {
-    let mut running = led(config());
-    running.pause(1, true);
-    let next = running.elect_but(1).expect("another is elected");
-    running.propose(next).unwrap();
-    running.run(5);
-    running.pause(1, false);
+    let mut cluster = led(config());
+    cluster.pause(1, true);
+    let next = cluster.elect_but(1).expect("another is elected");
+    cluster.propose(next, "command").unwrap();
+    cluster.run(5);
+    cluster.pause(1, false);
     for _ in 0..50 {
-        let _ = running.read(1);
-        running.run(1);
+        let _ = cluster.read_next(1);
+        cluster.run(1);
     }
-    assert_eq!(running.verdict(), Ok(()));
-    assert!(!by_lease(&running).contains(&true), "{:?}", running.answered());
+    assert!(!by_lease(&cluster).contains(&true), "{:?}", cluster.answered);
 }
 
 /// sofastack/sofa-jraft#26, #34: leases used the wall clock, which was set back. This crate has no wall clock. A time

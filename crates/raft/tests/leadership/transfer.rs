@@ -4,23 +4,23 @@
 use atomix_protocol::change::TransferRefused;
 use atomix_protocol::peer::{AppendEntries, PeerMessage, PreVote, TimeoutNow};
 use atomix_protocol::{Address, ClusterTime, EntryId, EntryKind, Index, MemberKind, Round, ServerId, Term};
-use atomix_raft::{Config, Input, Raft, Refused, Role};
-use atomix_testkit::scenario::Running;
+use atomix_raft::{Config, Input, Refused, Role};
 use bytes::Bytes;
 
-use crate::single::Single;
-use crate::{led, role, term, three, told_to_campaign};
+use super::single::Single;
+use super::{led, role, term, three, told_to_campaign};
+use crate::harness::Cluster;
 
 #[test]
 fn the_server_named_takes_over_at_once() {
-    let mut running = three();
-    let before = term(&running, 1);
-    assert_eq!(running.transfer(1, Some(3)), Ok(ServerId(3)));
-    running.run(5);
-    assert_eq!(running.leader(), Some(3));
-    assert_eq!((role(&running, 1), term(&running, 1)), (Role::Follower, before.next()));
-    assert!(running.raft(3).expect("it is up").is_established());
-    assert_eq!((running.failed_transfers(), running.verdict()), (&[][..], Ok(())));
+    let mut cluster = three();
+    let before = term(&cluster, 1);
+    assert_eq!(cluster.transfer(1, Some(3)), Ok(ServerId(3)));
+    cluster.run(5);
+    assert_eq!(cluster.leader(), Some(3));
+    assert_eq!((role(&cluster, 1), term(&cluster, 1)), (Role::Follower, before.next()));
+    assert!(cluster.raft(3).is_established());
+    assert_eq!(cluster.failed_transfers, []);
 }
 
 #[test]
@@ -29,66 +29,62 @@ fn who_is_not_named_is_the_best_placed() {
     for (priorities, silent, expected) in
         [(&[0, 1, 2, 2][..], 0, 3), (&[0, 1, 2, 2], 3, 4), (&[9, 1, 1, 0], 2, 3), (&[0, 0, 0, 0], 0, 2)]
     {
-        let mut running = led(Running::new(4, priorities, Config::default()));
+        let mut cluster = led(Cluster::of_voters(4, priorities, Config::default()));
         if silent > 0 {
-            running.isolate(silent);
-            running.run(400);
+            cluster.isolate(silent);
+            cluster.run(400);
         }
-        assert_eq!(running.transfer(1, None), Ok(ServerId(expected)), "{priorities:?}, {silent} is silent");
+        assert_eq!(cluster.transfer(1, None), Ok(ServerId(expected)), "{priorities:?}, {silent} is silent");
     }
-    let mut running = three();
-    running.hang(2, true);
-    running.propose(1).unwrap();
-    running.run(100);
-    assert_eq!(running.transfer(1, None), Ok(ServerId(3)), "2 holds less");
+    let mut cluster = three();
+    cluster.hang(2, true);
+    cluster.propose(1, "command").unwrap();
+    cluster.run(100);
+    assert_eq!(cluster.transfer(1, None), Ok(ServerId(3)), "2 holds less");
 }
 
 #[test]
 fn what_can_not_be_handed_over_is_refused() {
-    let mut running = three();
+    let mut cluster = three();
     let address = Some(Address::new("1"));
-    assert_eq!(running.transfer(2, None), Err(TransferRefused::NotLeader { leader: address }));
-    assert_eq!(running.transfer(1, Some(1)), Err(TransferRefused::NotATarget(ServerId(1))));
-    assert_eq!(running.transfer(1, Some(9)), Err(TransferRefused::NotATarget(ServerId(9))));
-    running.isolate(3);
-    running.run(400);
-    assert_eq!(running.transfer(1, Some(3)), Err(TransferRefused::Nobody), "server 3 does not answer");
-    running.hang(2, true);
-    running.propose(1).unwrap();
-    assert_eq!(running.transfer(1, Some(2)), Ok(ServerId(2)));
-    assert_eq!(running.transfer(1, Some(2)), Err(TransferRefused::Pending));
-    assert_eq!(running.transfer(1, None), Err(TransferRefused::Pending));
-    let mut alone = Running::new(1, &[], Config::default());
+    assert_eq!(cluster.transfer(2, None), Err(TransferRefused::NotLeader { leader: address }));
+    assert_eq!(cluster.transfer(1, Some(1)), Err(TransferRefused::NotATarget(ServerId(1))));
+    assert_eq!(cluster.transfer(1, Some(9)), Err(TransferRefused::NotATarget(ServerId(9))));
+    cluster.isolate(3);
+    cluster.run(400);
+    assert_eq!(cluster.transfer(1, Some(3)), Err(TransferRefused::Nobody), "server 3 does not answer");
+    cluster.hang(2, true);
+    cluster.propose(1, "command").unwrap();
+    assert_eq!(cluster.transfer(1, Some(2)), Ok(ServerId(2)));
+    assert_eq!(cluster.transfer(1, Some(2)), Err(TransferRefused::Pending));
+    assert_eq!(cluster.transfer(1, None), Err(TransferRefused::Pending));
+    let mut alone = Cluster::of_voters(1, &[], Config::default());
     alone.elect();
     assert_eq!(alone.transfer(1, None), Err(TransferRefused::Nobody));
 }
 
 #[test]
 fn m15_the_target_holds_the_whole_log_durably_first() {
-    let mut running = three();
-    running.hang(3, true);
-    let last = running.propose(1).unwrap().index;
-    running.run(20);
-    assert_eq!(
-        running.raft(3).map(Raft::last).map(|id| id.index),
-        Some(last),
-        "server 3 has received the last entry"
-    );
-    running.transfer(1, Some(3)).unwrap();
-    running.run(300);
-    assert_eq!((told_to_campaign(&mut running), running.leader()), (vec![], Some(1)));
-    running.hang(3, false);
-    running.run(5);
-    assert_eq!((told_to_campaign(&mut running), running.leader()), (vec![3], Some(3)));
+    let mut cluster = three();
+    cluster.hang(3, true);
+    let last = cluster.propose(1, "command").unwrap().index;
+    cluster.run(20);
+    assert_eq!(cluster.raft(3).last().index, last, "server 3 has received the last entry");
+    cluster.transfer(1, Some(3)).unwrap();
+    cluster.run(300);
+    assert_eq!((told_to_campaign(&mut cluster), cluster.leader()), (vec![], Some(1)));
+    cluster.hang(3, false);
+    cluster.run(5);
+    assert_eq!((told_to_campaign(&mut cluster), cluster.leader()), (vec![3], Some(3)));
 }
 
 #[test]
 fn timeout_now_is_repeated_with_the_heartbeats_and_names_the_last_round() {
-    let mut running = three();
-    running.hold(1, 3);
-    running.transfer(1, Some(3)).unwrap();
-    running.run(300);
-    let sent = running.take_sent();
+    let mut cluster = three();
+    cluster.hold(1, 3);
+    cluster.transfer(1, Some(3)).unwrap();
+    cluster.run(300);
+    let sent = cluster.take_sent();
     let named: Vec<Round> = sent
         .iter()
         .filter_map(|(_, to, message)| match message {
@@ -97,51 +93,54 @@ fn timeout_now_is_repeated_with_the_heartbeats_and_names_the_last_round() {
         })
         .collect();
     assert!((5..=8).contains(&named.len()) && named.is_sorted_by(|a, b| a < b), "{named:?}");
-    assert_eq!(named.last(), running.raft(1).map(Raft::round).as_ref());
-    running.release(1, 3);
-    running.run(5);
-    assert_eq!((running.leader(), running.verdict()), (Some(3), Ok(())), "one successful transfer is enough");
+    assert_eq!(named.last(), Some(&cluster.raft(1).round()));
+    cluster.release(1, 3);
+    cluster.run(5);
+    assert_eq!(cluster.leader(), Some(3), "one successful transfer is enough");
 }
 
 /// hashicorp/raft#581: a leader accepted writes during the transfer, so the successor never caught up.
 #[test]
 fn hashicorp_raft_581_writes_during_a_transfer() {
-    let mut running = three();
-    running.hang(3, true);
-    running.propose(1).unwrap();
-    running.transfer(1, Some(3)).unwrap();
+    let mut cluster = three();
+    cluster.hang(3, true);
+    cluster.propose(1, "command").unwrap();
+    cluster.transfer(1, Some(3)).unwrap();
     for _ in 0..50 {
-        running.run(5);
-        assert_eq!(running.propose(1), Err(Refused::HandingOver));
+        cluster.run(5);
+        assert_eq!(cluster.propose(1, "command"), Err(Refused::HandingOver));
     }
-    running.hang(3, false);
-    running.run(5);
-    assert_eq!(running.leader(), Some(3));
-    assert!(running.propose(3).is_ok());
-    assert!(matches!(running.propose(1), Err(Refused::NotLeader { leader: Some(ServerId(3)) })));
+    cluster.hang(3, false);
+    cluster.run(5);
+    assert_eq!(cluster.leader(), Some(3));
+    assert!(cluster.propose(3, "command").is_ok());
+    assert!(matches!(cluster.propose(1, "command"), Err(Refused::NotLeader { leader: Some(ServerId(3)) })));
 }
 
 /// databendlabs/openraft#1747: the successor never took over, and the transfer never ended. Reads continued, so no other
 /// server was elected, and no write succeeded.
 #[test]
 fn openraft_1747_a_transfer_that_never_ends() {
-    let mut running = three();
-    running.isolate(3);
-    running.transfer(1, Some(3)).unwrap();
+    let mut cluster = three();
+    cluster.isolate(3);
+    cluster.transfer(1, Some(3)).unwrap();
     for _ in 0..590 {
-        running.run(1);
-        running.read(1).unwrap();
-        assert_eq!(running.propose(1), Err(Refused::HandingOver));
+        cluster.run(1);
+        cluster.read_next(1).unwrap();
+        assert_eq!(cluster.propose(1, "command"), Err(Refused::HandingOver));
     }
-    running.run(60);
-    assert_eq!(running.failed_transfers(), [(1, ServerId(3))]);
-    assert!(running.propose(1).is_ok(), "after the longest election timeout the old leader continues");
-    running.run(100);
-    assert_eq!((running.leader(), running.verdict()), (Some(1), Ok(())));
-    assert_eq!(running.answered().len(), 590, "reads are answered during the transfer");
-    assert_eq!(running.transfer(1, Some(2)), Ok(ServerId(2)), "another transfer may begin");
-    running.run(5);
-    assert_eq!(running.leader(), Some(2));
+    cluster.run(60);
+    assert_eq!(cluster.failed_transfers, [(1, ServerId(3))]);
+    assert!(
+        cluster.propose(1, "command").is_ok(),
+        "after the longest election timeout the old leader continues"
+    );
+    cluster.run(100);
+    assert_eq!(cluster.leader(), Some(1));
+    assert_eq!(cluster.answered.len(), 590, "reads are answered during the transfer");
+    assert_eq!(cluster.transfer(1, Some(2)), Ok(ServerId(2)), "another transfer may begin");
+    cluster.run(5);
+    assert_eq!(cluster.leader(), Some(2));
 }
 
 /// databendlabs/openraft#1805: the leader had made its successor a voter. The successor did not know that yet when the
@@ -175,32 +174,32 @@ fn m16_a_timeout_now_that_means_nothing_does_nothing() {
     assert_eq!(machine.hear(1, timeout_now(3, 1)), [], "twice");
     assert_eq!((machine.raft.term(), machine.raft.counters().elections), (Term(4), 1));
     // A leader ignores a TimeoutNow from itself and from another server.
-    let mut running = three();
-    let (led, round) = (term(&running, 1), running.raft(1).map_or(Round(0), Raft::round));
+    let mut cluster = three();
+    let (led, round) = (term(&cluster, 1), cluster.raft(1).round());
     for from in [2, 3] {
         let message = PeerMessage::TimeoutNow(TimeoutNow { term: led, round });
-        running.step(1, Input::Received { from: ServerId(from), message });
+        cluster.input(1, Input::Received { from: ServerId(from), message });
     }
-    running.run(5);
-    assert_eq!((running.leader(), term(&running, 1)), (Some(1), led));
+    cluster.run(5);
+    assert_eq!((cluster.leader(), term(&cluster, 1)), (Some(1), led));
 }
 
 #[test]
 fn m16_a_single_voter_is_elected_once() {
-    let mut alone = Running::new(1, &[], Config::default());
+    let mut alone = Cluster::of_voters(1, &[], Config::default());
     alone.elect();
     alone.run(5_000);
-    assert_eq!(alone.raft(1).map(|raft| (raft.term(), raft.counters().elections)), Some((Term(1), 1)));
+    assert_eq!((alone.raft(1).term(), alone.raft(1).counters().elections), (Term(1), 1));
 }
 
 /// canonical/raft#203: the successor requested pre-votes, heard a heartbeat of the old leader, and gave up.
 #[test]
 fn canonical_raft_203_a_transfer_needs_no_pre_vote() {
-    let mut running = three();
-    running.transfer(1, Some(2)).unwrap();
-    running.run(60);
-    let asked = running.take_sent().into_iter().filter(|(_, _, m)| matches!(m, PeerMessage::PreVote(_)));
-    assert_eq!((asked.count(), running.leader()), (0, Some(2)));
+    let mut cluster = three();
+    cluster.transfer(1, Some(2)).unwrap();
+    cluster.run(60);
+    let asked = cluster.take_sent().into_iter().filter(|(_, _, m)| matches!(m, PeerMessage::PreVote(_)));
+    assert_eq!((asked.count(), cluster.leader()), (0, Some(2)));
 }
 
 /// hashicorp/raft#605: servers refused to vote for a leader that had stepped down, because they still considered it the
@@ -223,64 +222,57 @@ fn hashicorp_raft_605_the_leader_itself_is_refused_its_pre_vote() {
 /// answered later reads.
 #[test]
 fn tikv_9239_a_read_right_after_a_transfer() {
-    let mut running = three();
-    running.hold(1, 2);
-    running.hold(1, 3);
-    running.propose(1).unwrap();
-    running.run(5);
-    running.hold(2, 1);
-    running.release(1, 3);
-    running.run(2);
-    running.propose(1).unwrap();
-    running.run(10);
-    let committed = running.committed();
-    assert_eq!(Some(committed), running.raft(1).map(Raft::last).map(|id| id.index));
-    running.hold(1, 2);
-    running.transfer(1, Some(3)).unwrap();
-    running.cut(1, 2);
+    let mut cluster = three();
+    cluster.hold(1, 2);
+    cluster.hold(1, 3);
+    cluster.propose(1, "command").unwrap();
+    cluster.run(5);
+    cluster.hold(2, 1);
+    cluster.release(1, 3);
+    cluster.run(2);
+    cluster.propose(1, "command").unwrap();
+    cluster.run(10);
+    let committed = cluster.committed();
+    assert_eq!(committed, cluster.raft(1).last().index);
+    cluster.hold(1, 2);
+    cluster.transfer(1, Some(3)).unwrap();
+    cluster.cut(1, 2);
     for _ in 0..20 {
-        running.run(1);
-        let _ = running.read(3);
+        cluster.run(1);
+        let _ = cluster.read_next(3);
     }
-    running.heal();
-    running.run(1_000);
-    assert_eq!(running.verdict(), Ok(()));
-    assert!(running.answered().len() >= 10);
+    cluster.heal();
+    cluster.run(1_000);
+    assert!(cluster.answered.len() >= 10);
 }
 
 // Priorities.
 
 #[test]
 fn a_voter_of_greater_priority_that_has_caught_up_takes_over_in_the_end() {
-    let mut running = Running::new(3, &[0, 5, 1], Config::default());
-    running.elect_first(1);
-    running.run(2_500);
-    assert_eq!(running.leader(), Some(1), "a new leader does not hand over at once");
-    running.run(1_000);
-    assert_eq!(running.leader(), Some(2));
-    let after = term(&running, 2);
-    running.run(30_000);
-    assert_eq!((running.leader(), term(&running, 2)), (Some(2), after), "once");
+    let mut cluster = Cluster::of_voters(3, &[0, 5, 1], Config::default());
+    cluster.elect_first(1);
+    cluster.run(2_500);
+    assert_eq!(cluster.leader(), Some(1), "a new leader does not hand over at once");
+    cluster.run(1_000);
+    assert_eq!(cluster.leader(), Some(2));
+    let after = term(&cluster, 2);
+    cluster.run(30_000);
+    assert_eq!((cluster.leader(), term(&cluster, 2)), (Some(2), after), "once");
 }
 
 #[test]
 fn a_voter_that_lags_or_is_silent_gets_no_leadership_for_its_priority() {
-    let mut running = Running::new(3, &[0, 5, 0], Config::default());
-    running.elect_first(1);
-    running.hang(2, true);
-    running.propose(1).unwrap();
-    running.run(10_000);
-    assert_eq!(
-        (running.leader(), running.raft(1).map(|raft| raft.marks().hand_over_begun)),
-        (Some(1), Some(0))
-    );
-    running.isolate(2);
-    running.hang(2, false);
-    running.run(10_000);
-    assert_eq!(
-        (running.leader(), running.raft(1).map(|raft| raft.marks().hand_over_begun)),
-        (Some(1), Some(0))
-    );
+    let mut cluster = Cluster::of_voters(3, &[0, 5, 0], Config::default());
+    cluster.elect_first(1);
+    cluster.hang(2, true);
+    cluster.propose(1, "command").unwrap();
+    cluster.run(10_000);
+    assert_eq!((cluster.leader(), cluster.raft(1).marks().hand_over_begun), (Some(1), 0));
+    cluster.isolate(2);
+    cluster.hang(2, false);
+    cluster.run(10_000);
+    assert_eq!((cluster.leader(), cluster.raft(1).marks().hand_over_begun), (Some(1), 0));
 }
 
 #[test]
@@ -310,17 +302,17 @@ fn priority_is_tried_at_a_bounded_rate() {
 
 #[test]
 fn leadership_that_was_given_away_is_not_given_back_for_priority() {
-    let mut running = Running::new(3, &[5, 0, 0], Config::default());
-    running.elect_first(1);
-    running.run(100);
-    running.transfer(1, Some(2)).unwrap();
-    running.run(60_000);
-    assert_eq!(running.leader(), Some(2), "an operator requested this leader");
-    running.stop(2);
-    let next = running.elect();
-    running.start(2);
-    running.run(10_000);
-    assert_eq!((next.is_some(), running.leader()), (true, Some(1)), "the request holds until the term ends");
+    let mut cluster = Cluster::of_voters(3, &[5, 0, 0], Config::default());
+    cluster.elect_first(1);
+    cluster.run(100);
+    cluster.transfer(1, Some(2)).unwrap();
+    cluster.run(60_000);
+    assert_eq!(cluster.leader(), Some(2), "an operator requested this leader");
+    cluster.stop(2);
+    let next = cluster.elect();
+    cluster.restart(2);
+    cluster.run(10_000);
+    assert_eq!((next.is_some(), cluster.leader()), (true, Some(1)), "the request holds until the term ends");
 }
 
 fn timeout_now(term: u64, round: u64) -> PeerMessage {

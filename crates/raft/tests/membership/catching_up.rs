@@ -4,31 +4,31 @@ use MemberKind::{Learner, Voter};
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{ClusterTime, Entry, EntryKind, HardState, LocalTime, Member, MemberKind, Term, codec};
 use atomix_raft::{Raft, Recovered, Role};
-use atomix_testkit::scenario::members::member;
 use bytes::Bytes;
 
 use super::*;
+use crate::harness::members::member;
 
 /// A server that was away does not know the current leader and voters. It still accepts their entries, and votes for them
 /// (§4.1).
 #[test]
 fn a_server_behind_two_configurations_follows_and_votes_for_those_it_does_not_know() {
     let mut cluster = led_by_1(3, 2);
-    cluster.isolate(server(3));
+    cluster.isolate(3);
     let first = make(&cluster, 1, &[(4, Voter), (5, Voter)]);
     complete(&mut cluster, &first);
     let sixth = join(&mut cluster, Learner);
     let second = Change { remove: vec![server(1), server(2)], ..make(&cluster, 1, &[(sixth, Voter)]) };
     complete(&mut cluster, &second);
-    run(&mut cluster, 1_500);
+    cluster.run(1_500);
     let leader = cluster.leader().unwrap();
-    assert!(leader.0 >= 4 && voters(in_use(&cluster, leader.0)) == [3, 4, 5, 6]);
+    assert!(leader >= 4 && voters(in_use(&cluster, leader)) == [3, 4, 5, 6]);
     assert_eq!(voters(in_use(&cluster, 3)), [1, 2, 3]);
-    [1, 2].into_iter().for_each(|id| cluster.crash(server(id), 0));
+    [1, 2].into_iter().for_each(|id| cluster.crash(id, 0));
     // Three of four votes are needed, so server 6 needs the vote of server 3, which does not know it.
     cluster.crash(leader, 0);
     cluster.heal();
-    run(&mut cluster, 3_000);
+    cluster.run(3_000);
     let next = cluster.leader().expect("server 3 votes for a server that it does not know, or wins itself");
     assert_ne!(next, leader);
     assert_eq!(voters(in_use(&cluster, 3)), [3, 4, 5, 6]);
@@ -47,35 +47,34 @@ fn a_joiner_does_not_go_by_the_configurations_that_it_replays() {
     complete(&mut cluster, &back);
     let change = add(&cluster, 1, Learner);
     let floor = complete(&mut cluster, &change).index;
-    cluster.join(server(5), server(1));
+    cluster.join(5, 1);
     assert_eq!((in_use(&cluster, 5).index, committed(&cluster, 5)), (floor, floor));
-    cluster.tick_one(server(1));
+    cluster.tick_one(1);
     let mut seen = 0;
-    while cluster.raft(server(5)).last().index < floor {
+    while cluster.raft(5).last().index < floor {
         assert_eq!((in_use(&cluster, 5).index, committed(&cluster, 5)), (floor, floor));
-        assert_eq!(cluster.checker().violation(), None);
-        let before = cluster.raft(server(5)).last().index;
-        cluster.deliver_link(server(1), server(5));
-        cluster.persist(server(5));
-        cluster.deliver_link(server(5), server(1));
-        if cluster.raft(server(5)).last().index > before {
+        let before = cluster.raft(5).last().index;
+        cluster.deliver_link(1, 5);
+        cluster.persist(5);
+        cluster.deliver_link(5, 1);
+        if cluster.raft(5).last().index > before {
             seen += 1;
             // The server restarts while it catches up.
             if seen == 4 {
-                cluster.crash(server(5), 0);
-                cluster.restart(server(5));
-                assert_eq!((in_use(&cluster, 5).index, cluster.raft(server(5)).last().index.0), (floor, 4));
-                run(&mut cluster, 0);
-                cluster.input(server(1), atomix_raft::Input::LinkOpened { to: server(5) });
+                cluster.crash(5, 0);
+                cluster.restart(5);
+                assert_eq!((in_use(&cluster, 5).index, cluster.raft(5).last().index.0), (floor, 4));
+                cluster.run(0);
+                cluster.input(1, atomix_raft::Input::LinkOpened { to: server(5) });
             }
         }
     }
     assert!(seen > 4);
-    run(&mut cluster, 300);
-    assert_eq!(cluster.followed(server(5)), [], "it reports no configuration that it knew already");
+    cluster.run(300);
+    assert_eq!(cluster.server(5).followed, [], "it reports no configuration that it knew already");
     let change = make(&cluster, 1, &[(5, Voter)]);
     let begun = complete(&mut cluster, &change).index;
-    assert_eq!(cluster.followed(server(5)), [begun, begun.next()]);
+    assert_eq!(cluster.server(5).followed, [begun, begun.next()]);
     assert_eq!(voters(in_use(&cluster, 5)), [1, 2, 3, 5]);
 }
 
@@ -84,28 +83,28 @@ fn a_joiner_does_not_go_by_the_configurations_that_it_replays() {
 fn a_snapshot_brings_the_configuration_along() {
     let config = Config { log_memory_bytes: 1, log_tail_bytes: 0, ..Config::default() };
     let mut cluster = led_by_1_with(3, 2, config);
-    cluster.isolate(server(3));
+    cluster.isolate(3);
     let change = make(&cluster, 1, &[(4, Voter), (5, Voter)]);
     complete(&mut cluster, &change);
     let out = remove(&cluster, 1, &[3]);
     let begun = complete(&mut cluster, &out).index;
     let again = add(&cluster, 1, Learner);
     let latest = complete(&mut cluster, &again).index;
-    cluster.propose(server(1), "x").unwrap();
-    run(&mut cluster, 100);
-    cluster.snapshot(server(1));
+    cluster.propose(1, "x").unwrap();
+    cluster.run(100);
+    cluster.snapshot(1);
     // Server 6 joins through a snapshot that is newer than its configuration. Server 3 was removed, and no server informs
     // it.
-    cluster.join(server(6), server(1));
-    run(&mut cluster, 700);
-    assert_eq!(cluster.raft(server(6)).marks().snapshot_installed, 1);
+    cluster.join(6, 1);
+    cluster.run(700);
+    assert_eq!(cluster.raft(6).marks().snapshot_installed, 1);
     assert_eq!((in_use(&cluster, 6).index, latest > begun), (latest, true));
     let change = make(&cluster, 1, &[(6, Voter)]);
     complete(&mut cluster, &change);
     assert_eq!(voters(in_use(&cluster, 6)), [1, 2, 4, 5, 6]);
     // What server 3 knows now survives a restart.
-    cluster.crash(server(6), 0);
-    cluster.restart(server(6));
+    cluster.crash(6, 0);
+    cluster.restart(6);
     assert_eq!(voters(in_use(&cluster, 6)), [1, 2, 4, 5, 6]);
 }
 

@@ -7,10 +7,10 @@ use MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::peer::{AppendEntries, Configure, PeerMessage};
 use atomix_protocol::{ClusterTime, Entry, EntryKind, HardState, LocalTime, MemberKind, Round, Term, codec};
 use atomix_raft::{Input, Raft, Recovered, Role};
-use atomix_testkit::scenario::members::member;
-use atomix_testkit::scenario::words::{entry, id};
 
 use super::*;
+use crate::harness::members::member;
+use crate::harness::words::{entry, id};
 
 fn kind(cluster: &Cluster, id: u64) -> Option<MemberKind> {
     in_use(cluster, id).member(server(id)).map(|member| member.kind)
@@ -21,21 +21,21 @@ fn a_voter_no_more_does_not_campaign_after_a_restart() {
     for (snapshot, made) in [(false, Learner), (false, Reserve), (true, Learner), (true, Reserve)] {
         let mut cluster = led_by_1(3, 0);
         if snapshot {
-            cluster.snapshot(server(3));
+            cluster.snapshot(3);
         }
         let change = make(&cluster, 1, &[(3, made)]);
         complete(&mut cluster, &change);
-        run(&mut cluster, 300);
+        cluster.run(300);
         let known = committed(&cluster, 3);
         assert_eq!(kind(&cluster, 3), Some(made));
-        cluster.crash(server(3), 0);
+        cluster.crash(3, 0);
         if made == Learner {
-            cluster.isolate(server(3));
+            cluster.isolate(3);
         }
-        cluster.restart(server(3));
+        cluster.restart(3);
         assert_eq!(committed(&cluster, 3), known, "server 3 knows the configuration");
-        run(&mut cluster, 10_000);
-        assert_eq!(cluster.raft(server(3)).role(), Role::Follower, "{made:?}, with a snapshot: {snapshot}");
+        cluster.run(10_000);
+        assert_eq!(cluster.raft(3).role(), Role::Follower, "{made:?}, with a snapshot: {snapshot}");
     }
 }
 
@@ -43,19 +43,19 @@ fn a_voter_no_more_does_not_campaign_after_a_restart() {
 #[test]
 fn a_reserve_is_not_elected_after_a_restart() {
     let mut cluster = led_by_1(4, 0);
-    cluster.snapshot(server(3));
+    cluster.snapshot(3);
     let change = make(&cluster, 1, &[(3, Reserve)]);
     complete(&mut cluster, &change);
-    run(&mut cluster, 300);
-    cluster.crash(server(3), 0);
-    cluster.restart(server(3));
-    cluster.crash(server(1), 0);
+    cluster.run(300);
+    cluster.crash(3, 0);
+    cluster.restart(3);
+    cluster.crash(1, 0);
     for _ in 0..3 {
-        cluster.campaign(server(3));
+        cluster.campaign(3);
         for _ in 0..6 {
             cluster.busy_links().into_iter().for_each(|(from, to, _)| cluster.deliver_link(from, to));
             cluster.up().into_iter().for_each(|id| cluster.persist(id));
-            assert_ne!(cluster.leader(), Some(server(3)), "server 3 is a {:?}", kind(&cluster, 3));
+            assert_ne!(cluster.leader(), Some(3), "server 3 is a {:?}", kind(&cluster, 3));
         }
     }
 }
@@ -64,31 +64,31 @@ fn a_reserve_is_not_elected_after_a_restart() {
 /// informs it.
 fn reserve_with_a_tail(snapshot: bool, tail_with_change: bool) -> Cluster {
     let mut cluster = led_by_1(3, 0);
-    cluster.transfer(server(1), Some(server(3))).unwrap();
-    run(&mut cluster, 700);
-    assert_eq!(cluster.leader(), Some(server(3)));
+    cluster.transfer(1, Some(3)).unwrap();
+    cluster.run(700);
+    assert_eq!(cluster.leader(), Some(3));
     if snapshot {
-        cluster.snapshot(server(3));
+        cluster.snapshot(3);
     }
-    cluster.isolate(server(3));
+    cluster.isolate(3);
     for _ in 0..10 {
-        cluster.propose(server(3), "lost").unwrap();
+        cluster.propose(3, "lost").unwrap();
     }
     if tail_with_change {
         let change = add(&cluster, 3, Learner);
-        cluster.change(server(3), &change).unwrap();
+        cluster.change(3, &change).unwrap();
     }
-    run(&mut cluster, 3_000);
+    cluster.run(3_000);
     let leader = cluster.leader().unwrap();
-    assert_ne!(leader, server(3));
-    let change = make(&cluster, leader.0, &[(3, Reserve)]);
+    assert_ne!(leader, 3);
+    let change = make(&cluster, leader, &[(3, Reserve)]);
     cluster.change(leader, &change).unwrap();
-    run(&mut cluster, 8_000);
+    cluster.run(8_000);
     cluster.heal();
-    run(&mut cluster, 3_000);
-    let known = committed(&cluster, leader.0);
+    cluster.run(3_000);
+    let known = committed(&cluster, leader);
     assert_eq!(committed(&cluster, 3), known, "server 3 knows the configuration");
-    assert!(cluster.raft(server(3)).last().index > known);
+    assert!(cluster.raft(3).last().index > known);
     cluster
 }
 
@@ -97,10 +97,10 @@ fn a_reserve_with_a_tail_that_never_was_committed_stays_one_after_a_restart() {
     for (snapshot, tail_with_change) in [(false, false), (true, false), (false, true), (true, true)] {
         let mut cluster = reserve_with_a_tail(snapshot, tail_with_change);
         assert_eq!(kind(&cluster, 3), Some(Reserve));
-        cluster.crash(server(3), 0);
-        cluster.restart(server(3));
-        run(&mut cluster, 5_000);
-        let what = (kind(&cluster, 3), cluster.raft(server(3)).role());
+        cluster.crash(3, 0);
+        cluster.restart(3);
+        cluster.run(5_000);
+        let what = (kind(&cluster, 3), cluster.raft(3).role());
         assert_eq!(what, (Some(Reserve), Role::Follower), "{snapshot} {tail_with_change}");
     }
 }
@@ -108,7 +108,7 @@ fn a_reserve_with_a_tail_that_never_was_committed_stays_one_after_a_restart() {
 #[test]
 fn a_reserve_forgets_a_change_that_never_was_committed() {
     let cluster = reserve_with_a_tail(false, true);
-    assert_eq!((kind(&cluster, 3), cluster.raft(server(3)).role()), (Some(Reserve), Role::Follower));
+    assert_eq!((kind(&cluster, 3), cluster.raft(3).role()), (Some(Reserve), Role::Follower));
 }
 
 /// A deposed leader that does not know of its successor sends its entries to a server that has become a reserve member.

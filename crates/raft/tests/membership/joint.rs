@@ -3,7 +3,6 @@
 use MemberKind::{Learner, Leaving, Voter};
 use atomix_protocol::change::Tolerance;
 use atomix_protocol::{EntryKind, Index, MemberKind};
-use atomix_testkit::scenario::directed::{elect, membership};
 
 use super::*;
 
@@ -11,22 +10,22 @@ use super::*;
 fn voters_change_through_a_joint_configuration() {
     let mut cluster = led_by_1(3, 1);
     let change = Change { set_kind: vec![(server(4), Voter)], ..remove(&cluster, 1, &[3]) };
-    let begun = cluster.change(server(1), &change).unwrap();
+    let begun = cluster.change(1, &change).unwrap();
     let joint = in_use(&cluster, 1).clone();
     assert_eq!(kinds(&joint), [(1, Voter), (2, Voter), (3, Leaving), (4, Voter)]);
     assert_eq!(joint.outgoing_voters, Some([1, 2, 3].map(server).to_vec()));
-    assert_eq!((joint.index, cluster.raft(server(1)).is_change_pending()), (begun.index, true));
-    run(&mut cluster, 200);
+    assert_eq!((joint.index, cluster.raft(1).is_change_pending()), (begun.index, true));
+    cluster.run(200);
     for id in [1, 2, 4] {
         assert_eq!(kinds(in_use(&cluster, id)), [(1, Voter), (2, Voter), (4, Voter)]);
         assert_eq!(
             (in_use(&cluster, id).index, &in_use(&cluster, id).outgoing_voters),
             (begun.index.next(), &None)
         );
-        assert!(!cluster.raft(server(id)).is_change_pending());
+        assert!(!cluster.raft(id).is_change_pending());
     }
-    assert_eq!(cluster.raft(server(1)).marks().learner_promoted, 1);
-    assert!(cluster.raft(server(1)).marks().committed_while_joint > 0);
+    assert_eq!(cluster.raft(1).marks().learner_promoted, 1);
+    assert!(cluster.raft(1).marks().committed_while_joint > 0);
 }
 
 #[test]
@@ -39,7 +38,7 @@ fn what_leaves_the_voters_alone_takes_one_entry() {
         assert_eq!((used.index, used.member(server(2)).unwrap().priority), (begun.index, 3));
         assert_eq!((used.member(server(4)), &used.outgoing_voters), (None, &None));
     }
-    assert_eq!(cluster.raft(server(1)).last().index, begun.index);
+    assert_eq!(cluster.raft(1).last().index, begun.index);
 }
 
 #[test]
@@ -51,17 +50,17 @@ fn a_change_is_told_once_and_in_order() {
     let second = complete(&mut cluster, &removed).index;
     let told = [first, first.next(), second, second.next()];
     for id in 1..=3 {
-        assert_eq!(cluster.followed(server(id)), told, "{id}");
-        assert_eq!(cluster.raft(server(id)).committed_configuration(), in_use(&cluster, id));
+        assert_eq!(cluster.server(id).followed, told, "{id}");
+        assert_eq!(cluster.raft(id).committed_configuration(), in_use(&cluster, id));
     }
     // After a restart, only configurations newer than the stored one are reported.
-    cluster.crash(server(3), 0);
+    cluster.crash(3, 0);
     let again = add(&cluster, 1, Learner);
     let third = complete(&mut cluster, &again).index;
-    cluster.restart(server(3));
+    cluster.restart(3);
     assert!(committed(&cluster, 3) <= second.next());
-    run(&mut cluster, 700);
-    let told = cluster.followed(server(3));
+    cluster.run(700);
+    let told = &cluster.server(3).followed;
     assert!(told.last() == Some(&third) && told.windows(2).all(|pair| pair[0] < pair[1]), "{told:?}");
 }
 
@@ -73,25 +72,13 @@ fn a_change_is_told_once_and_in_order() {
 fn the_latest_configuration_counts_at_once() {
     let mut cluster = led_by_1(3, 0);
     let change = remove(&cluster, 1, &[3]);
-    let begun = cluster.change(server(1), &change).unwrap();
-    cluster.isolate(server(2));
+    let begun = cluster.change(1, &change).unwrap();
+    cluster.isolate(2);
     cluster.settle();
-    assert!(
-        cluster.raft(server(1)).commit_index() < begun.index,
-        "1 and 3 are a majority of the old side only"
-    );
+    assert!(cluster.raft(1).commit_index() < begun.index, "1 and 3 are a majority of the old side only");
     cluster.heal();
-    run(&mut cluster, 200);
+    cluster.run(200);
     assert_eq!(voters(in_use(&cluster, 2)), [1, 2]);
-}
-
-/// microsoft/CCF#3948 (fault M2), and other histories in which implementations have failed.
-#[test]
-fn known_histories_are_safe() {
-    assert_eq!(membership::majority_of_both_sides_together(), Ok(()));
-    assert_eq!(membership::change_before_the_own_entry(), Ok(()));
-    assert_eq!(membership::configuration_in_a_snapshot(), Ok(()));
-    assert_eq!(membership::learners_alone(), Ok(()));
 }
 
 /// The leader fails between the joint configuration and the final one (fault M3).
@@ -100,18 +87,18 @@ fn the_next_leader_completes_a_change() {
     for committed_first in [false, true] {
         let mut cluster = led_by_1(3, 1);
         let change = make(&cluster, 1, &[(4, Voter)]);
-        let begun = cluster.change(server(1), &change).unwrap();
+        let begun = cluster.change(1, &change).unwrap();
         // All servers hold the joint configuration, and the leader may know that it is committed. The final one reaches no
         // other server.
-        (2..=4).for_each(|id| cluster.deliver_link(server(1), server(id)));
+        (2..=4).for_each(|id| cluster.deliver_link(1, id));
         cluster.all().into_iter().for_each(|id| cluster.persist(id));
         if committed_first {
-            (2..=4).for_each(|id| cluster.deliver_link(server(id), server(1)));
+            (2..=4).for_each(|id| cluster.deliver_link(id, 1));
             assert_eq!(in_use(&cluster, 1).outgoing_voters, None);
         }
-        cluster.crash(server(1), 0);
-        cluster.campaign(server(2));
-        run(&mut cluster, 700);
+        cluster.crash(1, 0);
+        cluster.campaign(2);
+        cluster.run(700);
         let leader = cluster.leader().unwrap();
         assert_eq!(cluster.raft(leader).marks().change_completed_by_another, 1);
         for id in 2..=4 {
@@ -120,10 +107,10 @@ fn the_next_leader_completes_a_change() {
             assert!(used.index > begun.index && committed(&cluster, id) == used.index);
         }
         // The new leader completes the change only after an entry of its own term is committed.
-        let own = cluster.raft(leader).entry(used_at(&cluster, leader.0)).unwrap();
+        let own = cluster.raft(leader).entry(used_at(&cluster, leader)).unwrap();
         assert_eq!((own.kind, own.id.term), (EntryKind::Configuration, cluster.raft(leader).term()));
-        cluster.restart(server(1));
-        run(&mut cluster, 700);
+        cluster.restart(1);
+        cluster.run(700);
         assert!(cluster.agreed().is_some());
     }
 }
@@ -136,19 +123,19 @@ fn used_at(cluster: &Cluster, id: u64) -> Index {
 #[test]
 fn a_configuration_that_is_overwritten_is_left_again() {
     let mut cluster = led_by_1(3, 1);
-    (2..=4).for_each(|id| cluster.cut(server(1), server(id)));
+    (2..=4).for_each(|id| cluster.cut(1, id));
     let change = make(&cluster, 1, &[(4, Voter)]);
-    let begun = cluster.change(server(1), &change).unwrap();
-    cluster.persist(server(1));
+    let begun = cluster.change(1, &change).unwrap();
+    cluster.persist(1);
     assert_eq!(voters(in_use(&cluster, 1)), [1, 2, 3, 4]);
-    cluster.isolate(server(1));
-    elect(&mut cluster, 2, &[3]).unwrap();
-    run(&mut cluster, 100);
-    cluster.propose(server(2), "over it").unwrap();
+    cluster.isolate(1);
+    cluster.elect_by(2, &[3]);
+    cluster.run(100);
+    cluster.propose(2, "over it").unwrap();
     cluster.settle();
     cluster.heal();
-    run(&mut cluster, 700);
-    assert_eq!(cluster.raft(server(1)).marks().configuration_rolled_back, 1);
+    cluster.run(700);
+    assert_eq!(cluster.raft(1).marks().configuration_rolled_back, 1);
     assert_eq!((in_use(&cluster, 1).index, committed(&cluster, 1)), (Index(0), Index(0)));
     assert_eq!(voters(in_use(&cluster, 1)), [1, 2, 3]);
     assert!(cluster.agreed().unwrap() >= begun.index);
@@ -162,11 +149,11 @@ fn a_configuration_that_is_overwritten_is_left_again() {
 fn an_uncommitted_configuration_is_in_use_after_a_restart() {
     let mut cluster = led_by_1(3, 1);
     let change = make(&cluster, 1, &[(4, Voter)]);
-    let begun = cluster.change(server(1), &change).unwrap();
-    cluster.deliver_link(server(1), server(2));
-    cluster.persist(server(2));
-    cluster.crash(server(2), 0);
-    cluster.restart(server(2));
+    let begun = cluster.change(1, &change).unwrap();
+    cluster.deliver_link(1, 2);
+    cluster.persist(2);
+    cluster.crash(2, 0);
+    cluster.restart(2);
     assert_eq!((in_use(&cluster, 2).index, committed(&cluster, 2)), (begun.index, Index(0)));
     assert!(in_use(&cluster, 2).outgoing_voters.is_some());
 }
@@ -174,27 +161,23 @@ fn an_uncommitted_configuration_is_in_use_after_a_restart() {
 #[test]
 fn a_plan_says_what_can_be_lost() {
     let mut cluster = led_by_1(3, 2);
-    cluster.isolate(server(3));
-    run(&mut cluster, 310);
+    cluster.isolate(3);
+    cluster.run(310);
     let tolerance = |voters, quorum, failures, answering| Tolerance { voters, quorum, failures, answering };
-    let more = cluster.plan(server(1), &make(&cluster, 1, &[(4, Voter), (5, Voter)]));
+    let more = cluster.plan(1, &make(&cluster, 1, &[(4, Voter), (5, Voter)]));
     assert_eq!(more.refused, None);
     assert_eq!(voters(&more.configuration), [1, 2, 3, 4, 5]);
     assert_eq!(more.before, tolerance(3, 2, 1, 2));
     assert_eq!(more.during, Some(tolerance(5, 3, 1, 4)));
     assert_eq!(more.after, tolerance(5, 3, 2, 4));
     let apart = Change { remove: vec![server(2), server(3)], ..make(&cluster, 1, &[(4, Voter), (5, Voter)]) };
-    let apart = cluster.plan(server(1), &apart);
+    let apart = cluster.plan(1, &apart);
     assert_eq!(apart.during, Some(tolerance(5, 3, 1, 4)), "1 counts on both sides");
     assert_eq!(kinds(&apart.configuration), [(1, Voter), (4, Voter), (5, Voter)]);
-    let plain = cluster.plan(server(1), &remove(&cluster, 1, &[5]));
+    let plain = cluster.plan(1, &remove(&cluster, 1, &[5]));
     assert_eq!((plain.during, plain.after), (None, tolerance(3, 2, 1, 2)));
     assert_eq!(kinds(&plain.configuration)[3..], [(4, Learner)]);
-    assert_eq!(
-        cluster.plan(server(2), &unchanged(&cluster, 2)).before,
-        tolerance(3, 2, 1, 0),
-        "2 does not know"
-    );
+    assert_eq!(cluster.plan(2, &unchanged(&cluster, 2)).before, tolerance(3, 2, 1, 0), "2 does not know");
 }
 
 /// Changes of every cluster size by one server, also by the leader itself (fault M17).
@@ -210,12 +193,12 @@ fn every_size_grows_and_shrinks() {
         }
         let fewer = remove(&cluster, 1, &[1]);
         complete(&mut cluster, &fewer);
-        run(&mut cluster, 1_500);
+        cluster.run(1_500);
         let leader = cluster.leader().unwrap();
-        assert_ne!(leader, server(1));
-        assert_eq!(voters(in_use(&cluster, leader.0)), all[1..]);
+        assert_ne!(leader, 1);
+        assert_eq!(voters(in_use(&cluster, leader)), all[1..]);
         cluster.propose(leader, "x").unwrap();
-        run(&mut cluster, 100);
+        cluster.run(100);
     }
 }
 
@@ -227,11 +210,11 @@ fn one_becomes_three_and_one_again() {
     let both = make(&cluster, 1, &[(2, Voter), (3, Voter)]);
     complete(&mut cluster, &both);
     assert_eq!(voters(in_use(&cluster, 3)), [1, 2, 3]);
-    cluster.propose(server(1), "x").unwrap();
+    cluster.propose(1, "x").unwrap();
     let back = remove(&cluster, 1, &[2, 3]);
     complete(&mut cluster, &back);
     assert_eq!(voters(in_use(&cluster, 1)), [1]);
-    let alone = cluster.propose(server(1), "y").unwrap();
+    let alone = cluster.propose(1, "y").unwrap();
     cluster.settle();
-    assert_eq!(cluster.raft(server(1)).commit_index(), alone.index);
+    assert_eq!(cluster.raft(1).commit_index(), alone.index);
 }

@@ -4,40 +4,37 @@ use MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::peer::{Configure, PeerMessage, TimeoutNow};
 use atomix_protocol::{HardState, LocalTime, MemberKind, Round, Term};
 use atomix_raft::{Input, Output, Raft, Recovered, Role};
-use atomix_testkit::scenario::members::member;
 
 use super::*;
+use crate::harness::members::member;
 
 /// Learners count neither for commits and reads nor for check-quorum, and they never campaign (fault M7).
 #[test]
 fn learners_never_count_and_never_campaign() {
     let mut cluster = led_by_1(3, 4);
-    cluster.isolate(server(2));
-    cluster.isolate(server(3));
-    let before = cluster.raft(server(1)).commit_index();
-    cluster.propose(server(1), "x").unwrap();
-    cluster.read(server(1), 7).unwrap();
-    run(&mut cluster, 100);
-    assert_eq!((cluster.raft(server(1)).commit_index(), cluster.take_ready(server(1)).len()), (before, 0));
-    run(&mut cluster, 5_000);
+    cluster.isolate(2);
+    cluster.isolate(3);
+    let before = cluster.raft(1).commit_index();
+    cluster.propose(1, "x").unwrap();
+    cluster.read(1, 7).unwrap();
+    cluster.run(100);
+    assert_eq!((cluster.raft(1).commit_index(), cluster.answered.len()), (before, 0));
+    cluster.run(5_000);
     assert_eq!(cluster.leader(), None, "no quorum of voters answers");
-    assert_eq!(cluster.take_failed(server(1)), [7]);
+    assert_eq!(cluster.failed_reads, [7]);
     for id in 4..=7 {
         let now = TimeoutNow { term: Term(1), round: Round(1) };
         let told = Input::Received { from: server(1), message: PeerMessage::TimeoutNow(now) };
-        cluster.input(server(id), told);
-        cluster.input(server(id), Input::LinkClosed { from: server(1) });
+        cluster.input(id, told);
+        cluster.input(id, Input::LinkClosed { from: server(1) });
     }
-    run(&mut cluster, 2_000);
+    cluster.run(2_000);
     for id in 4..=7 {
-        assert_eq!(
-            (cluster.raft(server(id)).role(), cluster.raft(server(id)).term()),
-            (Role::Follower, Term(1))
-        );
-        assert_eq!(cluster.raft(server(id)).counters().elections, 0);
+        assert_eq!((cluster.raft(id).role(), cluster.raft(id).term()), (Role::Follower, Term(1)));
+        assert_eq!(cluster.raft(id).counters().elections, 0);
     }
     cluster.heal();
-    run(&mut cluster, 2_000);
+    cluster.run(2_000);
     assert!(cluster.agreed().is_some(), "learners agree as well");
 }
 
@@ -45,25 +42,25 @@ fn learners_never_count_and_never_campaign() {
 #[test]
 fn a_learner_catches_up_while_commands_keep_coming() {
     let mut cluster = led_by_1(3, 1);
-    cluster.isolate(server(4));
+    cluster.isolate(4);
     for _ in 0..50 {
-        cluster.propose(server(1), "x").unwrap();
-        run(&mut cluster, 10);
+        cluster.propose(1, "x").unwrap();
+        cluster.run(10);
     }
     let change = make(&cluster, 1, &[(4, Voter)]);
-    assert!(cluster.change(server(1), &change).is_err());
+    assert!(cluster.change(1, &change).is_err());
     cluster.heal();
     let mut waited = 0;
     // At any time the learner lacks at least one command.
     while {
-        cluster.propose(server(1), "x").unwrap();
-        cluster.change(server(1), &change).is_err()
+        cluster.propose(1, "x").unwrap();
+        cluster.change(1, &change).is_err()
     } {
-        run(&mut cluster, 10);
+        cluster.run(10);
         waited += 10;
         assert!(waited < 1_000);
     }
-    run(&mut cluster, 200);
+    cluster.run(200);
     assert_eq!(voters(in_use(&cluster, 4)), [1, 2, 3, 4]);
 }
 
@@ -72,31 +69,31 @@ fn a_reserve_member_holds_no_log_and_learns_every_configuration() {
     let mut cluster = led_by_1(3, 0);
     let id = join(&mut cluster, Reserve);
     let known = committed(&cluster, 1);
-    assert_eq!((committed(&cluster, id), cluster.raft(server(id)).last()), (known, EntryId::ZERO));
+    assert_eq!((committed(&cluster, id), cluster.raft(id).last()), (known, EntryId::ZERO));
     let change = Change { set_priority: vec![(server(1), 1)], ..unchanged(&cluster, 1) };
     let plain = complete(&mut cluster, &change).index;
     assert_eq!((committed(&cluster, id), in_use(&cluster, id).index), (plain, plain));
-    assert_eq!(cluster.followed(server(id)), [plain]);
+    assert_eq!(cluster.server(id).followed, [plain]);
     // The configuration is durable. The leader sends lost messages again.
-    cluster.crash(server(id), 0);
-    cluster.restart(server(id));
+    cluster.crash(id, 0);
+    cluster.restart(id);
     assert_eq!(committed(&cluster, id), plain);
-    cluster.isolate(server(id));
+    cluster.isolate(id);
     let change = remove(&cluster, 1, &[3]);
     let begun = complete(&mut cluster, &change).index;
     assert_eq!(committed(&cluster, id), plain);
     cluster.heal();
-    run(&mut cluster, 1_100);
-    assert_eq!(cluster.followed(server(id)), [begun.next()]);
+    cluster.run(1_100);
+    assert_eq!(cluster.server(id).followed, [begun.next()]);
     // The leader sends it on a new link at once.
-    cluster.isolate(server(id));
+    cluster.isolate(id);
     let change = Change { set_priority: vec![(server(1), 2)], ..unchanged(&cluster, 1) };
     let plain = complete(&mut cluster, &change).index;
     cluster.heal();
-    cluster.input(server(1), Input::LinkOpened { to: server(id) });
+    cluster.input(1, Input::LinkOpened { to: server(id) });
     cluster.settle();
     assert_eq!(committed(&cluster, id), plain);
-    assert_eq!((cluster.raft(server(id)).last(), cluster.raft(server(id)).term()), (EntryId::ZERO, Term(0)));
+    assert_eq!((cluster.raft(id).last(), cluster.raft(id).term()), (EntryId::ZERO, Term(0)));
 }
 
 #[test]
@@ -105,28 +102,28 @@ fn a_reserve_member_becomes_a_learner_a_voter_and_a_reserve_again() {
     let id = join(&mut cluster, Reserve);
     let change = make(&cluster, 1, &[(id, Learner)]);
     complete(&mut cluster, &change);
-    run(&mut cluster, 700);
-    assert_eq!(cluster.raft(server(id)).last(), cluster.raft(server(1)).last());
+    cluster.run(700);
+    assert_eq!(cluster.raft(id).last(), cluster.raft(1).last());
     let change = make(&cluster, 1, &[(id, Voter)]);
     complete(&mut cluster, &change);
     assert_eq!(voters(in_use(&cluster, id)), [1, 2, 3, id]);
     // A voter becomes a reserve member while it is away, and learns it from a Configure message.
-    cluster.isolate(server(id));
+    cluster.isolate(id);
     let change = make(&cluster, 1, &[(id, Reserve)]);
     let begun = complete(&mut cluster, &change).index;
-    run(&mut cluster, 7_000);
+    cluster.run(7_000);
     assert!(in_use(&cluster, id).is_voter(server(id)));
     cluster.heal();
-    run(&mut cluster, 1_100);
+    cluster.run(1_100);
     assert_eq!((committed(&cluster, id), in_use(&cluster, id).index), (begun.next(), begun.next()));
-    assert_eq!(cluster.raft(server(id)).role(), Role::Follower);
-    let last = cluster.raft(server(id)).last();
-    cluster.propose(server(1), "x").unwrap();
-    run(&mut cluster, 2_000);
-    assert_eq!((cluster.raft(server(id)).last(), cluster.leader()), (last, Some(server(1))));
+    assert_eq!(cluster.raft(id).role(), Role::Follower);
+    let last = cluster.raft(id).last();
+    cluster.propose(1, "x").unwrap();
+    cluster.run(2_000);
+    assert_eq!((cluster.raft(id).last(), cluster.leader()), (last, Some(1)));
     let change = make(&cluster, 1, &[(id, Learner)]);
     complete(&mut cluster, &change);
-    run(&mut cluster, 700);
+    cluster.run(700);
     assert!(cluster.agreed().is_some());
 }
 

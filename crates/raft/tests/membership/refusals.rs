@@ -4,15 +4,15 @@ use MemberKind::{Learner, Leaving, Reserve, Voter};
 use atomix_protocol::change::{Change, ChangeRefused};
 use atomix_protocol::{Address, Index, MemberKind, limits};
 use atomix_raft::Config;
-use atomix_testkit::scenario::{Cluster, Settings};
 
 use super::*;
+use crate::harness::{Cluster, Settings};
 
 fn refuses(cluster: &mut Cluster, of: u64, change: &Change, expected: ChangeRefused) {
-    let (before, last) = (in_use(cluster, of).clone(), cluster.raft(server(of)).last());
-    assert_eq!(cluster.plan(server(of), change).refused, Some(expected.clone()), "{change:?}");
-    assert_eq!(cluster.change(server(of), change), Err(expected), "{change:?}");
-    assert_eq!((in_use(cluster, of), cluster.raft(server(of)).last()), (&before, last));
+    let (before, last) = (in_use(cluster, of).clone(), cluster.raft(of).last());
+    assert_eq!(cluster.plan(of, change).refused, Some(expected.clone()), "{change:?}");
+    assert_eq!(cluster.change(of, change), Err(expected), "{change:?}");
+    assert_eq!((in_use(cluster, of), cluster.raft(of).last()), (&before, last));
 }
 
 #[test]
@@ -28,24 +28,24 @@ fn only_a_leader_changes_anything_and_others_name_it() {
 #[test]
 fn not_before_an_entry_of_its_own_term_is_committed() {
     let mut cluster = Cluster::new(Settings::default());
-    cluster.campaign(server(1));
+    cluster.campaign(1);
     while cluster.leader().is_none() {
         cluster.busy_links().into_iter().for_each(|(from, to, _)| cluster.deliver_link(from, to));
         cluster.all().into_iter().for_each(|id| cluster.persist(id));
     }
     let change = add(&cluster, 1, Learner);
     refuses(&mut cluster, 1, &change, ChangeRefused::NotEstablished);
-    assert_eq!(cluster.raft(server(1)).marks().change_refused_early, 1);
+    assert_eq!(cluster.raft(1).marks().change_refused_early, 1);
     cluster.settle();
-    run(&mut cluster, 100);
-    assert!(cluster.change(server(1), &change).is_ok());
+    cluster.run(100);
+    assert!(cluster.change(1, &change).is_ok());
 }
 
 #[test]
 fn not_while_another_is_on_its_way() {
     let mut cluster = led_by_1(3, 1);
     let (early, late) = (make(&cluster, 1, &[(4, Voter)]), add(&cluster, 1, Learner));
-    let begun = cluster.change(server(1), &early).unwrap();
+    let begun = cluster.change(1, &early).unwrap();
     refuses(&mut cluster, 1, &late, ChangeRefused::Pending(begun.index));
     // The joint configuration is committed, and the final one is in the log.
     while committed(&cluster, 1) < begun.index {
@@ -55,9 +55,9 @@ fn not_while_another_is_on_its_way() {
     let after = begun.index.next();
     assert_eq!((in_use(&cluster, 1).index, &in_use(&cluster, 1).outgoing_voters), (after, &None));
     refuses(&mut cluster, 1, &late, ChangeRefused::Pending(after));
-    run(&mut cluster, 200);
+    cluster.run(200);
     refuses(&mut cluster, 1, &late, ChangeRefused::Changed(after));
-    assert!(cluster.change(server(1), &Change { expected: after, ..late }).is_ok());
+    assert!(cluster.change(1, &Change { expected: after, ..late }).is_ok());
 }
 
 #[test]
@@ -65,29 +65,29 @@ fn not_for_a_configuration_that_is_not_in_use() {
     let mut cluster = led_by_1(3, 0);
     let change = Change { expected: Index(9), ..add(&cluster, 1, Learner) };
     refuses(&mut cluster, 1, &change, ChangeRefused::Changed(Index(0)));
-    assert_eq!(cluster.raft(server(1)).marks().change_refused_changed, 1);
+    assert_eq!(cluster.raft(1).marks().change_refused_changed, 1);
 }
 
 #[test]
 fn not_while_the_leader_hands_over() {
     let mut cluster = led_by_1(3, 0);
     let change = add(&cluster, 1, Learner);
-    cluster.transfer(server(1), Some(server(2))).unwrap();
+    cluster.transfer(1, Some(2)).unwrap();
     refuses(&mut cluster, 1, &change, ChangeRefused::HandingOver);
 }
 
 #[test]
 fn not_beyond_the_memory_bound() {
     let mut cluster = led_by_1_with(3, 0, Config { log_memory_bytes: 640, ..Config::default() });
-    cluster.isolate(server(2));
-    cluster.isolate(server(3));
+    cluster.isolate(2);
+    cluster.isolate(3);
     let change = add(&cluster, 1, Learner);
-    while cluster.propose(server(1), "a command").is_ok() {}
-    assert!(cluster.change(server(1), &change).is_ok(), "the leader's own entries may use the reserve");
+    while cluster.propose(1, "a command").is_ok() {}
+    assert!(cluster.change(1, &change).is_ok(), "the leader's own entries may use the reserve");
     let mut cluster = led_by_1_with(3, 0, Config { log_memory_bytes: 8, ..Config::default() });
-    cluster.isolate(server(2));
-    cluster.isolate(server(3));
-    cluster.propose(server(1), "a command").unwrap();
+    cluster.isolate(2);
+    cluster.isolate(3);
+    cluster.propose(1, "a command").unwrap();
     refuses(&mut cluster, 1, &change, ChangeRefused::Busy);
 }
 
@@ -175,7 +175,7 @@ fn so_many_members_and_no_more() {
         Change { set_kind: ids().map(|id| (id, Learner)).collect(), ..unchanged(&cluster, 1) },
         Change { set_priority: ids().map(|id| (id, 1)).collect(), ..unchanged(&cluster, 1) },
     ] {
-        let refused = cluster.change(server(1), &change);
+        let refused = cluster.change(1, &change);
         assert_eq!(refused, Err(ChangeRefused::Malformed), "the size is checked first");
     }
 }
@@ -203,12 +203,12 @@ fn who_does_not_answer_is_not_promoted() {
     let mut cluster = led_by_1(3, 1);
     let change = add(&cluster, 1, Learner);
     complete(&mut cluster, &change);
-    let last = cluster.raft(server(1)).last().index;
+    let last = cluster.raft(1).last().index;
     let change = make(&cluster, 1, &[(5, Voter)]);
     refuses(&mut cluster, 1, &change, ChangeRefused::NotCaughtUp { server: server(5), behind: last.0 });
     // The server had caught up, and is now down.
-    cluster.crash(server(4), 0);
-    run(&mut cluster, 310);
+    cluster.crash(4, 0);
+    cluster.run(310);
     let change = make(&cluster, 1, &[(4, Voter)]);
     refuses(&mut cluster, 1, &change, ChangeRefused::NotCaughtUp { server: server(4), behind: 0 });
 }
@@ -218,24 +218,24 @@ fn who_does_not_answer_is_not_promoted() {
 #[test]
 fn not_on_the_strength_of_an_answer_that_is_late() {
     let mut cluster = led_by_1(1, 1);
-    cluster.tick_one(server(1));
-    cluster.deliver_link(server(1), server(2));
-    cluster.persist(server(2));
-    assert!(!cluster.queued(server(2), server(1)).is_empty());
+    cluster.tick_one(1);
+    cluster.deliver_link(1, 2);
+    cluster.persist(2);
+    assert!(!cluster.queued(2, 1).is_empty());
     // The leader pauses for two election timeouts or more.
-    (0..2).for_each(|_| cluster.tick_one(server(2)));
-    cluster.deliver_link(server(2), server(1));
+    (0..2).for_each(|_| cluster.tick_one(2));
+    cluster.deliver_link(2, 1);
     let change = make(&cluster, 1, &[(2, Voter)]);
     refuses(&mut cluster, 1, &change, ChangeRefused::NotCaughtUp { server: server(2), behind: 0 });
-    run(&mut cluster, 100);
-    assert!(cluster.change(server(1), &change).is_ok());
+    cluster.run(100);
+    assert!(cluster.change(1, &change).is_ok());
 }
 
 #[test]
 fn not_if_the_new_voters_that_answer_are_no_quorum() {
     let mut cluster = led_by_1(3, 0);
-    cluster.isolate(server(3));
-    run(&mut cluster, 310);
+    cluster.isolate(3);
+    cluster.run(310);
     let change = remove(&cluster, 1, &[2]);
     refuses(&mut cluster, 1, &change, ChangeRefused::NoQuorum { answering: 1, voters: 2 });
     // The server that is down may be removed.
@@ -248,11 +248,11 @@ fn not_if_the_new_voters_that_answer_are_no_quorum() {
 #[test]
 fn two_voters_never_have_one_address() {
     let mut cluster = led_by_1(3, 0);
-    cluster.crash(server(3), 0);
+    cluster.crash(3, 0);
     let change = Change { add: vec![like(4, 3)], ..unchanged(&cluster, 1) };
     complete(&mut cluster, &change);
-    cluster.join(server(4), server(1));
-    run(&mut cluster, 700);
+    cluster.join(4, 1);
+    cluster.run(700);
     let alone = make(&cluster, 1, &[(4, Voter)]);
     refuses(&mut cluster, 1, &alone, ChangeRefused::AddressInUse(server(3)));
     let demoted = make(&cluster, 1, &[(4, Voter), (3, Learner)]);
@@ -264,12 +264,12 @@ fn two_voters_never_have_one_address() {
 #[test]
 fn the_first_reason_is_given() {
     let mut cluster = led_by_1(3, 1);
-    cluster.change(server(1), &make(&cluster, 1, &[(4, Voter)])).unwrap();
+    cluster.change(1, &make(&cluster, 1, &[(4, Voter)])).unwrap();
     let nonsense = Change { expected: Index(99), ..Change::default() };
     let pending = in_use(&cluster, 1).index;
     refuses(&mut cluster, 1, &nonsense, ChangeRefused::Pending(pending));
-    run(&mut cluster, 200);
+    cluster.run(200);
     refuses(&mut cluster, 1, &nonsense, ChangeRefused::Changed(pending.next()));
-    assert_eq!(cluster.raft(server(1)).marks().change_refused, 2);
-    assert_eq!(cluster.raft(server(1)).marks().change_refused_pending, 1);
+    assert_eq!(cluster.raft(1).marks().change_refused, 2);
+    assert_eq!(cluster.raft(1).marks().change_refused_pending, 1);
 }

@@ -3,9 +3,10 @@
 use atomix_protocol::peer::{InstallOutcome, InstallSnapshot, PeerMessage, SnapshotMeta};
 use atomix_protocol::{ClusterTime, Configuration, EntryId, Round, Term};
 use atomix_raft::{ChunkOutcome, Input, Output};
-use atomix_testkit::scenario::Machine;
-use atomix_testkit::scenario::words::{append, configuration, id, said};
 use bytes::Bytes;
+
+use crate::harness::Machine;
+use crate::harness::words::{append, configuration, id, said};
 
 const LAST: (u64, u64) = (2, 9);
 

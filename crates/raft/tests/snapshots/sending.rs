@@ -5,9 +5,10 @@ use atomix_protocol::peer::{
 };
 use atomix_protocol::{ClusterTime, EntryId, HardState, ServerId, Term};
 use atomix_raft::{Config, Input, Output, Recovered, Role};
-use atomix_testkit::scenario::Machine;
-use atomix_testkit::scenario::words::{configuration, durable, entry, id, mismatch, vote_granted};
 use bytes::Bytes;
+
+use crate::harness::Machine;
+use crate::harness::words::{configuration, durable, entry, id, mismatch, vote_granted};
 
 /// Number of heartbeats in a minute.
 const MINUTE: u64 = 20 * 60;

@@ -601,3 +601,35 @@ fn d5_a_command_that_finds_the_disks_full_is_skipped_after_a_while_and_says_so()
     });
     assert_eq!(ended, Some((sequence, Err(SessionError::NotDone(NotDone::Full)))));
 }
+
+#[test]
+fn l2_a_late_confirmation_counts_from_the_sending_of_the_keep_alive() {
+    let mut rig = Rig::connected();
+    let contact = (0..20).find_map(|_| {
+        rig.pass();
+        rig.requests().into_iter().find_map(|request| match request {
+            ClientRequest::KeepAlive(keep_alive) => Some(keep_alive.contact),
+            _ => None,
+        })
+    });
+    let safe = rig.now + Duration::from_millis(TIMEOUT_MS).mul_f64(0.95 / 1.05);
+    rig.now = rig.now + Duration::from_millis(200);
+    rig.respond(MAIN, ClientResponse::Confirmed { contact: contact.expect("a keep-alive") });
+    assert!(rig.core.valid_until() <= safe);
+}
+
+#[test]
+fn s7_in_an_outage_of_an_hour_the_client_dials_within_each_session_timeout() {
+    let mut rig = Rig::connected();
+    let (mut last, end) = (rig.now, rig.now + Duration::from_secs(3_600));
+    rig.core.step(rig.now, Input::Closed(MAIN));
+    while rig.now < end {
+        for output in rig.drain() {
+            let Output::Dial(link, _) = output else { continue };
+            rig.core.step(rig.now, Input::Closed(link));
+            last = rig.now;
+        }
+        rig.pass();
+        assert!(rig.now <= last + Duration::from_millis(TIMEOUT_MS), "no attempt since {last:?}");
+    }
+}

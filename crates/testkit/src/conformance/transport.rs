@@ -1,6 +1,5 @@
 //! Conformance suite for transports.
 
-use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -58,7 +57,7 @@ async fn frames_arrive_whole_and_in_order(transport: &dyn Transport, address: &s
                 assert!(batch.is_empty(), "send left frames behind");
             }
         };
-        let ((), received) = both(sending, receive(&mut *far.receiver, sent.len())).await;
+        let ((), received) = tokio::join!(sending, receive(&mut *far.receiver, sent.len()));
         assert!(received == sent, "frames changed, vanished or swapped places");
     }
 }
@@ -72,11 +71,11 @@ async fn both_directions_are_independent(transport: &dyn Transport, address: &st
                 connection.sender.send(&mut batch.to_vec()).await.expect("the other end reads");
             }
         };
-        let ((), received) = both(sending, receive(&mut *connection.receiver, sent.len())).await;
+        let ((), received) = tokio::join!(sending, receive(&mut *connection.receiver, sent.len()));
         assert!(received == sent, "frames changed, vanished or swapped places");
         connection
     };
-    both(end(near, sent.clone()), end(far, sent)).await;
+    tokio::join!(end(near, sent.clone()), end(far, sent));
 }
 
 async fn closing_delivers_what_was_sent(transport: &dyn Transport, address: &str) {
@@ -104,18 +103,18 @@ async fn receiving_is_cancel_safe(transport: &dyn Transport, address: &str) {
         while received.len() < sent.len() {
             // Each future is polled once and then dropped.
             let polled = once(far.receiver.receive(&mut received)).await;
-            assert!(matches!(polled, None | Some(Ok(true))), "{polled:?}");
+            assert!(matches!(polled, Poll::Pending | Poll::Ready(Ok(true))), "{polled:?}");
             tokio::task::yield_now().await;
         }
         received
     };
-    let ((), received) = both(sending, receiving).await;
+    let ((), received) = tokio::join!(sending, receiving);
     assert!(received == sent, "frames lost by dropping receive");
 }
 
 async fn accepting_is_cancel_safe(transport: &dyn Transport, address: &str) {
     let mut listener = listen(transport, address).await;
-    assert!(once(listener.accept()).await.is_none(), "a connection out of nothing");
+    assert!(once(listener.accept()).await.is_pending(), "a connection out of nothing");
     // Connections that arrive before they are accepted wait.
     let mut near = transport.connect(&listener.address()).await.expect("somebody listens");
     near.sender.send(&mut vec![frame(1, 10)]).await.expect("the connection stands");
@@ -188,39 +187,7 @@ fn frame(number: usize, length: usize) -> Bytes {
 }
 
 /// Polls a future exactly once.
-async fn once<F: Future>(future: F) -> Option<F::Output> {
+async fn once<F: Future>(future: F) -> Poll<F::Output> {
     let mut future = pin!(future);
-    std::future::poll_fn(|cx| {
-        Poll::Ready(match future.as_mut().poll(cx) {
-            Poll::Ready(output) => Some(output),
-            Poll::Pending => None,
-        })
-    })
-    .await
-}
-
-/// Runs two futures concurrently in this task.
-async fn both<A: Future, B: Future>(a: A, b: B) -> (A::Output, B::Output) {
-    let (mut a, mut b) = (pin!(a), pin!(b));
-    let (mut a_done, mut b_done) = (None, None);
-    std::future::poll_fn(move |cx| {
-        if a_done.is_none()
-            && let Poll::Ready(output) = a.as_mut().poll(cx)
-        {
-            a_done = Some(output);
-        }
-        if b_done.is_none()
-            && let Poll::Ready(output) = b.as_mut().poll(cx)
-        {
-            b_done = Some(output);
-        }
-        match (a_done.take(), b_done.take()) {
-            (Some(a), Some(b)) => Poll::Ready((a, b)),
-            (a, b) => {
-                (a_done, b_done) = (a, b);
-                Poll::Pending
-            }
-        }
-    })
-    .await
+    std::future::poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await
 }

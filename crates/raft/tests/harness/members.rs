@@ -1,18 +1,11 @@
-//! Membership changes of a [`Cluster`], and their notation in scenario texts.
+//! Members, and the notation of membership changes in scenario texts.
 
-use atomix_protocol::change::{Change, ChangeRefused, NewMember, Plan, TransferRefused};
-use atomix_protocol::{
-    Address, Configuration, EntryId, Incarnation, Index, Member, MemberKind, ServerId, WriteBatch,
-};
+use atomix_protocol::change::{Change, NewMember};
+use atomix_protocol::{Address, Configuration, Incarnation, Index, Member, MemberKind, ServerId};
 use atomix_raft::Raft;
-use atomix_storage::Storage;
-
-use super::Cluster;
-use super::server::Server;
 
 /// A member whose incarnation and addresses are its id.
-#[must_use]
-pub fn member(id: u64, kind: MemberKind) -> Member {
+pub(crate) fn member(id: u64, kind: MemberKind) -> Member {
     Member {
         id: ServerId(id),
         incarnation: Incarnation(u128::from(id)),
@@ -24,58 +17,9 @@ pub fn member(id: u64, kind: MemberKind) -> Member {
 }
 
 /// A new member. `id` must be the next id of the configuration.
-#[must_use]
-pub fn new_member(id: u64, kind: MemberKind) -> NewMember {
+pub(crate) fn new_member(id: u64, kind: MemberKind) -> NewMember {
     let Member { incarnation, peer_address, client_address, priority, .. } = member(id, kind);
     NewMember { incarnation, peer_address, client_address, kind, priority }
-}
-
-impl Cluster {
-    /// Asks a server to change the configuration.
-    ///
-    /// # Errors
-    /// As [`Raft::change`].
-    pub fn change(&mut self, id: ServerId, change: &Change) -> Result<EntryId, ChangeRefused> {
-        let now = self.now();
-        let raft = self.raft_mut(id).ok_or(ChangeRefused::NotLeader { leader: None })?;
-        let changed = raft.change(now, change);
-        self.drain(id);
-        changed
-    }
-
-    /// Asks a server to hand over leadership.
-    ///
-    /// # Errors
-    /// As [`Raft::transfer`].
-    pub fn transfer(&mut self, id: ServerId, to: Option<ServerId>) -> Result<ServerId, TransferRefused> {
-        let now = self.now();
-        let raft = self.raft_mut(id).ok_or(TransferRefused::NotLeader { leader: None })?;
-        let begun = raft.transfer(now, to);
-        self.drain(id);
-        begun
-    }
-
-    /// Returns the effects that a change would have.
-    #[must_use]
-    pub fn plan(&self, id: ServerId, change: &Change) -> Plan {
-        self.raft(id).plan(self.now(), change)
-    }
-
-    /// Starts a new server that knows only the committed configuration of another one.
-    pub fn join(&mut self, id: ServerId, from: ServerId) {
-        let configuration = self.raft(from).committed_configuration().clone();
-        let mut server = Server::empty();
-        let batch = WriteBatch { configuration: Some(configuration), ..WriteBatch::default() };
-        server.disk.write(&batch).expect("memory has no errors");
-        self.add_server(id, server);
-        self.restart(id);
-    }
-
-    /// Indexes of the committed configurations that a server has learned since its start.
-    #[must_use]
-    pub fn followed(&self, id: ServerId) -> Vec<Index> {
-        self.server(id).followed.clone()
-    }
 }
 
 /// Parses a change such as `add learner, make 4 voter, remove 1, prefer 2 by 9`. It refers to the configuration that
@@ -117,7 +61,7 @@ fn kind(word: &str) -> Result<MemberKind, String> {
     }
 }
 
-fn number(word: &str) -> Result<u64, String> {
+pub(super) fn number(word: &str) -> Result<u64, String> {
     word.parse().map_err(|_| format!("{word} is not a number"))
 }
 
@@ -131,12 +75,8 @@ pub(super) fn describe(configuration: &Configuration) -> String {
         ("reserves", MemberKind::Reserve),
         ("leaving", MemberKind::Leaving),
     ] {
-        let ids: Vec<ServerId> = configuration
-            .members
-            .iter()
-            .filter(|member| member.kind == kind)
-            .map(|member| member.id)
-            .collect();
+        let members = configuration.members.iter().filter(|member| member.kind == kind);
+        let ids: Vec<ServerId> = members.map(|member| member.id).collect();
         if !ids.is_empty() {
             parts.push(format!("{name} {}", list(ids)));
         }

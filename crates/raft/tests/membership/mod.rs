@@ -1,22 +1,20 @@
 //! Changes of the configuration (§4), one test per rule and per refusal. After every step the cluster checks the
 //! properties of Figure 3.2, and that each configuration is a valid successor of the one before.
 
-#![expect(clippy::unwrap_used, reason = "a test fails where something is not there")]
-
 mod catching_up;
 mod demoted;
+mod directed;
 mod joint;
 mod leaving;
 mod members;
 mod refusals;
 
-use std::time::Duration;
-
 use atomix_protocol::change::{Change, NewMember};
 use atomix_protocol::{Configuration, EntryId, Index, Member, MemberKind, ServerId};
 use atomix_raft::Config;
-use atomix_testkit::scenario::members::new_member;
-use atomix_testkit::scenario::{Cluster, Settings};
+
+use crate::harness::members::new_member;
+use crate::harness::{Cluster, Settings};
 
 const fn server(id: u64) -> ServerId {
     ServerId(id)
@@ -29,28 +27,19 @@ fn led_by_1(voters: u64, learners: u64) -> Cluster {
 
 fn led_by_1_with(voters: u64, learners: u64, config: Config) -> Cluster {
     let mut cluster = Cluster::new(Settings { voters, learners, config, ..Settings::default() });
-    cluster.campaign(server(1));
-    run(&mut cluster, 700);
-    assert_eq!(cluster.leader(), Some(server(1)));
+    cluster.campaign(1);
+    cluster.run(700);
+    assert_eq!(cluster.leader(), Some(1));
     cluster
-}
-
-/// Runs the cluster without faults for a while, and checks all invariants.
-fn run(cluster: &mut Cluster, millis: u64) {
-    for _ in 0..millis {
-        cluster.tick(Duration::from_millis(1));
-        cluster.settle();
-    }
-    assert_eq!(cluster.checker().violation(), None);
 }
 
 /// Returns an empty change of the configuration that this server uses.
 fn unchanged(cluster: &Cluster, of: u64) -> Change {
-    Change { expected: cluster.raft(server(of)).configuration().index, ..Change::default() }
+    Change { expected: cluster.raft(of).configuration().index, ..Change::default() }
 }
 
 fn add(cluster: &Cluster, of: u64, kind: MemberKind) -> Change {
-    let next = cluster.raft(server(of)).configuration().next_server_id;
+    let next = cluster.raft(of).configuration().next_server_id;
     Change { add: vec![new_member(next, kind)], ..unchanged(cluster, of) }
 }
 
@@ -75,7 +64,7 @@ fn remove(cluster: &Cluster, of: u64, ids: &[u64]) -> Change {
 fn complete(cluster: &mut Cluster, change: &Change) -> EntryId {
     let leader = cluster.leader().unwrap();
     let begun = cluster.change(leader, change).unwrap();
-    run(cluster, 200);
+    cluster.run(200);
     begun
 }
 
@@ -83,10 +72,10 @@ fn complete(cluster: &mut Cluster, change: &Change) -> EntryId {
 fn join(cluster: &mut Cluster, kind: MemberKind) -> u64 {
     let leader = cluster.leader().unwrap();
     let id = cluster.raft(leader).configuration().next_server_id;
-    let change = add(cluster, leader.0, kind);
+    let change = add(cluster, leader, kind);
     complete(cluster, &change);
-    cluster.join(server(id), leader);
-    run(cluster, 700);
+    cluster.join(id, leader);
+    cluster.run(700);
     id
 }
 
@@ -99,9 +88,9 @@ fn kinds(configuration: &Configuration) -> Vec<(u64, MemberKind)> {
 }
 
 fn in_use(cluster: &Cluster, id: u64) -> &Configuration {
-    cluster.raft(server(id)).configuration()
+    cluster.raft(id).configuration()
 }
 
 fn committed(cluster: &Cluster, id: u64) -> Index {
-    cluster.raft(server(id)).committed_configuration().index
+    cluster.raft(id).committed_configuration().index
 }

@@ -4,9 +4,9 @@ use atomix_protocol::peer::{AppendOutcome, InstallOutcome, PeerMessage};
 use atomix_protocol::{Entry, ServerId, WriteBatch};
 use atomix_raft::Output;
 
-/// Returns the line of an output, if it has one.
-pub(super) fn output(server: ServerId, output: &Output) -> Option<String> {
-    Some(match output {
+/// Returns the line of an output.
+pub(super) fn output(server: ServerId, output: &Output) -> String {
+    match output {
         Output::Send { to, message: sent } => format!("{server} -> {to} {}", message(sent)),
         Output::Write { batch, .. } => format!("{server} writes {}", self::batch(batch)),
         Output::Committed { entries } => format!("{server} commits {}", self::entries(entries)),
@@ -33,7 +33,7 @@ pub(super) fn output(server: ServerId, output: &Output) -> Option<String> {
             format!("{server} follows configuration {}", configuration.index)
         }
         Output::TransferFailed { to } => format!("{server} could not hand over to {to}"),
-    })
+    }
 }
 
 /// A message.

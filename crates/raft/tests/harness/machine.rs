@@ -13,17 +13,17 @@ use super::words::{configuration, log, pre_vote_granted, said, server, vote_gran
 
 /// A server under test.
 #[derive(Debug)]
-pub struct Machine {
+pub(crate) struct Machine {
     /// The Raft state machine.
-    pub raft: Raft,
+    pub(crate) raft: Raft,
     /// Current time of the server.
-    pub now: LocalTime,
+    pub(crate) now: LocalTime,
     /// All outputs so far.
-    pub outputs: Vec<Output>,
+    pub(crate) outputs: Vec<Output>,
     /// The incomplete write.
-    pub write: Option<(u64, WriteBatch)>,
+    pub(crate) write: Option<(u64, WriteBatch)>,
     /// Whether committed entries are applied at once.
-    pub applies: bool,
+    pub(crate) applies: bool,
     /// Durable state.
     disk: (HardState, Vec<Entry>, Option<Index>),
     configuration: Configuration,
@@ -31,17 +31,17 @@ pub struct Machine {
 
 impl Machine {
     /// Server 1 of a new cluster, in this term. The terms are those of its log entries.
-    pub fn new(voters: u64, learners: u64, term: u64, terms: &[u64]) -> Self {
+    pub(crate) fn new(voters: u64, learners: u64, term: u64, terms: &[u64]) -> Self {
         Machine::with(Config::default(), 1, configuration(voters, learners), term, log(terms))
     }
 
     /// Server 1 of three voters.
-    pub fn follower(term: u64, terms: &[u64]) -> Self {
+    pub(crate) fn follower(term: u64, terms: &[u64]) -> Self {
         Machine::new(3, 0, term, terms)
     }
 
     /// Server `own` of this configuration, in this term, with these entries.
-    pub fn with(
+    pub(crate) fn with(
         config: Config,
         own: u64,
         configuration: Configuration,
@@ -54,7 +54,7 @@ impl Machine {
     }
 
     /// Server `own` with this durable state. It has been up so long that promises of its last process are over.
-    pub fn recovered(config: Config, own: u64, recovered: Recovered) -> Self {
+    pub(crate) fn recovered(config: Config, own: u64, recovered: Recovered) -> Self {
         let disk = (recovered.hard_state, recovered.entries.clone(), recovered.abstention);
         let configuration = recovered.configuration.clone();
         let now = LocalTime::from_millis(10_000);
@@ -67,7 +67,7 @@ impl Machine {
     ///
     /// # Panics
     /// If the server does not win the election.
-    pub fn leader(config: Config, voters: u64, learners: u64, term: u64, terms: &[u64]) -> Self {
+    pub(crate) fn leader(config: Config, voters: u64, learners: u64, term: u64, terms: &[u64]) -> Self {
         let mut machine = Machine::with(config, 1, configuration(voters, learners), term, log(terms));
         machine.campaign();
         machine.persist();
@@ -82,7 +82,7 @@ impl Machine {
     ///
     /// # Panics
     /// If the server does not become a candidate.
-    pub fn campaign(&mut self) {
+    pub(crate) fn campaign(&mut self) {
         self.pass(700);
         let (current, voters) = (self.raft.term(), self.configuration.voters().collect::<Vec<_>>());
         for voter in voters {
@@ -94,7 +94,7 @@ impl Machine {
     }
 
     /// Gives the server an input. Returns all outputs.
-    pub fn input(&mut self, input: Input) -> Vec<Output> {
+    pub(crate) fn input(&mut self, input: Input) -> Vec<Output> {
         self.raft.step(self.now, input);
         self.drain()
     }
@@ -103,7 +103,7 @@ impl Machine {
     ///
     /// # Panics
     /// If the server begins a write while another one is incomplete.
-    pub fn drain(&mut self) -> Vec<Output> {
+    pub(crate) fn drain(&mut self) -> Vec<Output> {
         let outputs = self.raft.drain(self.now);
         for output in &outputs {
             match output {
@@ -121,12 +121,12 @@ impl Machine {
     }
 
     /// Delivers a message. Returns the messages that the server sends at once.
-    pub fn hear(&mut self, from: u64, message: PeerMessage) -> Vec<PeerMessage> {
+    pub(crate) fn hear(&mut self, from: u64, message: PeerMessage) -> Vec<PeerMessage> {
         said(&self.input(Input::Received { from: server(from), message }))
     }
 
     /// Completes the write. Returns the messages that the server sends then.
-    pub fn persist(&mut self) -> Vec<PeerMessage> {
+    pub(crate) fn persist(&mut self) -> Vec<PeerMessage> {
         let Some((token, batch)) = self.write.take() else { return Vec::new() };
         if let Some(last) = batch.truncate_after {
             self.disk.1.truncate(last.index.0 as usize);
@@ -138,15 +138,14 @@ impl Machine {
     }
 
     /// Cuts the power and restarts the server. An incomplete write is lost.
-    #[must_use]
-    pub fn restart(self) -> Self {
+    pub(crate) fn restart(self) -> Self {
         let ((hard_state, entries, abstention), configuration) = (self.disk, self.configuration);
         let recovered = Recovered { hard_state, configuration, snapshot: None, entries, abstention };
         Machine::recovered(Config::default(), self.raft.server().0, recovered)
     }
 
     /// Advances the time.
-    pub fn pass(&mut self, millis: u64) -> Vec<Output> {
+    pub(crate) fn pass(&mut self, millis: u64) -> Vec<Output> {
         self.now = self.now + Duration::from_millis(millis);
         self.input(Input::Tick)
     }
@@ -155,7 +154,7 @@ impl Machine {
     ///
     /// # Panics
     /// If the server has compacted its log.
-    pub fn terms(&self) -> Vec<u64> {
+    pub(crate) fn terms(&self) -> Vec<u64> {
         (1..=self.raft.last().index.0)
             .map(|index| self.raft.entry_term(Index(index)).expect("a known entry").0)
             .collect()
@@ -165,7 +164,7 @@ impl Machine {
     ///
     /// # Errors
     /// If the server refuses the command.
-    pub fn propose_quietly(&mut self, payload: &'static [u8]) -> Result<EntryId, Refused> {
+    pub(crate) fn propose_quietly(&mut self, payload: &'static [u8]) -> Result<EntryId, Refused> {
         self.raft.propose(self.now, EntryKind::Session, Bytes::from_static(payload), None)
     }
 
@@ -173,18 +172,18 @@ impl Machine {
     ///
     /// # Panics
     /// If the server refuses the command.
-    pub fn propose(&mut self, payload: &'static [u8]) -> Vec<PeerMessage> {
+    pub(crate) fn propose(&mut self, payload: &'static [u8]) -> Vec<PeerMessage> {
         self.propose_quietly(payload).expect("a leader with room");
         said(&self.drain())
     }
 
     /// The index up to which the leader considers a follower's log durable.
-    pub fn matched(&self, follower: u64) -> u64 {
+    pub(crate) fn matched(&self, follower: u64) -> u64 {
         self.raft.matches().find(|(id, _)| *id == server(follower)).map_or(0, |(_, index)| index.0)
     }
 
     /// All committed entries.
-    pub fn committed(&self) -> Vec<Entry> {
+    pub(crate) fn committed(&self) -> Vec<Entry> {
         let committed = self.outputs.iter().filter_map(|output| match output {
             Output::Committed { entries } => Some(entries.clone()),
             _ => None,

@@ -38,14 +38,14 @@ use atomix_protocol::{ClusterTime, Entry, EntryId, EntryKind, HardState, Index, 
 use atomix_raft::{Input, Role};
 use bytes::Bytes;
 
-use super::directed::elect;
+use super::members::number;
 use super::{Cluster, Settings, members, render};
 
 /// Runs a text and compares the results with the recorded ones.
 ///
 /// # Errors
-/// The first line that differs, the first violated expectation or safety property, or an invalid command.
-pub fn run(text: &str) -> Result<(), String> {
+/// The first line that differs, the first violated expectation, or an invalid command.
+pub(crate) fn run(text: &str) -> Result<(), String> {
     let happened = record(text)?;
     let lines = happened.lines().map(Some).chain(std::iter::repeat(None));
     for (number, (said, was)) in text.lines().map(Some).chain([None]).zip(lines).enumerate() {
@@ -60,7 +60,7 @@ pub fn run(text: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// As [`run`], except for lines that differ.
-pub fn record(text: &str) -> Result<String, String> {
+pub(crate) fn record(text: &str) -> Result<String, String> {
     let mut cluster = None;
     let mut blocks = Vec::new();
     for block in text.trim_end().split("\n\n") {
@@ -80,10 +80,7 @@ pub fn record(text: &str) -> Result<String, String> {
         }
         blocks.push(lines.join("\n"));
     }
-    match cluster.as_ref().and_then(|cluster| cluster.checker().violation()) {
-        Some(violation) => Err(violation.to_owned()),
-        None => Ok(blocks.join("\n\n") + "\n"),
-    }
+    Ok(blocks.join("\n\n") + "\n")
 }
 
 /// Returns the end of the text, which shows how the failure came about.
@@ -107,22 +104,19 @@ fn execute(cluster: &mut Option<Cluster>, command: &str) -> Result<Vec<String>, 
         ["links"] => links_of(cluster),
         ["members"] => cluster.up().into_iter().map(|id| members_of(cluster, id)).collect(),
         ["change", id, ..] => {
-            let id = server(id)?;
+            let id = number(id)?;
             let change = clauses(cluster, id, command)?;
-            let changed = cluster.change(id, &change);
-            vec![
-                changed.map_or_else(|refused| format!("refused: {refused}"), |at| format!("changed at {at}")),
-            ]
+            answer(cluster.change(id, &change).map(|at| format!("changed at {at}")))
         }
         ["plan", id, ..] => {
-            let id = server(id)?;
+            let id = number(id)?;
             plan_of(&cluster.plan(id, &clauses(cluster, id, command)?))
         }
         ["propose", id, text] => {
-            answer(cluster.propose(server(id)?, text).map(|id| format!("proposed {id}")))
+            answer(cluster.propose(number(id)?, text).map(|id| format!("proposed {id}")))
         }
         ["read", id, read] => {
-            answer(cluster.read(server(id)?, number(read)?).map(|()| format!("read {read} asked")))
+            answer(cluster.read(number(id)?, number(read)?).map(|()| format!("read {read} asked")))
         }
         _ => {
             act(cluster, &words)?;
@@ -136,55 +130,39 @@ fn execute(cluster: &mut Option<Cluster>, command: &str) -> Result<Vec<String>, 
 
 fn act(cluster: &mut Cluster, words: &[&str]) -> Result<(), String> {
     match *words {
-        ["campaign", id] => cluster.campaign(server(id)?),
+        ["campaign", id] => cluster.campaign(number(id)?),
         ["elect", id, ref voters @ ..] => {
             let voters: Result<Vec<u64>, String> = voters.iter().map(|voter| number(voter)).collect();
-            elect(cluster, number(id)?, &voters?)?;
+            cluster.elect_by(number(id)?, &voters?);
         }
-        ["tick", id] => cluster.tick_one(server(id)?),
+        ["tick", id] => cluster.tick_one(number(id)?),
         ["pass", millis] => cluster.tick(Duration::from_millis(number(millis)?)),
-        ["run", millis] => super::directed::run(cluster, number(millis)?),
+        ["run", millis] => cluster.run(number(millis)?),
         ["deliver"] => {
             cluster.busy_links().into_iter().for_each(|(from, to, _)| cluster.deliver_link(from, to))
         }
-        ["deliver", link] => {
+        [verb, link, ref rest @ ..] if link.contains("->") => {
             let (from, to) = ends(link)?;
-            cluster.deliver_link(from, to);
+            match (verb, rest) {
+                ("deliver", []) => cluster.deliver_link(from, to),
+                ("deliver", [count]) => (0..number(count)?).for_each(|_| cluster.deliver(from, to, 0, false)),
+                ("repeat", []) => cluster.deliver(from, to, 0, true),
+                ("drop", []) => cluster.drop_link(from, to),
+                ("cut", []) => cluster.cut(from, to),
+                ("open", []) => cluster.input(from, Input::LinkOpened { to: ServerId(to) }),
+                ("close", []) => cluster.close(from, to),
+                _ => return Err("there is no such command".into()),
+            }
         }
-        ["deliver", link, count] => {
-            let (from, to) = ends(link)?;
-            (0..number(count)?).for_each(|_| cluster.deliver(from, to, 0, false));
-        }
-        ["repeat", link] => {
-            let (from, to) = ends(link)?;
-            cluster.deliver(from, to, 0, true);
-        }
-        ["drop", link] => {
-            let (from, to) = ends(link)?;
-            cluster.drop_link(from, to);
-        }
-        ["cut", link] => {
-            let (from, to) = ends(link)?;
-            cluster.cut(from, to);
-        }
-        ["open", link] => {
-            let (from, to) = ends(link)?;
-            cluster.input(from, Input::LinkOpened { to });
-        }
-        ["close", link] => {
-            let (from, to) = ends(link)?;
-            cluster.drop_link(from, to);
-            cluster.input(to, Input::LinkClosed { from });
-        }
-        ["join", id, "from", other] => cluster.join(server(id)?, server(other)?),
-        ["isolate", id] => cluster.isolate(server(id)?),
+        ["join", id, "from", other] => cluster.join(number(id)?, number(other)?),
+        ["isolate", id] => cluster.isolate(number(id)?),
         ["heal"] => cluster.heal(),
         ["persist", "all"] => cluster.up().into_iter().for_each(|id| cluster.persist(id)),
-        ["persist", id] => cluster.persist(server(id)?),
+        ["persist", id] => cluster.persist(number(id)?),
         ["settle"] => cluster.settle(),
-        ["crash", id] => cluster.crash(server(id)?, 0),
-        ["restart", id] => cluster.restart(server(id)?),
-        ["snapshot", id] => cluster.snapshot(server(id)?),
+        ["crash", id] => cluster.crash(number(id)?, 0),
+        ["restart", id] => cluster.restart(number(id)?),
+        ["snapshot", id] => cluster.snapshot(number(id)?),
         _ => return Err("there is no such command".into()),
     }
     Ok(())
@@ -192,9 +170,9 @@ fn act(cluster: &mut Cluster, words: &[&str]) -> Result<(), String> {
 
 fn expect(cluster: &Cluster, words: &[&str]) -> Result<Vec<String>, String> {
     let holds = match *words {
-        ["leader", id] => cluster.leader() == Some(server(id)?),
+        ["leader", id] => cluster.leader() == Some(number(id)?),
         ["none"] => cluster.leader().is_none(),
-        ["commit", id, index] => cluster.raft(server(id)?).commit_index() == Index(number(index)?),
+        ["commit", id, index] => cluster.raft(number(id)?).commit_index() == Index(number(index)?),
         ["agreed"] => cluster.agreed().is_some(),
         _ => return Err("there is no such expectation".into()),
     };
@@ -233,15 +211,15 @@ fn disk(cluster: &mut Cluster, command: &str) -> Result<Vec<String>, String> {
     let ["disk", id, "term", term, "vote", vote] = head[..] else {
         return Err("disk S term T vote V: …".into());
     };
-    let voted_for = if vote == "none" { None } else { Some(server(vote)?) };
+    let voted_for = if vote == "none" { None } else { Some(ServerId(number(vote)?)) };
     let hard_state = HardState { term: Term(number(term)?), voted_for };
     let terms: Result<Vec<u64>, String> = terms.split_whitespace().map(number).collect();
-    cluster.prepare(server(id)?, hard_state, entries(&terms?));
+    cluster.prepare(number(id)?, hard_state, entries(&terms?));
     Ok(Vec::new())
 }
 
 /// Log entries with these terms. Their content depends on the id.
-pub(super) fn entries(terms: &[u64]) -> Vec<Entry> {
+pub(crate) fn entries(terms: &[u64]) -> Vec<Entry> {
     let entry = |(at, term): (usize, &u64)| {
         let id = EntryId::new(Term(*term), Index(at as u64 + 1));
         Entry { id, time: ClusterTime(0), kind: EntryKind::Session, payload: Bytes::from(id.to_string()) }
@@ -249,14 +227,14 @@ pub(super) fn entries(terms: &[u64]) -> Vec<Entry> {
     terms.iter().enumerate().map(entry).collect()
 }
 
-fn log_of(cluster: &Cluster, id: ServerId) -> String {
+fn log_of(cluster: &Cluster, id: u64) -> String {
     let raft = cluster.raft(id);
     let known = (0..=raft.last().index.0).map(Index).filter(|index| index.0 > 0);
     let terms = known.filter_map(|index| raft.entry_term(index).map(|term| term.to_string()));
     format!("{id}: {}", terms.collect::<Vec<_>>().join(" "))
 }
 
-fn status_of(cluster: &Cluster, id: ServerId) -> String {
+fn status_of(cluster: &Cluster, id: u64) -> String {
     let raft = cluster.raft(id);
     let leader = raft.leader().filter(|_| raft.role() == Role::Follower);
     let leader = leader.map_or_else(String::new, |leader| format!(" of {leader}"));
@@ -273,7 +251,7 @@ fn status_of(cluster: &Cluster, id: ServerId) -> String {
 }
 
 /// Parses the part of a command after its name and server.
-fn clauses(cluster: &Cluster, id: ServerId, command: &str) -> Result<Change, String> {
+fn clauses(cluster: &Cluster, id: u64, command: &str) -> Result<Change, String> {
     let text = command.splitn(3, ' ').nth(2).unwrap_or_default();
     members::parse(cluster.raft(id), text)
 }
@@ -291,7 +269,7 @@ fn plan_of(plan: &Plan) -> Vec<String> {
     lines
 }
 
-fn members_of(cluster: &Cluster, id: ServerId) -> String {
+fn members_of(cluster: &Cluster, id: u64) -> String {
     let raft = cluster.raft(id);
     let (used, committed) = (raft.configuration(), raft.committed_configuration());
     format!("{id}: in use {}; committed {}", members::describe(used), committed.index)
@@ -306,21 +284,13 @@ fn links_of(cluster: &Cluster) -> Vec<String> {
     messages.collect()
 }
 
-fn answer(outcome: Result<String, atomix_raft::Refused>) -> Vec<String> {
+fn answer(outcome: Result<String, impl std::fmt::Display>) -> Vec<String> {
     vec![outcome.unwrap_or_else(|refused| format!("refused: {refused}"))]
 }
 
-fn ends(link: &str) -> Result<(ServerId, ServerId), String> {
+fn ends(link: &str) -> Result<(u64, u64), String> {
     let (from, to) = link.split_once("->").ok_or("a link is A->B")?;
-    Ok((server(from)?, server(to)?))
-}
-
-fn server(word: &str) -> Result<ServerId, String> {
-    number(word).map(ServerId)
-}
-
-fn number(word: &str) -> Result<u64, String> {
-    word.parse().map_err(|_| format!("{word} is not a number"))
+    Ok((number(from)?, number(to)?))
 }
 
 #[cfg(test)]

@@ -5,50 +5,43 @@ use atomix_protocol::peer::{
     RequestVoteReply,
 };
 use atomix_protocol::{
-    Address, ClusterTime, Configuration, Entry, EntryId, EntryKind, Incarnation, Index, Member, MemberKind,
-    Round, ServerId, Term,
+    ClusterTime, Configuration, Entry, EntryId, EntryKind, Index, Member, MemberKind, Round, ServerId, Term,
 };
 use atomix_raft::Output;
 use bytes::Bytes;
 
+use super::members::member;
+
 /// A server's id.
-pub fn server(id: u64) -> ServerId {
+pub(crate) fn server(id: u64) -> ServerId {
     ServerId(id)
 }
 
 /// An entry id.
-pub fn id(term: u64, index: u64) -> EntryId {
+pub(crate) fn id(term: u64, index: u64) -> EntryId {
     EntryId::new(Term(term), Index(index))
 }
 
 /// A command with this term and index.
-pub fn entry(term: u64, index: u64) -> Entry {
+pub(crate) fn entry(term: u64, index: u64) -> Entry {
     let time = ClusterTime(index.saturating_mul(10));
     Entry { id: id(term, index), time, kind: EntryKind::Session, payload: Bytes::from_static(b"entry") }
 }
 
 /// Log entries with these terms.
-pub fn log(terms: &[u64]) -> Vec<Entry> {
+pub(crate) fn log(terms: &[u64]) -> Vec<Entry> {
     terms.iter().zip(1..).map(|(term, index)| entry(*term, index)).collect()
 }
 
 /// A configuration with the voters `1..=voters`, followed by learners.
-pub fn configuration(voters: u64, learners: u64) -> Configuration {
-    let member = |id, kind| Member {
-        id: server(id),
-        incarnation: Incarnation(u128::from(id)),
-        peer_address: Address::default(),
-        client_address: Address::default(),
-        kind,
-        priority: 0,
-    };
+pub(crate) fn configuration(voters: u64, learners: u64) -> Configuration {
     let mut members: Vec<Member> = (1..=voters).map(|id| member(id, MemberKind::Voter)).collect();
     members.extend((1..=learners).map(|id| member(voters + id, MemberKind::Learner)));
     Configuration { members, next_server_id: 10, ..Configuration::default() }
 }
 
 /// An AppendEntries message of the first round of this term.
-pub fn append(term: u64, prev: EntryId, entries: Vec<Entry>, leader_commit: u64) -> PeerMessage {
+pub(crate) fn append(term: u64, prev: EntryId, entries: Vec<Entry>, leader_commit: u64) -> PeerMessage {
     PeerMessage::AppendEntries(AppendEntries {
         term: Term(term),
         prev,
@@ -62,23 +55,23 @@ pub fn append(term: u64, prev: EntryId, entries: Vec<Entry>, leader_commit: u64)
 }
 
 /// A vote request of a candidate whose log has this last entry.
-pub fn request_vote(term: u64, last: EntryId) -> PeerMessage {
+pub(crate) fn request_vote(term: u64, last: EntryId) -> PeerMessage {
     PeerMessage::RequestVote(RequestVote { term: Term(term), last, transfer: None })
 }
 
 /// A pre-vote request of a server whose log has this last entry.
-pub fn pre_vote(term: u64, last: EntryId) -> PeerMessage {
+pub(crate) fn pre_vote(term: u64, last: EntryId) -> PeerMessage {
     PeerMessage::PreVote(PreVote { term: Term(term), last })
 }
 
 /// A granted pre-vote for the term `asked`, from a server in the term `current`.
-pub fn pre_vote_granted(asked: u64, current: u64) -> PeerMessage {
+pub(crate) fn pre_vote_granted(asked: u64, current: u64) -> PeerMessage {
     let reply = PreVoteReply { asked: Term(asked), granted: true, current: Term(current), sticky: false };
     PeerMessage::PreVoteReply(reply)
 }
 
 /// A granted vote.
-pub fn vote_granted(term: u64) -> PeerMessage {
+pub(crate) fn vote_granted(term: u64) -> PeerMessage {
     let reply = RequestVoteReply { term: Term(term), asked: Term(term), granted: true };
     PeerMessage::RequestVoteReply(reply)
 }
@@ -94,17 +87,17 @@ fn append_reply(term: u64, round: u64, outcome: AppendOutcome) -> PeerMessage {
 }
 
 /// The acknowledgement of a follower that has stored all entries up to `index`.
-pub fn durable(term: u64, round: u64, index: u64) -> PeerMessage {
+pub(crate) fn durable(term: u64, round: u64, index: u64) -> PeerMessage {
     append_reply(term, round, AppendOutcome::Durable(Index(index)))
 }
 
 /// The reply of a follower that lacks the entry `prev`.
-pub fn mismatch(term: u64, round: u64, prev: EntryId, hint: EntryId) -> PeerMessage {
+pub(crate) fn mismatch(term: u64, round: u64, prev: EntryId, hint: EntryId) -> PeerMessage {
     append_reply(term, round, AppendOutcome::Mismatch { prev, hint })
 }
 
 /// Returns the sent messages in order.
-pub fn said(outputs: &[Output]) -> Vec<PeerMessage> {
+pub(crate) fn said(outputs: &[Output]) -> Vec<PeerMessage> {
     let sent = outputs.iter().filter_map(|output| match output {
         Output::Send { message, .. } => Some(message.clone()),
         _ => None,
@@ -113,7 +106,7 @@ pub fn said(outputs: &[Output]) -> Vec<PeerMessage> {
 }
 
 /// Returns the AppendEntries messages.
-pub fn appends(messages: &[PeerMessage]) -> Vec<AppendEntries> {
+pub(crate) fn appends(messages: &[PeerMessage]) -> Vec<AppendEntries> {
     let appends = messages.iter().filter_map(|message| match message {
         PeerMessage::AppendEntries(message) => Some(message.clone()),
         _ => None,
@@ -122,7 +115,7 @@ pub fn appends(messages: &[PeerMessage]) -> Vec<AppendEntries> {
 }
 
 /// Returns the replies to AppendEntries.
-pub fn append_replies(messages: &[PeerMessage]) -> Vec<AppendEntriesReply> {
+pub(crate) fn append_replies(messages: &[PeerMessage]) -> Vec<AppendEntriesReply> {
     let replies = messages.iter().filter_map(|message| match message {
         PeerMessage::AppendEntriesReply(reply) => Some(reply.clone()),
         _ => None,
@@ -131,7 +124,7 @@ pub fn append_replies(messages: &[PeerMessage]) -> Vec<AppendEntriesReply> {
 }
 
 /// Returns whether a vote was granted. `None` if there is no reply to a vote request.
-pub fn vote(messages: &[PeerMessage]) -> Option<bool> {
+pub(crate) fn vote(messages: &[PeerMessage]) -> Option<bool> {
     messages.iter().find_map(|message| match message {
         PeerMessage::RequestVoteReply(reply) => Some(reply.granted),
         _ => None,
@@ -142,7 +135,7 @@ pub fn vote(messages: &[PeerMessage]) -> Option<bool> {
 ///
 /// # Panics
 /// If there is none.
-pub fn pre_vote_reply(messages: &[PeerMessage]) -> PreVoteReply {
+pub(crate) fn pre_vote_reply(messages: &[PeerMessage]) -> PreVoteReply {
     let reply = messages.iter().find_map(|message| match message {
         PeerMessage::PreVoteReply(reply) => Some(reply.clone()),
         _ => None,

@@ -1,0 +1,91 @@
+//! Sessions whose expiry is in the log, and is not committed yet.
+
+use std::time::Duration;
+
+use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, KeepAlive};
+use atomix_protocol::codec::Frame;
+use atomix_protocol::peer::{AppendEntriesReply, AppendOutcome, PeerMessage, PreVoteReply, RequestVoteReply};
+use atomix_protocol::session::{Expire, Open, SessionEntry};
+use atomix_protocol::{ClientId, Entry, EntryId, EntryKind, Index, Sequence, SessionId, Term};
+
+use crate::identity::heartbeat;
+use crate::journal::Journal;
+use crate::lone::{Lone, TIMEOUT, User};
+use crate::solo::{KEY, Solo, address, client, command, peer};
+
+/// Returns a leader that has logged the expiry of a session. Its disk has not completed that write.
+fn expiring() -> (Lone, User) {
+    let mut lone = Lone::new(|_| ());
+    let user = lone.open();
+    let logged = lone.command(user, 1, "before");
+    lone.solo.wait(3 * TIMEOUT);
+    assert_eq!(lone.last_index(), logged + 1);
+    (lone, user)
+}
+
+#[test]
+fn s7_silence_ends_no_session_without_a_commit() {
+    let (mut lone, user) = expiring();
+    assert!(lone.is_open(user));
+    lone.work();
+    assert!(!lone.is_open(user));
+}
+
+#[test]
+fn s7_a_command_behind_the_expiry_is_skipped_both_live_and_in_a_replay() {
+    let (mut lone, user) = expiring();
+    let expiry = lone.last_index();
+    lone.solo.hear(user.link, &command(user.session, 2));
+    assert_eq!(lone.last_index(), expiry + 1);
+    lone.work();
+    assert!(lone.told(user).contains("ended"));
+    let live = Journal::lines_of(lone.solo.engine.machine());
+    lone.restart();
+    assert_eq!(Journal::lines_of(lone.solo.engine.machine()), live, "replicas differ");
+}
+
+/// An earlier leader may have committed the expiry. The new leader learns that only when it commits its own no-op.
+#[test]
+fn s6_a_new_leader_confirms_no_contact_before_its_own_no_op() {
+    let session = SessionId(1);
+    let open =
+        Open { client: ClientId(1), attempt: 1, key: KEY, principal: String::new(), timeout_ms: 1_000 };
+    let entries = [SessionEntry::Open(open), SessionEntry::Expire(Expire { session, decided_in: Term(1) })];
+    let PeerMessage::AppendEntries(mut append) = heartbeat(1) else { unreachable!() };
+    append.leader_commit = Index(1);
+    for (index, entry) in (1..).zip(entries) {
+        let (id, time) = (EntryId::new(Term(1), Index(index)), append.time);
+        append.entries.push(Entry { id, time, kind: EntryKind::Session, payload: entry.encode() });
+    }
+    let mut solo = Solo::member(3);
+    let dialed = solo.dialed(&address(3));
+    solo.hear(dialed, &Frame::Hello(peer(3)));
+    let from_peer = solo.greeted_by(peer(3));
+    let hear = |solo: &mut Solo, message| {
+        solo.hear(from_peer, &Frame::Peer(message));
+        solo.write();
+    };
+    hear(&mut solo, PeerMessage::AppendEntries(append));
+    // Server 3 elects this server. Then it answers heartbeats, but does not store the no-op.
+    solo.wait(Duration::from_millis(700));
+    let (current, term) = (Term(1), Term(2));
+    let pre_vote = PreVoteReply { asked: term, granted: true, current, sticky: false };
+    hear(&mut solo, PeerMessage::PreVoteReply(pre_vote));
+    hear(&mut solo, PeerMessage::RequestVoteReply(RequestVoteReply { term, asked: term, granted: true }));
+    let link = solo.greeted_by(client(None));
+    solo.ask(
+        link,
+        ClientRequest::Attach(Attach { session, key: KEY, last_event: Index(0), read_only: false }),
+    );
+    let alive = KeepAlive { contact: 1, acknowledged_event: Index::ZERO, lowest_unanswered: Sequence(1) };
+    solo.ask(link, ClientRequest::KeepAlive(alive));
+    for _ in 0..4 {
+        solo.wait(Duration::from_millis(50));
+        let (round, outcome) = (solo.engine.raft().unwrap().round(), AppendOutcome::Durable(Index(2)));
+        let reply = AppendEntriesReply { term, round, room: true, abstains: false, outcome };
+        hear(&mut solo, PeerMessage::AppendEntriesReply(reply));
+    }
+    assert_eq!(solo.engine.status(solo.now).role, "leader");
+    let confirmed = solo.told(link).contains(&ClientResponse::Confirmed { contact: 1 });
+    assert!(!confirmed, "the session may have ended");
+}
