@@ -4,7 +4,7 @@ use atomix_protocol::{Entry, HardState, Index, ServerId, Term, WriteBatch};
 use atomix_storage::{Recovered, SnapshotWriter, Storage};
 
 use super::model::Model;
-use super::{Place, configuration, entries, finish_snapshot, id, identity};
+use super::server::{Place, configuration, entries, finish_snapshot, id, identity};
 
 /// Data on a device that is recorded, so that a crash can be simulated at any operation.
 pub trait Recorded {

@@ -3,7 +3,7 @@
 use atomix_protocol::{Index, WriteBatch};
 use atomix_storage::{Storage, StorageError};
 
-use super::{entries, identity};
+use super::server::{entries, identity};
 
 /// Data that may be in use. Each call tries to open the data, while earlier results still exist.
 pub type Door = Box<dyn FnMut() -> Result<Box<dyn Storage>, StorageError>>;

@@ -5,7 +5,7 @@ use atomix_storage::Recovered;
 use bytes::Bytes;
 
 use super::model::Model;
-use super::{Server, configuration, entries, entry, id, identity};
+use super::server::{Server, configuration, entries, entry, id, identity};
 
 pub(super) fn fresh_place_holds_nothing(mut server: Server) {
     for _ in 0..2 {

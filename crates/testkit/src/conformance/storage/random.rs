@@ -9,7 +9,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
 use super::model::Model;
-use super::{Place, Server, configuration, describe, entry, finish_snapshot, id, identity};
+use super::server::{Place, Server, configuration, describe, entry, finish_snapshot, id, identity};
 
 /// Number of histories, and of steps in each.
 const HISTORIES: u64 = 8;

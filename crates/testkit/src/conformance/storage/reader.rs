@@ -6,7 +6,7 @@ use std::thread;
 use atomix_protocol::{Entry, Index, Term};
 use bytes::Bytes;
 
-use super::{Server, check_snapshot, describe, entries, entry, finish_snapshot, id};
+use super::server::{Server, check_snapshot, describe, entries, entry, finish_snapshot, id};
 
 pub(super) fn reader_finds_ranges(mut server: Server) {
     server.identify();

@@ -5,7 +5,9 @@ use atomix_protocol::{ClusterTime, HardState, Index, ServerId, Term, WriteBatch}
 use atomix_storage::StorageError;
 use bytes::Bytes;
 
-use super::{Server, check_snapshot, configuration, describe, entries, finish_snapshot, id, identity};
+use super::server::{
+    Server, check_snapshot, configuration, describe, entries, finish_snapshot, id, identity,
+};
 
 pub(super) fn snapshot_until_published(mut server: Server) {
     server.begin_log(5);
