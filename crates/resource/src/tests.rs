@@ -761,7 +761,7 @@ fn operations_that_the_servers_do_not_know_are_reported() {
 impl Registry {
     /// Returns whether the state holds no instance, no timer and no ended session.
     fn has_no_session_state(&self) -> bool {
-        let crate::state::State {
+        let state::State {
             resources: _,
             paths: _,
             alive: _,
