@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use atomix::admin::{Change, ManageAction, ManageOutcome, NewMember, manage};
-use atomix::{Consistency, Incarnation, MemberKind, Status};
-use atomix_cli::cluster::{Cluster, Entry, until};
+use atomix::{Consistency, MemberKind, Status};
+use atomix_cli::cluster::{Cluster, Entry, free_addresses, until};
 use tokio::task::JoinSet;
 
 use super::members::member;
@@ -32,7 +32,7 @@ const BEFORE: Duration = Duration::from_secs(5);
 const WRITERS: u64 = 256;
 const PACE: Duration = Duration::from_millis(512);
 /// Parts of the snapshot after which the connection is cut, in percent.
-const CUTS: [u64; 3] = [20, 45, 70];
+const CUTS: [u64; 3] = [10, 25, 40];
 /// Longest wait for a server.
 const WAIT: Duration = Duration::from_secs(180);
 const PATH: &str = "/bench/state";
@@ -54,7 +54,7 @@ pub(super) async fn run(cluster: &mut Cluster, executable: &Path) -> Result<bool
     report("before", &steady).await?;
 
     println!("\na fourth server:");
-    let (server, _) = new_server(cluster).await?;
+    let server = new_server(cluster).await?;
     let add = format!("add {}", cluster.addresses()[server]);
     measure(&steady, member(executable, cluster, &add)).await?;
     let directory = cluster.directory(server);
@@ -67,10 +67,13 @@ pub(super) async fn run(cluster: &mut Cluster, executable: &Path) -> Result<bool
     tokio::time::sleep(Duration::from_secs(1)).await;
 
     println!("\nanother one, whose link from the leader is cut {} times on the way:", CUTS.len());
-    let (server, incarnation) = new_server(cluster).await?;
-    let address = cluster.addresses()[server].clone();
-    let proxy = Proxy::start(&address).await?;
-    let (peer_address, client_address) = (proxy.address.as_str().into(), address.as_str().into());
+    let server = new_server(cluster).await?;
+    let (address, hidden) = (cluster.addresses()[server].clone(), free_addresses(1)?.remove(0));
+    cluster.kill(server).await?;
+    let proxy = Proxy::start(&address, &hidden).await?;
+    start_hidden(cluster, server, &hidden)?;
+    let incarnation = status(cluster, server).await?.incarnation;
+    let (peer_address, client_address) = (proxy.address.as_str().into(), proxy.address.as_str().into());
     let new = NewMember { incarnation, peer_address, client_address, kind: MemberKind::Learner, priority: 0 };
     let joins = async {
         receive(cluster, server, &proxy, async |cluster| add_learner(cluster, new).await).await?;
@@ -85,7 +88,7 @@ pub(super) async fn run(cluster: &mut Cluster, executable: &Path) -> Result<bool
     cluster.kill(server).await?;
     fill(cluster, &map, through + TAIL).await?;
     let returns = async {
-        receive(cluster, server, &proxy, async |cluster| Ok(cluster.start_server(server)?)).await?;
+        receive(cluster, server, &proxy, async |cluster| start_hidden(cluster, server, &hidden)).await?;
         Ok(cluster.caught_up(server, WAIT).await?)
     };
     measure(&steady, returns).await?;
@@ -129,10 +132,20 @@ async fn fill(cluster: &Cluster, map: &Map, least: u64) -> Result<()> {
 }
 
 /// Starts a new server, and waits until it runs. It is not a member yet.
-async fn new_server(cluster: &mut Cluster) -> Result<(usize, Incarnation)> {
+async fn new_server(cluster: &mut Cluster) -> Result<usize> {
     let server = cluster.add_server(Entry::Waits)?;
     let joiner = async || cluster.status(server).await.filter(|status| status.role == "joiner");
-    Ok((server, until("the new server to be up", WAIT, joiner).await?.incarnation))
+    until("the new server to be up", WAIT, joiner).await?;
+    Ok(server)
+}
+
+/// Starts a server that listens at a hidden address. It advertises its usual address, where the proxy listens. If the leader knew the
+/// hidden address, it would connect there after the first cut.
+fn start_hidden(cluster: &mut Cluster, server: usize, hidden: &str) -> Result<()> {
+    let advertise =
+        r#"for arg; do shift; [ "$arg" = --listen ] && arg=--advertise; set -- "$@" "$arg"; done"#;
+    let script = format!(r#"{advertise}; exec "$0" "$@" --listen {hidden}"#);
+    Ok(cluster.start_server_under(server, &["sh", "-c", &script])?)
 }
 
 async fn add_learner(cluster: &Cluster, new: NewMember) -> Result<()> {
@@ -170,8 +183,8 @@ async fn receive(
     }
     let has = async || cluster.status(server).await.filter(|status| status.counters.snapshots_installed > 0);
     until("the server to have a snapshot", WAIT, has).await?;
-    let again = sent().saturating_sub(snapshot);
-    println!("{} sent for the snapshot of {}: {} more than once", mb(sent()), mb(snapshot), mb(again));
+    // After a cut, the leader sends over the member's own connection until it has a new one. The proxy does not see those bytes.
+    println!("snapshot of {}: {} went through the connection that was cut", mb(snapshot), mb(sent()));
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use tokio::sync::watch::Sender;
 use tokio::task::JoinSet;
 
 /// Time after a cut in which no connection is accepted.
-const CLOSED: Duration = Duration::from_millis(500);
+const CLOSED: Duration = Duration::from_millis(20);
 /// Length of the buffer of a connection.
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -34,9 +34,9 @@ pub(super) struct Traffic {
 }
 
 impl Proxy {
-    /// Listens at a free port.
-    pub(super) async fn start(to: &str) -> io::Result<Self> {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
+    /// Listens at one address, and forwards to another.
+    pub(super) async fn start(at: &str, to: &str) -> io::Result<Self> {
+        let listener = TcpListener::bind(at).await?;
         let (address, traffic) = (listener.local_addr()?.to_string(), Sender::default());
         Ok(Proxy { _task: JoinSet::from_iter([run(listener, to.into(), traffic.clone())]), address, traffic })
     }
@@ -65,6 +65,7 @@ async fn run(mut listener: TcpListener, to: String, traffic: Sender<Traffic>) ->
 async fn serve(listener: TcpListener, to: &str, traffic: &Sender<Traffic>) {
     let mut links = JoinSet::new();
     loop {
+        while links.try_join_next().is_some() {}
         let Ok((near, _)) = listener.accept().await else { continue };
         let Ok(far) = TcpStream::connect(to).await else { continue };
         // The servers do the same, so that a small frame does not wait for the acknowledgement of the last one.
@@ -120,7 +121,7 @@ mod tests {
                 while stream.read_exact(&mut buffer).await.is_ok() && stream.write_all(&[1]).await.is_ok() {}
             }
         });
-        let proxy = Proxy::start(&to).await.expect("a proxy");
+        let proxy = Proxy::start("127.0.0.1:0", &to).await.expect("a proxy");
         proxy.cut(&[10_000, 30_000]);
         send(&proxy.address, 25_000).await;
         assert_eq!(proxy.traffic.borrow().cuts, 1, "{} bytes", proxy.traffic.borrow().bytes);
