@@ -32,7 +32,7 @@ const BEFORE: Duration = Duration::from_secs(5);
 const WRITERS: u64 = 256;
 const PACE: Duration = Duration::from_millis(512);
 /// Parts of the snapshot after which the connection is cut, in percent.
-const CUTS: [u64; 3] = [10, 25, 40];
+const CUTS: [u64; 3] = [20, 45, 70];
 /// Longest wait for a server.
 const WAIT: Duration = Duration::from_secs(180);
 const PATH: &str = "/bench/state";
@@ -185,6 +185,7 @@ async fn receive(
     until("the server to have a snapshot", WAIT, has).await?;
     // After a cut, the leader sends over the member's own connection until it has a new one. The proxy does not see those bytes.
     println!("snapshot of {}: {} went through the connection that was cut", mb(snapshot), mb(sent()));
+    ensure!(sent() < snapshot / 2 * 3, "the transfer did not resume after a cut");
     Ok(())
 }
 

@@ -115,7 +115,12 @@ impl Purpose {
         let is_lock = |instance| matches!(instances.get(&instance), Some(Place::Lock(_)));
         match Envelope::decode(body) {
             Ok(Envelope::Open(open)) => Place::at(&open.path).map_or(Purpose::Other, Purpose::WorkloadOpen),
-            Ok(Envelope::Operation(call, _)) if is_lock(call.instance) => Purpose::WorkloadLock(call.number),
+            Ok(Envelope::Operation(call, _))
+                if is_lock(call.instance)
+                    && matches!(call.number, Acquire::NUMBER | Release::NUMBER | Cancel::NUMBER) =>
+            {
+                Purpose::WorkloadLock(call.number)
+            }
             _ => Purpose::Other,
         }
     }
