@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
+use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::disk::{Disk, Journal};
 use super::{SEGMENT, Site, strace};
@@ -64,6 +65,15 @@ pub(crate) async fn run(asked: &Asked) -> Result<End> {
     ended
 }
 
+/// Kills the process group of each server. If strace alone is killed while it starts, it leaves a stopped child behind.
+async fn kill_with_strace(site: &mut Site) -> Result<()> {
+    let pids = (0..site.cluster.size()).filter_map(|server| site.cluster.pid(server));
+    for group in pids.filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
+        kill_process_group(group, Signal::KILL)?;
+    }
+    site.kill().await
+}
+
 async fn cuts(asked: &Asked, disk: &Disk, sites: &mut [Site], tears: bool) -> Result<End> {
     let mut random = Xoshiro256PlusPlus::seed_from_u64(asked.options.seed);
     let begin = Instant::now();
@@ -86,7 +96,7 @@ async fn cuts(asked: &Asked, disk: &Disk, sites: &mut [Site], tears: bool) -> Re
         if tear {
             tearing += 1;
             for site in sites.iter_mut() {
-                site.kill().await?;
+                kill_with_strace(site).await?;
                 for server in 0..site.cluster.size() {
                     sectors.extend(tearing::half(&site.cluster.directory(server), &mut random)?);
                 }
