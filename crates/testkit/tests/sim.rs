@@ -155,3 +155,8 @@ fn m6_a_follower_whose_memory_is_full_gets_a_right_state() {
 fn m6_two_servers_with_wrong_copies_do_not_hand_over_to_each_other() {
     sim::check_slips(419..420).unwrap_or_else(|violation| panic!("{violation}"));
 }
+
+#[test]
+fn a_reply_that_a_restore_has_undone_binds_no_later_read() {
+    check(Profile::Full, 171_000_080..171_000_081);
+}

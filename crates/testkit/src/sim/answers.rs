@@ -212,7 +212,10 @@ impl Client {
     /// The client has learned of an index.
     fn observe(&mut self, index: Index, shared: &mut Shared<'_>) -> Check {
         self.session.observed = self.session.observed.max(index);
-        *shared.completed = index.max(*shared.completed);
+        // A session that ends after a restore releases the replies that it held back. Their indexes may be of the undone log.
+        if !(self.session.outlived && self.is_over()) {
+            *shared.completed = index.max(*shared.completed);
+        }
         check!("S12", !self.session.ahead, "the servers know less than the client has seen")
     }
 
