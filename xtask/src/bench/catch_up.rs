@@ -8,10 +8,12 @@ use std::time::{Duration, Instant};
 use atomix::admin::{Change, ManageAction, ManageOutcome, NewMember, manage};
 use atomix::{Consistency, MemberKind, Status};
 use atomix_cli::cluster::{Cluster, Entry, free_addresses, until};
+use rustix::process::Signal;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::members::member;
-use super::proxy::{Proxy, Traffic};
+use super::proxy::{CLOSED, Proxy, Traffic};
 use crate::load::{Clients, Load, Map, VALUE, Writes, value};
 use crate::server::files;
 use crate::task::{Problem, Result};
@@ -33,6 +35,8 @@ const WRITERS: u64 = 256;
 const PACE: Duration = Duration::from_millis(512);
 /// Parts of the snapshot after which the connection is cut, in percent.
 const CUTS: [u64; 3] = [20, 45, 70];
+/// Time in which a leader dials a lost server again.
+const REDIAL: Duration = Duration::from_millis(600);
 /// Longest wait for a server.
 const WAIT: Duration = Duration::from_secs(180);
 const PATH: &str = "/bench/state";
@@ -178,13 +182,17 @@ async fn receive(
     proxy.cut(&CUTS.map(|percent| snapshot / 100 * percent));
     begin(cluster).await?;
     for cut in 1..=CUTS.len() {
-        until("a cut", WAIT, async || (proxy.traffic.borrow().cuts >= cuts + cut).then_some(())).await?;
+        timeout(WAIT, proxy.traffic.subscribe().wait_for(|traffic| traffic.cuts >= cuts + cut)).await??;
+        // Until the leader has a new connection, it would send over the server's own one, past the proxy.
+        cluster.signal(server, Signal::STOP)?;
+        tokio::time::sleep(CLOSED + REDIAL).await;
+        cluster.signal(server, Signal::CONT)?;
         println!("cut {cut}: {} sent, as much as {} % of the snapshot", mb(sent()), sent() * 100 / snapshot);
     }
     let has = async || cluster.status(server).await.filter(|status| status.counters.snapshots_installed > 0);
     until("the server to have a snapshot", WAIT, has).await?;
-    // After a cut, the leader sends over the member's own connection until it has a new one. The proxy does not see those bytes.
-    println!("snapshot of {}: {} went through the connection that was cut", mb(snapshot), mb(sent()));
+    let more = sent().saturating_sub(snapshot);
+    println!("snapshot of {}: {} sent, so {} twice or as entries", mb(snapshot), mb(sent()), mb(more));
     ensure!(sent() < snapshot / 2 * 3, "the transfer did not resume after a cut");
     Ok(())
 }

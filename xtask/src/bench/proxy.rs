@@ -10,7 +10,7 @@ use tokio::sync::watch::Sender;
 use tokio::task::JoinSet;
 
 /// Time after a cut in which no connection is accepted.
-const CLOSED: Duration = Duration::from_millis(20);
+pub(super) const CLOSED: Duration = Duration::from_millis(500);
 /// Length of the buffer of a connection.
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -67,7 +67,13 @@ async fn serve(listener: TcpListener, to: &str, traffic: &Sender<Traffic>) {
     loop {
         while links.try_join_next().is_some() {}
         let Ok((near, _)) = listener.accept().await else { continue };
-        let Ok(far) = TcpStream::connect(to).await else { continue };
+        // Connections wait for a server that is down. So the leader reaches it as soon as it has started.
+        let far = loop {
+            match TcpStream::connect(to).await {
+                Ok(far) => break far,
+                Err(_) => tokio::time::sleep(Duration::from_millis(2)).await,
+            }
+        };
         // The servers do the same, so that a small frame does not wait for the acknowledgement of the last one.
         let _ = (near.set_nodelay(true), far.set_nodelay(true));
         let ((from_near, mut to_near), (mut from_far, to_far)) = (near.into_split(), far.into_split());
@@ -97,7 +103,7 @@ mod tests {
         while left > 0 {
             assert!(begin.elapsed() < Duration::from_secs(30), "{left} bytes are left");
             let Ok(mut stream) = TcpStream::connect(address).await else {
-                tokio::task::yield_now().await;
+                tokio::time::sleep(CLOSED / 10).await;
                 continue;
             };
             // Bytes in flight are lost with the connection.
