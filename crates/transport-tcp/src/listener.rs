@@ -1,6 +1,7 @@
 //! Accepts connections, also after single ones have failed.
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -43,9 +44,36 @@ impl Listener for TcpFrameListener {
     fn address(&self) -> String {
         self.address.clone()
     }
+
+    fn is_exposed(&self) -> bool {
+        !self.socket.local_addr().is_ok_and(is_loopback)
+    }
+}
+
+fn is_loopback(address: SocketAddr) -> bool {
+    address.ip().to_canonical().is_loopback()
 }
 
 fn concerns_one_connection(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, Interrupted, TimedOut};
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset | Interrupted | TimedOut)
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix_transport::Transport;
+
+    use super::*;
+    use crate::TcpTransport;
+
+    #[tokio::test]
+    async fn only_loopback_is_not_exposed() {
+        for address in ["127.0.0.1:1", "127.8.0.1:1", "[::1]:1", "[::ffff:127.0.0.1]:1"] {
+            assert!(is_loopback(address.parse().unwrap()), "{address}");
+        }
+        for address in ["0.0.0.0:1", "192.0.2.1:1", "[::]:1", "[::ffff:192.0.2.1]:1"] {
+            assert!(!is_loopback(address.parse().unwrap()), "{address}");
+        }
+        assert!(!TcpTransport::default().listen("127.0.0.1:0").await.unwrap().is_exposed());
+    }
 }

@@ -14,6 +14,7 @@
 #![forbid(unsafe_code)]
 
 mod error;
+mod inbox;
 mod links;
 mod memory;
 mod transport;

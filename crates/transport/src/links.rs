@@ -4,24 +4,30 @@
 //! [`Links::flush`] writes to each connection directly, once per batch. Only a connection that can't take all bytes at
 //! once gets a task that finishes the write.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::future::{Future, pending};
+use std::future::{Future, poll_fn};
 use std::mem;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use crate::inbox::{Inbox, Notice, Queue, Report};
 use crate::{Connection, FrameReceiver, FrameSender, Listener, Transport, TransportError};
 
-/// Batches that may wait for the event loop. When there are more, the receiving tasks pause.
-const REPORTS: usize = 128;
+/// Accepted connections that may wait for the event loop. When there are more, the listener pauses.
+const ACCEPTED: usize = 128;
+/// Most frames in one event of a link that is not preferred.
+const EVENT_FRAMES: usize = 256;
+/// Most frames for which a link keeps room after a write.
+const SPARE_FRAMES: usize = 128;
+/// Longest write under [`Links::limit_waiting`].
+const STALL: Duration = Duration::from_secs(60);
 
 /// Limits of [`Links`].
 #[derive(Clone, Debug)]
@@ -54,7 +60,7 @@ pub enum LinkEvent {
     Dialed(u64),
     /// A connection came in. Give it a number with [`Links::adopt`], or drop it.
     Accepted(Connection),
-    /// Frames arrived, at least one.
+    /// Frames arrived, at least one. Unless the link is preferred, they are at most 256, and busy links take turns.
     Frames(u64, Vec<Bytes>),
     /// The link could not connect, or ended without a call of [`Links::close`]. No event follows.
     Closed(u64, TransportError),
@@ -85,20 +91,59 @@ pub enum LinkEvent {
 pub struct Links {
     transport: Arc<dyn Transport>,
     limits: LinkLimits,
-    reporter: mpsc::Sender<Report>,
-    reports: mpsc::Receiver<Report>,
+    preferred: Queue,
+    ordinary: Queue,
     links: BTreeMap<u64, Link>,
     /// Links with frames that [`Links::flush`] has not written yet.
     unflushed: Vec<u64>,
-    ready: VecDeque<LinkEvent>,
     listening: Option<Task>,
+    waiting: Waiting,
+    counters: Counters,
+}
+
+/// Bytes that wait for links that are not preferred.
+#[derive(Default)]
+struct Waiting {
+    limit: Option<usize>,
+    /// Invariant: sum of the bytes in `links`.
+    total: usize,
+    /// Bytes and number of each link with waiting bytes.
+    links: BTreeSet<(usize, u64)>,
+}
+
+impl Waiting {
+    fn set(&mut self, link: u64, entry: &mut Link, bytes: usize) {
+        self.links.remove(&(entry.waiting, link));
+        self.total -= mem::take(&mut entry.waiting);
+        if bytes > 0 && !entry.preferred {
+            entry.waiting = bytes;
+            self.total += bytes;
+            self.links.insert((bytes, link));
+        }
+    }
+}
+
+#[derive(Default)]
+struct Counters {
+    not_reading: u64,
+    dropped: u64,
+    sent: u64,
+    received: u64,
 }
 
 struct Link {
+    peer: Option<String>,
+    /// Copy of the inbox's flag, to save its lock.
+    preferred: bool,
+    inbox: Arc<Inbox>,
     outgoing: Outgoing,
     queue: Vec<Bytes>,
     /// Invariant: total length of the frames in `queue`.
     queued: usize,
+    /// Length of the write that a task is finishing.
+    writing: usize,
+    /// Share of this link in `Links::waiting`.
+    waiting: usize,
     /// Invariant: true if `Links::unflushed` contains this link.
     unflushed: bool,
     /// Connects, then receives. Ends with the link.
@@ -113,15 +158,6 @@ enum Outgoing {
 }
 
 type Sent = Result<(Box<dyn FrameSender>, Vec<Bytes>), TransportError>;
-
-/// Message from a task to the event loop.
-enum Report {
-    Connected(u64, Result<Connection, TransportError>),
-    Accepted(Connection),
-    Frames(u64, Vec<Bytes>),
-    Ended(u64, TransportError),
-    Sent(u64),
-}
 
 /// A task that is aborted when this value is dropped.
 struct Task(JoinHandle<()>);
@@ -139,8 +175,51 @@ impl Drop for Task {
 }
 
 impl Link {
-    fn new(outgoing: Outgoing, task: Task) -> Self {
-        Link { outgoing, queue: Vec::new(), queued: 0, unflushed: false, task }
+    fn new(peer: Option<String>, inbox: Arc<Inbox>, outgoing: Outgoing, task: Task) -> Self {
+        Link {
+            peer,
+            preferred: false,
+            inbox,
+            outgoing,
+            queue: Vec::new(),
+            queued: 0,
+            writing: 0,
+            waiting: 0,
+            unflushed: false,
+            task,
+        }
+    }
+
+    /// Writes the queued frames, or leaves the write to a task. With `timed`, that task reports a stall.
+    fn write(&mut self, sender: Box<dyn FrameSender>, timed: bool) -> Result<(), TransportError> {
+        let bytes = mem::take(&mut self.queued);
+        let mut sending = Box::pin(send(sender, mem::take(&mut self.queue)));
+        if let Poll::Ready(sent) = sending.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            let (sender, spare) = sent?;
+            self.outgoing = Outgoing::Idle(sender);
+            if spare.capacity() <= SPARE_FRAMES {
+                self.queue = spare;
+            }
+            return Ok(());
+        }
+        let (done, result) = oneshot::channel();
+        let inbox = self.inbox.clone();
+        let task = Task::spawn(async move {
+            let sent = if !timed {
+                sending.await
+            } else if let Ok(sent) = timeout(STALL, &mut sending).await {
+                sent
+            } else {
+                // The event loop decides, because it may have preferred the link meanwhile.
+                inbox.post(Report::Stalled).await;
+                sending.await
+            };
+            let _ = done.send(sent);
+            inbox.post(Report::Sent).await;
+        });
+        self.writing = bytes;
+        self.outgoing = Outgoing::Sending(result, task);
+        Ok(())
     }
 }
 
@@ -148,25 +227,45 @@ impl Links {
     /// Creates an instance without links.
     #[must_use]
     pub fn new(transport: Arc<dyn Transport>, limits: LinkLimits) -> Self {
-        let (reporter, reports) = mpsc::channel(REPORTS);
         Links {
             transport,
             limits,
-            reporter,
-            reports,
+            preferred: Queue::new(),
+            ordinary: Queue::new(),
             links: BTreeMap::new(),
             unflushed: Vec::new(),
-            ready: VecDeque::new(),
             listening: None,
+            waiting: Waiting::default(),
+            counters: Counters::default(),
         }
+    }
+
+    /// Limits the total of bytes that wait because other ends do not read. A write under way counts in full.
+    ///
+    /// Above the limit, the links with most waiting bytes are closed. A link is also closed if one write takes 60 s.
+    /// Preferred links are neither counted nor closed; only [`LinkLimits::queued_bytes`] applies to them.
+    pub fn limit_waiting(&mut self, bytes: usize) {
+        self.waiting.limit = Some(bytes);
+    }
+
+    /// Returns the names and values of counters. Bytes are the lengths of frames, without the transport's overhead.
+    pub fn counters(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+        [
+            ("links_closed_not_reading_total", self.counters.not_reading),
+            ("connections_dropped_total", self.counters.dropped),
+            ("sent_bytes_total", self.counters.sent),
+            ("received_bytes_total", self.counters.received),
+        ]
+        .into_iter()
     }
 
     /// Accepts connections from `listener` from now on.
     pub fn serve(&mut self, mut listener: Box<dyn Listener>) {
-        let reporter = self.reporter.clone();
+        let (notifier, room) = (self.ordinary.notifier.clone(), Arc::new(Semaphore::new(ACCEPTED)));
         self.listening = Some(Task::spawn(async move {
             while let Ok(connection) = listener.accept().await {
-                if reporter.send(Report::Accepted(connection)).await.is_err() {
+                let Ok(permit) = room.clone().acquire_owned().await else { return };
+                if notifier.send(Notice::Accepted(connection, permit)).is_err() {
                     return;
                 }
             }
@@ -175,22 +274,42 @@ impl Links {
 
     /// Connects to `address`. The result is [`LinkEvent::Dialed`] or [`LinkEvent::Closed`]. The number must be new.
     pub fn dial(&mut self, link: u64, address: &str) {
-        let (transport, reporter) = (self.transport.clone(), self.reporter.clone());
+        let inbox = Inbox::new(link, &self.ordinary);
+        let (transport, reporter) = (self.transport.clone(), inbox.clone());
         let (address, patience) = (address.to_owned(), self.limits.connect_timeout);
         let task = Task::spawn(async move {
             let connected = match timeout(patience, transport.connect(&address)).await {
                 Ok(connected) => connected,
                 Err(_) => Err(TransportError::Unreachable { address, reason: "timed out".into() }),
             };
-            let _ = reporter.send(Report::Connected(link, connected)).await;
+            reporter.post(connected.map_or_else(Report::Ended, Report::Connected)).await;
         });
-        self.links.insert(link, Link::new(Outgoing::Dialing, task));
+        self.remove(link);
+        self.links.insert(link, Link::new(None, inbox, Outgoing::Dialing, task));
     }
 
     /// Gives an accepted connection its number. The number must be new.
     pub fn adopt(&mut self, link: u64, connection: Connection) {
-        let task = Task::spawn(read(link, connection.receiver, self.reporter.clone()));
-        self.links.insert(link, Link::new(Outgoing::Idle(connection.sender), task));
+        let inbox = Inbox::new(link, &self.ordinary);
+        let task = Task::spawn(read(connection.receiver, inbox.clone()));
+        self.remove(link);
+        self.links.insert(link, Link::new(connection.peer, inbox, Outgoing::Idle(connection.sender), task));
+    }
+
+    /// Returns the authenticated name of the other end: [`Connection::peer`] of a link that is connected.
+    #[must_use]
+    pub fn peer(&self, link: u64) -> Option<&str> {
+        self.links.get(&link)?.peer.as_deref()
+    }
+
+    /// Puts the events and writes of a link before those of other links. Its own events stay in order.
+    ///
+    /// A server prefers its links to other servers. Does nothing if the link does not exist.
+    pub fn prefer(&mut self, link: u64) {
+        let Some(entry) = self.links.get_mut(&link).filter(|entry| !entry.preferred) else { return };
+        entry.preferred = true;
+        entry.inbox.prefer(&self.preferred);
+        self.waiting.set(link, entry, 0);
     }
 
     /// Queues a frame, which the next [`Links::flush`] writes. Does nothing if the link does not exist.
@@ -203,9 +322,15 @@ impl Links {
         entry.queue.push(frame);
     }
 
-    /// Writes all queued frames, with one flush per connection.
+    /// Writes all queued frames, with one flush per connection. Preferred links come first.
     pub fn flush(&mut self) {
-        for link in mem::take(&mut self.unflushed) {
+        let unflushed = mem::take(&mut self.unflushed);
+        for &link in &unflushed {
+            if self.links.get(&link).is_some_and(|entry| entry.preferred) {
+                self.flush_one(link);
+            }
+        }
+        for link in unflushed {
             self.flush_one(link);
         }
     }
@@ -227,91 +352,104 @@ impl Links {
         }
     }
 
-    /// Waits for the next event. Cancel-safe.
+    /// Waits for the next event. Preferred links come first. Cancel-safe.
     pub async fn next(&mut self) -> LinkEvent {
-        loop {
-            if let Some(event) = self.ready.pop_front() {
-                return event;
-            }
-            match self.reports.recv().await {
-                Some(report) => self.take(report),
-                None => pending().await,
-            }
-        }
-    }
-
-    /// Returns the next event if one is ready.
-    pub fn try_next(&mut self) -> Option<LinkEvent> {
-        loop {
-            if let Some(event) = self.ready.pop_front() {
-                return Some(event);
-            }
-            let report = self.reports.try_recv().ok()?;
-            self.take(report);
-        }
-    }
-
-    fn take(&mut self, report: Report) {
-        match report {
-            // Reports of a link that was closed meanwhile are dropped, together with its connection.
-            Report::Connected(link, connected) if self.links.contains_key(&link) => match connected {
-                Ok(connection) => {
-                    let earlier = self.links.remove(&link);
-                    self.adopt(link, connection);
-                    for frame in earlier.map(|l| l.queue).unwrap_or_default() {
-                        self.send(link, frame);
-                    }
-                    self.ready.push_back(LinkEvent::Dialed(link));
+        poll_fn(|context| {
+            for preferred in [true, false] {
+                let event = self.next_of(preferred, |queue| match queue.notices.poll_recv(context) {
+                    Poll::Ready(notice) => notice,
+                    Poll::Pending => None,
+                });
+                if let Some(event) = event {
+                    return Poll::Ready(event);
                 }
-                Err(error) => self.lost(link, error),
-            },
-            Report::Accepted(connection) if self.links.len() < self.limits.links => {
-                self.ready.push_back(LinkEvent::Accepted(connection));
             }
-            Report::Frames(link, frames) if self.links.contains_key(&link) => {
-                self.ready.push_back(LinkEvent::Frames(link, frames));
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Returns the next event if one is ready. Preferred links come first.
+    pub fn try_next(&mut self) -> Option<LinkEvent> {
+        self.try_next_preferred().or_else(|| self.next_of(false, |queue| queue.notices.try_recv().ok()))
+    }
+
+    /// Returns the next event of a preferred link if one is ready.
+    pub fn try_next_preferred(&mut self) -> Option<LinkEvent> {
+        self.next_of(true, |queue| queue.notices.try_recv().ok())
+    }
+
+    fn next_of(
+        &mut self,
+        preferred: bool,
+        mut notice: impl FnMut(&mut Queue) -> Option<Notice>,
+    ) -> Option<LinkEvent> {
+        loop {
+            let queue = self.queue(preferred);
+            if let Some((link, error)) = queue.lost.pop_front() {
+                return Some(LinkEvent::Closed(link, error));
             }
-            Report::Ended(link, error) => self.lost(link, error),
-            Report::Sent(link) => self.sent(link),
-            Report::Connected(..) | Report::Accepted(_) | Report::Frames(..) => {}
+            match notice(queue)? {
+                Notice::Link(link) => {
+                    if let Some(event) = self.take(link, preferred) {
+                        return Some(event);
+                    }
+                }
+                Notice::Accepted(connection, _permit) if self.links.len() < self.limits.links => {
+                    return Some(LinkEvent::Accepted(connection));
+                }
+                Notice::Accepted(..) => self.counters.dropped += 1,
+            }
         }
+    }
+
+    fn queue(&mut self, preferred: bool) -> &mut Queue {
+        if preferred { &mut self.preferred } else { &mut self.ordinary }
+    }
+
+    /// Handles the next report of a link. A notice is void if the link was closed or preferred after it.
+    fn take(&mut self, link: u64, preferred: bool) -> Option<LinkEvent> {
+        let entry = self.links.get_mut(&link).filter(|entry| entry.preferred == preferred)?;
+        match entry.inbox.take()? {
+            Report::Connected(connection) => {
+                entry.peer = connection.peer;
+                entry.outgoing = Outgoing::Idle(connection.sender);
+                entry.task = Task::spawn(read(connection.receiver, entry.inbox.clone()));
+                entry.unflushed = true;
+                self.unflushed.push(link);
+                return Some(LinkEvent::Dialed(link));
+            }
+            Report::Frames(frames) => {
+                self.counters.received += frames.iter().map(|frame| frame.len() as u64).sum::<u64>();
+                return Some(LinkEvent::Frames(link, frames));
+            }
+            Report::Ended(error) => self.lost(link, error),
+            Report::Sent => self.sent(link),
+            Report::Stalled if preferred => {}
+            Report::Stalled => self.not_reading(link),
+        }
+        None
     }
 
     fn flush_one(&mut self, link: u64) {
         let Some(entry) = self.links.get_mut(&link) else { return };
         entry.unflushed = false;
-        let outgoing = mem::replace(&mut entry.outgoing, Outgoing::Dialing);
-        let Outgoing::Idle(sender) = outgoing else {
-            entry.outgoing = outgoing;
-            if entry.queued > self.limits.queued_bytes {
-                let waiting = entry.queued;
-                self.lost(
-                    link,
-                    TransportError::Lost(format!(
-                        "the other end does not read, and {waiting} bytes are waiting for it"
-                    )),
-                );
+        match mem::replace(&mut entry.outgoing, Outgoing::Dialing) {
+            Outgoing::Idle(sender) if !entry.queue.is_empty() => {
+                self.counters.sent += entry.queued as u64;
+                if let Err(error) = entry.write(sender, self.waiting.limit.is_some()) {
+                    return self.lost(link, error);
+                }
             }
-            return;
-        };
-        entry.queued = 0;
-        let mut sending: Pin<Box<dyn Future<Output = Sent> + Send>> =
-            Box::pin(send(sender, mem::take(&mut entry.queue)));
-        match sending.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(Ok((sender, spare))) => {
-                entry.outgoing = Outgoing::Idle(sender);
-                entry.queue = spare;
-            }
-            Poll::Ready(Err(error)) => self.lost(link, error),
-            Poll::Pending => {
-                let (done, result) = oneshot::channel();
-                let reporter = self.reporter.clone();
-                let task = Task::spawn(async move {
-                    let _ = done.send(sending.await);
-                    let _ = reporter.send(Report::Sent(link)).await;
-                });
-                entry.outgoing = Outgoing::Sending(result, task);
-            }
+            outgoing => entry.outgoing = outgoing,
+        }
+        if entry.queued > self.limits.queued_bytes {
+            return self.not_reading(link);
+        }
+        self.waiting.set(link, entry, entry.queued + entry.writing);
+        while self.waiting.limit.is_some_and(|limit| self.waiting.total > limit) {
+            let Some(&(_, largest)) = self.waiting.links.last() else { return };
+            self.not_reading(largest);
         }
     }
 
@@ -321,28 +459,37 @@ impl Links {
         match result.try_recv() {
             Ok(Ok((sender, _))) => {
                 entry.outgoing = Outgoing::Idle(sender);
-                if !entry.queue.is_empty() {
-                    self.flush_one(link);
-                }
+                entry.writing = 0;
+                self.flush_one(link);
             }
             Ok(Err(error)) => self.lost(link, error),
             Err(_) => self.lost(link, TransportError::Lost("the sending task ended".into())),
         }
     }
 
+    fn not_reading(&mut self, link: u64) {
+        let waiting = self.links.get(&link).map_or(0, |entry| entry.queued + entry.writing);
+        let reason = format!("the other end does not read, and {waiting} bytes are waiting for it");
+        self.counters.not_reading += 1;
+        self.lost(link, TransportError::Lost(reason));
+    }
+
     fn lost(&mut self, link: u64, error: TransportError) {
-        if self.links.remove(&link).is_some() {
-            self.ready.push_back(LinkEvent::Closed(link, error));
+        if let Some(entry) = self.remove(link) {
+            self.queue(entry.preferred).lost.push_back((link, error));
         }
     }
 
+    fn remove(&mut self, link: u64) -> Option<Link> {
+        let mut entry = self.links.remove(&link)?;
+        self.waiting.set(link, &mut entry, 0);
+        entry.inbox.close();
+        Some(entry)
+    }
+
     fn finish(&mut self, link: u64) -> Option<impl Future<Output = ()> + Send + use<>> {
-        let closing = self.links.remove(&link)?;
-        // Reports of this link may already be queued as events. They must not reach the caller after the close.
-        self.ready.retain(|event| match event {
-            LinkEvent::Dialed(l) | LinkEvent::Frames(l, _) | LinkEvent::Closed(l, _) => *l != link,
-            LinkEvent::Accepted(_) => true,
-        });
+        let closing = self.remove(link)?;
+        self.counters.sent += closing.queued as u64;
         let linger = self.limits.linger;
         Some(async move {
             let _ = timeout(linger, finish(closing)).await;
@@ -356,19 +503,24 @@ impl fmt::Debug for Links {
     }
 }
 
-async fn read(link: u64, mut receiver: Box<dyn FrameReceiver>, reporter: mpsc::Sender<Report>) {
-    loop {
+async fn read(mut receiver: Box<dyn FrameReceiver>, inbox: Arc<Inbox>) {
+    let error = loop {
         let mut frames = Vec::new();
-        let report = match receiver.receive(&mut frames).await {
-            Ok(true) => Report::Frames(link, frames),
-            Ok(false) => Report::Ended(link, TransportError::Lost("closed by the other end".into())),
-            Err(error) => Report::Ended(link, error),
-        };
-        let over = matches!(report, Report::Ended(..));
-        if reporter.send(report).await.is_err() || over {
-            return;
+        match receiver.receive(&mut frames).await {
+            Ok(true) if frames.len() <= EVENT_FRAMES || inbox.is_preferred() => {
+                inbox.post(Report::Frames(frames)).await;
+            }
+            Ok(true) => {
+                let mut rest = frames.into_iter();
+                while rest.len() > 0 {
+                    inbox.post(Report::Frames(rest.by_ref().take(EVENT_FRAMES).collect())).await;
+                }
+            }
+            Ok(false) => break TransportError::Lost("closed by the other end".into()),
+            Err(error) => break error,
         }
-    }
+    };
+    inbox.post(Report::Ended(error)).await;
 }
 
 async fn send(mut sender: Box<dyn FrameSender>, mut frames: Vec<Bytes>) -> Sent {

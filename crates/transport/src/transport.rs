@@ -1,5 +1,7 @@
 //! The transport traits.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 
@@ -28,6 +30,11 @@ pub trait Transport: Send + Sync + 'static {
     fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {
         Ok(written.to_vec())
     }
+
+    /// Returns the transport for direct connections between clients (the message bus), if it differs from this one.
+    fn between_clients(&self) -> Option<Arc<dyn Transport>> {
+        None
+    }
 }
 
 /// Accepts connections. One task owns it.
@@ -41,6 +48,11 @@ pub trait Listener: Send {
 
     /// Address at which it listens. If port zero was requested, this is the port that the system chose.
     fn address(&self) -> String;
+
+    /// Returns whether other machines can connect without authentication. The default is `false`.
+    fn is_exposed(&self) -> bool {
+        false
+    }
 }
 
 /// One connection. Two tasks may use its two halves.

@@ -1,0 +1,105 @@
+//! The way from the tasks of one link to the event loop.
+//!
+//! The reports of a link wait in its own inbox, so they stay in order. Each report puts a notice into one of two queues.
+//! An inbox has little room, so a busy link can't fill a queue at the cost of other links.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+
+use crate::{Connection, TransportError};
+
+/// Reports of one link that may wait for the event loop. When there are more, its tasks pause.
+const ROOM: usize = 2;
+/// The same limit for a preferred link.
+const PREFERRED_ROOM: usize = 128;
+
+/// Message from a task of a link to the event loop.
+pub(crate) enum Report {
+    Connected(Connection),
+    Frames(Vec<Bytes>),
+    Ended(TransportError),
+    Sent,
+    Stalled,
+}
+
+pub(crate) enum Notice {
+    /// The inbox of this link may hold a report.
+    Link(u64),
+    /// A connection came in. The permit limits the number of these notices.
+    Accepted(Connection, OwnedSemaphorePermit),
+}
+
+/// What waits for the event loop, either from preferred links or from the others.
+pub(crate) struct Queue {
+    pub(crate) notifier: mpsc::UnboundedSender<Notice>,
+    pub(crate) notices: mpsc::UnboundedReceiver<Notice>,
+    /// Links whose end was not reported yet.
+    pub(crate) lost: VecDeque<(u64, TransportError)>,
+}
+
+impl Queue {
+    pub(crate) fn new() -> Self {
+        let (notifier, notices) = mpsc::unbounded_channel();
+        Queue { notifier, notices, lost: VecDeque::new() }
+    }
+}
+
+pub(crate) struct Inbox {
+    link: u64,
+    room: Semaphore,
+    state: Mutex<State>,
+}
+
+struct State {
+    reports: VecDeque<Report>,
+    notifier: mpsc::UnboundedSender<Notice>,
+    preferred: bool,
+}
+
+impl Inbox {
+    pub(crate) fn new(link: u64, queue: &Queue) -> Arc<Self> {
+        let state = State { reports: VecDeque::new(), notifier: queue.notifier.clone(), preferred: false };
+        Arc::new(Inbox { link, room: Semaphore::new(ROOM), state: Mutex::new(state) })
+    }
+
+    /// Waits for room and adds a report. A closed inbox drops the report.
+    pub(crate) async fn post(&self, report: Report) {
+        let Ok(room) = self.room.acquire().await else { return };
+        room.forget();
+        let mut state = self.state();
+        state.reports.push_back(report);
+        let _ = state.notifier.send(Notice::Link(self.link));
+    }
+
+    pub(crate) fn take(&self) -> Option<Report> {
+        let report = self.state().reports.pop_front()?;
+        self.room.add_permits(1);
+        Some(report)
+    }
+
+    /// Announces all waiting and later reports in `queue`. The earlier notices do no harm.
+    pub(crate) fn prefer(&self, queue: &Queue) {
+        let mut state = self.state();
+        state.preferred = true;
+        state.notifier = queue.notifier.clone();
+        for _ in &state.reports {
+            let _ = state.notifier.send(Notice::Link(self.link));
+        }
+        self.room.add_permits(PREFERRED_ROOM - ROOM);
+    }
+
+    pub(crate) fn is_preferred(&self) -> bool {
+        self.state().preferred
+    }
+
+    pub(crate) fn close(&self) {
+        self.room.close();
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
