@@ -1,0 +1,261 @@
+//! Creates a CA and issues certificates. All keys are ECDSA P-256.
+
+use std::fmt;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType};
+use rustls::pki_types::ServerName;
+
+use crate::certificate::{Fields, Holder, SCHEME, check_name, host};
+use crate::credentials::Credentials;
+use crate::files::{Source, TlsError, TlsFiles};
+
+/// The period in which a certificate is valid, in whole seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Validity {
+    from: SystemTime,
+    until: SystemTime,
+}
+
+impl Validity {
+    /// Ends `days` from now. Begins an hour ago, because clocks differ.
+    #[must_use]
+    pub fn days(days: u32) -> Self {
+        let now = SystemTime::now();
+        Self::between(now - Duration::from_hours(1), now + Duration::from_hours(24) * days)
+    }
+
+    /// Begins and ends at the given times, which may be in the past or the future.
+    #[must_use]
+    pub fn between(from: SystemTime, until: SystemTime) -> Self {
+        Validity { from, until }
+    }
+
+    fn apply(self, params: &mut CertificateParams) -> Result<(), TlsError> {
+        let year_10000 = UNIX_EPOCH + Duration::from_secs(253_402_300_800);
+        if self.from < UNIX_EPOCH || self.until < self.from || self.until >= year_10000 {
+            return Err(invalid("its validity must begin before it ends, within the years 1970 to 9999"));
+        }
+        (params.not_before, params.not_after) = (self.from.into(), self.until.into());
+        Ok(())
+    }
+}
+
+/// The certificate authority of one cluster.
+///
+/// ```
+/// use atomix_transport_tls::{Authority, Validity};
+///
+/// let created = Authority::new("prod", Validity::days(3650))?;
+/// let loaded = Authority::from_pem(created.certificate_pem(), created.key_pem())?;
+/// assert_eq!(loaded.cluster(), "prod");
+/// let issued = loaded.server(&["10.0.0.1:8701"], Validity::days(90))?;
+/// assert!(issued.certificate_pem().starts_with("-----BEGIN CERTIFICATE-----"));
+/// # Ok::<(), atomix_transport_tls::TlsError>(())
+/// ```
+pub struct Authority {
+    cluster: String,
+    certificate: String,
+    key: String,
+    issuer: Issuer<'static, KeyPair>,
+}
+
+impl Authority {
+    /// Creates a CA with a new key.
+    ///
+    /// # Errors
+    /// If the name or the validity is not allowed.
+    pub fn new(cluster: &str, validity: Validity) -> Result<Self, TlsError> {
+        check_name("cluster", cluster).map_err(TlsError::Invalid)?;
+        let key = KeyPair::generate().map_err(invalid)?;
+        let mut params = ca_params(&key);
+        params.subject_alt_names.push(uri(format!("{SCHEME}{cluster}"))?);
+        validity.apply(&mut params)?;
+        let certificate = params.self_signed(&key).map_err(invalid)?.pem();
+        Ok(Authority {
+            cluster: cluster.into(),
+            certificate,
+            key: key.serialize_pem(),
+            issuer: Issuer::new(params, key),
+        })
+    }
+
+    /// Loads a CA that [`new`](Self::new) created. `certificate` may be a bundle that contains the CA.
+    ///
+    /// # Errors
+    /// If a text is not PEM, if the key does not match, or if another tool created the CA.
+    pub fn from_pem(certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Result<Self, TlsError> {
+        let foreign = || {
+            TlsError::Invalid(
+                "this CA is not from `atomix cert init`. Issue certificates with the tool that created it"
+                    .into(),
+            )
+        };
+        let bundle = Source::Memory(certificate.as_ref().into()).read("CA")?.certificates()?;
+        let key = Source::Memory(key.as_ref().into()).read("CA key")?.key()?;
+        let key = KeyPair::try_from(&key).map_err(|_| foreign())?;
+        let public = key.public_key_raw();
+        let own = bundle.iter().find(|der| der.windows(public.len()).any(|bytes| bytes == public));
+        let own = own.ok_or_else(|| {
+            TlsError::Invalid(
+                "the key does not match the CA certificate. Use the key that was created with it".into(),
+            )
+        })?;
+        let uri = Fields::parse(own).ok().and_then(|mut fields| fields.uris.pop()).ok_or_else(foreign)?;
+        let authority = Authority {
+            cluster: uri[SCHEME.len()..].into(),
+            certificate: String::from_utf8_lossy(certificate.as_ref()).into(),
+            key: key.serialize_pem(),
+            issuer: Issuer::new(ca_params(&key), key),
+        };
+        let probe = authority.client("probe", Validity::days(1));
+        probe.and_then(|probe| Credentials::check(&probe.files().read()?)).map_err(|_| foreign())?;
+        Ok(authority)
+    }
+
+    /// Returns the name of the cluster.
+    #[must_use]
+    pub fn cluster(&self) -> &str {
+        &self.cluster
+    }
+
+    /// Returns the content of the CA file for servers and clients.
+    #[must_use]
+    pub fn certificate_pem(&self) -> &str {
+        &self.certificate
+    }
+
+    /// Returns the secret key of the CA. Servers and clients don't need it.
+    #[must_use]
+    pub fn key_pem(&self) -> &str {
+        &self.key
+    }
+
+    /// Issues a server certificate. Each name is an advertised `host:port`, whose host becomes a DNS or IP name, or a server id.
+    ///
+    /// # Errors
+    /// If a name or the validity is not allowed, or if no name has a host.
+    pub fn server(&self, names: &[impl AsRef<str>], validity: Validity) -> Result<Issued, TlsError> {
+        self.server_with_hosts(names, &[""; 0], validity)
+    }
+
+    /// Issues a server certificate that is also valid for further DNS names or IP addresses, such as that of a load balancer.
+    ///
+    /// # Errors
+    /// As [`server`](Self::server).
+    pub fn server_with_hosts(
+        &self,
+        names: &[impl AsRef<str>],
+        hosts: &[impl AsRef<str>],
+        validity: Validity,
+    ) -> Result<Issued, TlsError> {
+        let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
+        let advertised = names.iter().filter(|name| name.parse::<u64>().is_err()).map(|name| host(name));
+        let further = hosts.iter().map(|host| host.as_ref().trim_matches(['[', ']']));
+        let mut hosts: Vec<String> = advertised.chain(further).map(Into::into).collect();
+        hosts.sort();
+        hosts.dedup();
+        if names.is_empty() || hosts.is_empty() {
+            return Err(invalid("give the server's advertised host:port, or its id and a host"));
+        }
+        if let Some(host) =
+            hosts.iter().find(|host| ServerName::try_from(host.strip_prefix("*.").unwrap_or(host)).is_err())
+        {
+            return Err(invalid(format!("`{host}` is not a host. Write a DNS name or an IP address")));
+        }
+        let mut params = CertificateParams::new(hosts).map_err(invalid)?;
+        params.extended_key_usages.push(ServerAuth);
+        self.issue(params, "server", &names, validity)
+    }
+
+    /// Issues a client certificate.
+    ///
+    /// # Errors
+    /// If the name or the validity is not allowed.
+    pub fn client(&self, name: &str, validity: Validity) -> Result<Issued, TlsError> {
+        check_name("client", name).map_err(TlsError::Invalid)?;
+        self.issue(CertificateParams::default(), "client", &[name], validity)
+    }
+
+    fn issue(
+        &self,
+        mut params: CertificateParams,
+        role: &str,
+        names: &[&str],
+        validity: Validity,
+    ) -> Result<Issued, TlsError> {
+        let uris: Vec<String> =
+            names.iter().map(|name| format!("{SCHEME}{}/{role}/{name}", self.cluster)).collect();
+        Holder::named(&uris, validity.until).map_err(invalid)?;
+        for text in uris {
+            params.subject_alt_names.push(uri(text)?);
+        }
+        validity.apply(&mut params)?;
+        params.distinguished_name.push(DnType::CommonName, format!("{:.64}", names[0]));
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages.push(KeyUsagePurpose::DigitalSignature);
+        params.extended_key_usages.push(ClientAuth);
+        params.use_authority_key_identifier_extension = true;
+        let key = KeyPair::generate().map_err(invalid)?;
+        let certificate = params.signed_by(&key, &self.issuer).map_err(invalid)?.pem();
+        Ok(Issued { ca: self.certificate.clone(), certificate, key: key.serialize_pem() })
+    }
+}
+
+/// The subject follows from the key, so two CAs in one bundle differ. Loading a CA relies on this rule, so it must not change.
+fn ca_params(key: &KeyPair) -> CertificateParams {
+    let id: String = key.public_key_raw().iter().skip(1).take(8).map(|byte| format!("{byte:02x}")).collect();
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, format!("Atomix CA {id}"));
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages.push(KeyUsagePurpose::KeyCertSign);
+    params
+}
+
+fn uri(text: String) -> Result<SanType, TlsError> {
+    Ok(SanType::URI(text.try_into().map_err(invalid)?))
+}
+
+fn invalid(problem: impl fmt::Display) -> TlsError {
+    TlsError::Invalid(format!("can't issue the certificate: {problem}"))
+}
+
+impl fmt::Debug for Authority {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Authority").field("cluster", &self.cluster).finish_non_exhaustive()
+    }
+}
+
+/// A certificate from an [`Authority`], with its key.
+#[derive(Clone)]
+pub struct Issued {
+    ca: String,
+    certificate: String,
+    key: String,
+}
+
+impl Issued {
+    /// Returns the certificate.
+    #[must_use]
+    pub fn certificate_pem(&self) -> &str {
+        &self.certificate
+    }
+
+    /// Returns the secret key.
+    #[must_use]
+    pub fn key_pem(&self) -> &str {
+        &self.key
+    }
+
+    /// Returns CA, certificate and key for use in this process.
+    pub fn files(&self) -> TlsFiles {
+        TlsFiles::from_pem(&self.ca).identity_pem(&self.certificate, &self.key)
+    }
+}
+
+impl fmt::Debug for Issued {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Issued").field("certificate", &self.certificate).finish_non_exhaustive()
+    }
+}

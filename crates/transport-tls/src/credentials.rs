@@ -1,0 +1,198 @@
+//! Checks the own certificate, and takes replacements.
+
+use std::sync::Arc;
+use std::time::UNIX_EPOCH;
+
+use parking_lot::Mutex;
+use rustls::client::Resumption;
+use rustls::pki_types::{ServerName, UnixTime};
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::TLS13;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};
+use tracing::{info, warn};
+
+use crate::certificate::{Holder, check_name};
+use crate::failure::{Cause, Failure};
+use crate::files::{Contents, Pem, TlsError, TlsFiles};
+use crate::verifier::{Endpoint, Verifier};
+
+const EXPIRY: &str = "atomix_tls_certificate_expiry_timestamp_seconds";
+
+/// CAs, certificate and key that fit together.
+pub(crate) struct Credentials {
+    pub(crate) verifier: Verifier,
+    pub(crate) own: Option<(Holder, Arc<SingleCertAndKey>)>,
+}
+
+impl Credentials {
+    pub(crate) fn check(contents: &Contents) -> Result<Self, TlsError> {
+        let Contents { ca, identity, cluster } = contents;
+        if let Some(cluster) = cluster {
+            check_name("cluster", cluster).map_err(TlsError::Invalid)?;
+        }
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut roots = RootCertStore::empty();
+        for root in ca.certificates()? {
+            roots.add(root).map_err(|_| ca.error("one of its certificates is damaged. Copy it again"))?;
+        }
+        let roots = Arc::new(roots);
+        let webpki = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build();
+        let webpki = webpki.map_err(|error| ca.error(error.to_string()))?;
+        let mut verifier =
+            Verifier { provider, roots, webpki, cluster: cluster.clone(), endpoint: Endpoint::Server };
+        let own = identity
+            .as_ref()
+            .map(|(certificate, key)| check_own(&verifier, ca, certificate, key))
+            .transpose()?;
+        if let Some((holder, _)) = &own {
+            verifier.cluster = Some(holder.cluster.clone());
+        }
+        Ok(Credentials { verifier, own })
+    }
+
+    pub(crate) fn holder(&self) -> Option<&Holder> {
+        self.own.as_ref().map(|(holder, _)| holder)
+    }
+
+    pub(crate) fn dial(
+        &self,
+        endpoint: Endpoint,
+        host: ServerName<'static>,
+    ) -> Result<rustls::Connection, Failure> {
+        let builder = ClientConfig::builder_with_provider(self.verifier.provider.clone())
+            .with_protocol_versions(&[&TLS13])?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(Verifier { endpoint, ..self.verifier.clone() }));
+        let mut config = match &self.own {
+            Some((_, key)) => builder.with_client_cert_resolver(key.clone()),
+            None => builder.with_no_client_auth(),
+        };
+        config.resumption = Resumption::disabled();
+        config.enable_sni = false;
+        config.alpn_protocols = vec![endpoint.protocol().into()];
+        Ok(ClientConnection::new(Arc::new(config), host)?.into())
+    }
+
+    pub(crate) fn accept(&self, endpoint: Endpoint) -> Result<rustls::Connection, Failure> {
+        let (_, key) =
+            self.own.as_ref().expect("a listener has a certificate, and replacements keep the role");
+        let mut config = ServerConfig::builder_with_provider(self.verifier.provider.clone())
+            .with_protocol_versions(&[&TLS13])?
+            .with_client_cert_verifier(Arc::new(Verifier { endpoint, ..self.verifier.clone() }))
+            .with_cert_resolver(key.clone());
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        config.alpn_protocols = vec![endpoint.protocol().into()];
+        Ok(ServerConnection::new(Arc::new(config))?.into())
+    }
+
+    fn publish_expiry(&self) {
+        if let Some(holder) = self.holder() {
+            metrics::describe_gauge!(EXPIRY, "End of the own TLS certificate, in seconds since 1970.");
+            metrics::gauge!(EXPIRY).set(holder.expires_at.duration_since(UNIX_EPOCH).unwrap_or_default());
+        }
+    }
+}
+
+/// Checks the own certificate as the other end will.
+fn check_own(
+    verifier: &Verifier,
+    ca: &Pem,
+    certificate: &Pem,
+    key: &Pem,
+) -> Result<(Holder, Arc<SingleCertAndKey>), TlsError> {
+    let refused = |failure: Failure| {
+        let failure = match failure.cause {
+            Cause::UNKNOWN_ISSUER => failure.cause.with(format!("it is not signed by the {}", ca.file)),
+            _ => failure,
+        };
+        certificate.error(failure.about("the certificate"))
+    };
+    let (mut chain, now) = (certificate.certificates()?, UnixTime::now());
+    // Some tools write a chain with the CA first.
+    let leaf = chain.iter().position(|der| Holder::of(der).is_ok()).unwrap_or(0);
+    chain.swap(0, leaf);
+    let holder = Holder::of(&chain[0]).map_err(|problem| refused(Cause::BAD_IDENTITY.with(problem)))?;
+    verifier.member(&chain[0], &chain[1..], now).map_err(refused)?;
+    if holder.is_server() {
+        verifier.may_serve(&chain[0], &chain[1..], now).map_err(|error| refused(error.into()))?;
+    }
+    let pair = CertifiedKey::from_der(chain, key.key()?, &verifier.provider).map_err(|error| match error {
+        rustls::Error::InconsistentKeys(_) => {
+            key.error(format!("the key does not match the {}. Use the key that the certificate was issued for", certificate.file))
+        }
+        _ => key.error("the key is damaged or not supported. Use ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to 4096 bits"),
+    })?;
+    Ok((holder, Arc::new(pair.into())))
+}
+
+/// The credentials in use, and their origin.
+pub(crate) struct Store {
+    /// Locked while files are read. `current` has its own lock, so that its readers never wait for a disk.
+    origin: Mutex<Origin>,
+    pub(crate) current: Mutex<Arc<Credentials>>,
+}
+
+struct Origin {
+    files: TlsFiles,
+    in_use: Contents,
+    warned: Option<TlsError>,
+}
+
+impl Store {
+    pub(crate) fn open(files: TlsFiles) -> Result<Self, TlsError> {
+        let in_use = files.read()?;
+        let current = Arc::new(Credentials::check(&in_use)?);
+        current.publish_expiry();
+        Ok(Store { origin: Mutex::new(Origin { files, in_use, warned: None }), current: Mutex::new(current) })
+    }
+
+    pub(crate) fn current(&self) -> Arc<Credentials> {
+        self.current.lock().clone()
+    }
+
+    /// Reads the files again, which blocks. Compares contents, because times and sizes miss some replacements.
+    /// Refused contents are checked again each time: a certificate may have become valid.
+    pub(crate) fn refresh(&self) -> Arc<Credentials> {
+        let mut origin = self.origin.lock();
+        let refused = origin.files.read().and_then(|contents| self.take(&mut origin, contents)).err();
+        if let Some(error) = refused.as_ref().filter(|_| refused != origin.warned) {
+            warn!(%error, "can't use the changed TLS files; the previous ones stay in use");
+        }
+        origin.warned = refused;
+        let current = self.current();
+        current.publish_expiry();
+        current
+    }
+
+    pub(crate) fn replace(&self, files: TlsFiles) -> Result<(), TlsError> {
+        let mut origin = self.origin.lock();
+        self.take(&mut origin, files.read()?)?;
+        origin.files = files;
+        self.current().publish_expiry();
+        Ok(())
+    }
+
+    fn take(&self, origin: &mut Origin, contents: Contents) -> Result<(), TlsError> {
+        if contents == origin.in_use {
+            return Ok(());
+        }
+        let (old, new) = (self.current(), Credentials::check(&contents)?);
+        if let Some(old) = old.holder()
+            && !new
+                .holder()
+                .is_some_and(|new| new.cluster == old.cluster && new.is_server() == old.is_server())
+        {
+            let problem = format!(
+                "a new TLS certificate must keep the cluster and role of `{}`. To change them, restart",
+                old.peer
+            );
+            return Err(TlsError::Invalid(problem));
+        }
+        *self.current.lock() = Arc::new(new);
+        origin.in_use = contents;
+        info!("new connections use the changed TLS certificates");
+        Ok(())
+    }
+}

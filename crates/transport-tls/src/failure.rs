@@ -1,0 +1,158 @@
+//! The causes of a failed handshake, with their messages, warnings and counters.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use atomix_transport::TransportError;
+use parking_lot::Mutex;
+use rustls::{CertificateError, OtherError};
+use tracing::warn;
+
+use crate::certificate::date;
+
+const FAILURES: &str = "atomix_tls_handshake_failures_total";
+/// Shortest time between two warnings of one cause.
+const WARNING_PAUSE: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Cause {
+    /// Name in metrics and on the wire. It never changes.
+    pub(crate) label: &'static str,
+    /// `{}` stands for the certificate in question.
+    problem: &'static str,
+    remedy: &'static str,
+}
+
+macro_rules! causes {
+    ($($name:ident $label:literal $problem:literal $remedy:literal;)*) => {
+        impl Cause {
+            $(pub(crate) const $name: Cause = Cause { label: $label, problem: $problem, remedy: $remedy };)*
+            const ALL: &[Cause] = &[$(Cause::$name),*];
+        }
+    };
+}
+
+causes! {
+    EXPIRED "expired" "{} has expired" "Replace the certificate, or correct the clock";
+    NOT_YET_VALID "not_yet_valid" "{} is not yet valid" "Correct the clock, or wait until the certificate is valid";
+    WRONG_NAME "wrong_name" "{} has the wrong name for the host that was dialed"
+        "Dial a host that the certificate lists, or add the host as a DNS or IP name";
+    UNKNOWN_ISSUER "unknown_issuer" "{} has an unknown issuer"
+        "Put its CA into the CA file of both ends, and any intermediate certificates behind the certificate";
+    OTHER_CLUSTER "other_cluster" "{} belongs to another cluster" "Check the address, and use the same cluster name on both ends";
+    NOT_A_SERVER "not_a_server" "{} names a client, not a server" "Check the address, and give each server a server certificate";
+    WRONG_ENDPOINT "wrong_endpoint" "one end is a message bus, which is not a server, and the other end is not" "Check the address";
+    BAD_IDENTITY "bad_identity" "{} has no valid Atomix identity"
+        "As subject alternative names, put in either URIs atomix://CLUSTER/server/HOST:PORT or one URI atomix://CLUSTER/client/NAME";
+    BAD_CERTIFICATE "bad_certificate" "{} can't be used"
+        "Issue one with CA:FALSE and the extended key usage clientAuth, for a server also serverAuth";
+    NO_CERTIFICATE "no_certificate" "{} is missing" "Give each client of the message bus a certificate";
+    NO_TLS "no_tls" "the other end speaks no TLS" "Check the address, and set up TLS on both ends or on neither";
+    TIMEOUT "timeout" "the handshake timed out" "Check the network and the load of both ends";
+    BUSY "busy" "the listener has too many unfinished handshakes" "Try again, and look for programs that connect and stay silent";
+    CLOSED "closed" "the connection ended during the handshake" "See the log of the other end";
+    PROTOCOL "protocol" "the TLS protocol was violated" "Check that both ends are Atomix programs";
+}
+
+impl Cause {
+    pub(crate) fn with(self, detail: impl ToString) -> Failure {
+        Failure { cause: self, detail: detail.to_string(), reported: false }
+    }
+}
+
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("TLS handshake failed: {}", self.about(if *.reported { "this end's certificate" } else { "the other end's certificate" }))]
+pub(crate) struct Failure {
+    pub(crate) cause: Cause,
+    detail: String,
+    /// True if the other end found the failure.
+    pub(crate) reported: bool,
+}
+
+impl Failure {
+    /// Reads a notice of the other end. A notice is not authenticated, so it only selects one of the known texts.
+    pub(crate) fn from_notice(label: &[u8]) -> Self {
+        let cause = Cause::ALL.iter().find(|cause| cause.label.as_bytes() == label);
+        Failure { reported: true, ..cause.unwrap_or(&Cause::CLOSED).with("reported by the other end") }
+    }
+
+    pub(crate) fn about(&self, certificate: &str) -> String {
+        let detail = if self.detail.is_empty() { String::new() } else { format!(" ({})", self.detail) };
+        format!("{}{detail}. {}", self.cause.problem.replace("{}", certificate), self.cause.remedy)
+    }
+}
+
+impl From<rustls::Error> for Failure {
+    fn from(error: rustls::Error) -> Self {
+        use CertificateError as E;
+        let error = match error {
+            rustls::Error::InvalidCertificate(error) => error,
+            rustls::Error::NoCertificatesPresented => return Cause::NO_CERTIFICATE.with(""),
+            rustls::Error::NoApplicationProtocol => return Cause::WRONG_ENDPOINT.with(""),
+            error => return Cause::PROTOCOL.with(error),
+        };
+        match &error {
+            E::ExpiredContext { not_after, .. } => {
+                Cause::EXPIRED.with(format!("valid until {}", date(not_after.as_secs())))
+            }
+            E::NotValidYetContext { not_before, .. } => {
+                Cause::NOT_YET_VALID.with(format!("valid from {}", date(not_before.as_secs())))
+            }
+            E::Expired => Cause::EXPIRED.with(""),
+            E::NotValidForName | E::NotValidForNameContext { .. } => Cause::WRONG_NAME.with(error),
+            E::UnknownIssuer => Cause::UNKNOWN_ISSUER.with(""),
+            E::BadSignature | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+                Cause::UNKNOWN_ISSUER.with("a signature does not match; two CAs may have the same name")
+            }
+            E::Other(other) => {
+                other.0.downcast_ref().cloned().unwrap_or_else(|| Cause::BAD_CERTIFICATE.with(other))
+            }
+            _ => Cause::BAD_CERTIFICATE.with(error),
+        }
+    }
+}
+
+impl From<Failure> for rustls::Error {
+    fn from(failure: Failure) -> Self {
+        CertificateError::Other(OtherError(Arc::new(failure))).into()
+    }
+}
+
+impl From<TransportError> for Failure {
+    fn from(error: TransportError) -> Self {
+        match error {
+            TransportError::BadFrame(_) => {
+                Cause::NO_TLS.with(format!("at least not inside Atomix's frames; {error}"))
+            }
+            _ => Cause::CLOSED.with(error),
+        }
+    }
+}
+
+/// Counts and logs failures. Keeps for each cause the time of the next warning, and the failures since the last one.
+#[derive(Default)]
+pub(crate) struct FailureLog(Mutex<BTreeMap<&'static str, (Instant, u64)>>);
+
+impl FailureLog {
+    /// Publishes all counters, so that the first failure shows as an increase.
+    pub(crate) fn register() {
+        metrics::describe_counter!(FAILURES, "TLS handshakes that failed, by cause.");
+        for cause in Cause::ALL {
+            metrics::counter!(FAILURES, "cause" => cause.label).increment(0);
+        }
+    }
+
+    pub(crate) fn record(&self, remote: &str, failure: &Failure) {
+        let (cause, now) = (failure.cause.label, Instant::now());
+        metrics::counter!(FAILURES, "cause" => cause).increment(1);
+        let mut causes = self.0.lock();
+        let (next, suppressed) = causes.entry(cause).or_insert((now, 0));
+        if now < *next {
+            *suppressed += 1;
+        } else {
+            warn!(remote, cause, suppressed = *suppressed, "{failure}");
+            (*next, *suppressed) = (now + WARNING_PAUSE, 0);
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Reads PEM from files or memory.
+
+use std::fmt;
+use std::fs::File;
+use std::io::Read;
+use std::path::PathBuf;
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+/// Longest file that is read.
+const FILE_BYTES: u64 = 4 << 20;
+
+/// Why certificates can't be used or issued. The message names the file, the cause and the remedy.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TlsError {
+    /// A file can't be read, or its content can't be used.
+    #[error("{file}: {reason}")]
+    File {
+        /// Purpose and path of the file.
+        file: String,
+        /// Cause and remedy.
+        reason: String,
+    },
+    /// A name, a validity or a replacement is not allowed.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+/// The trusted CAs, and the own certificate with its key. All are PEM, in files or in memory.
+///
+/// ```
+/// use atomix_transport_tls::TlsFiles;
+///
+/// let with_certificate = TlsFiles::new("ca.pem").identity("billing.pem", "billing.key");
+/// let with_token = TlsFiles::new("ca.pem").cluster("prod");
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub struct TlsFiles {
+    ca: Source,
+    identity: Option<(Source, Source)>,
+    cluster: Option<String>,
+}
+
+impl TlsFiles {
+    /// Trusts all CA certificates in the file `ca`.
+    pub fn new(ca: impl Into<PathBuf>) -> Self {
+        TlsFiles { ca: Source::File(ca.into()), identity: None, cluster: None }
+    }
+
+    /// Trusts all CA certificates in the text `ca`.
+    pub fn from_pem(ca: impl AsRef<[u8]>) -> Self {
+        TlsFiles { ca: Source::Memory(ca.as_ref().into()), identity: None, cluster: None }
+    }
+
+    /// Sets the files of the own certificate and its key, which may be the same file. Intermediate certificates follow the own one.
+    pub fn identity(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
+        self.identity = Some((Source::File(certificate.into()), Source::File(key.into())));
+        self
+    }
+
+    /// Sets the own certificate and its key from texts.
+    pub fn identity_pem(mut self, certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
+        self.identity =
+            Some((Source::Memory(certificate.as_ref().into()), Source::Memory(key.as_ref().into())));
+        self
+    }
+
+    /// Sets the expected cluster. The default is that of the own certificate. With neither, servers of any cluster of the CA pass.
+    pub fn cluster(mut self, name: impl Into<String>) -> Self {
+        self.cluster = Some(name.into());
+        self
+    }
+
+    pub(crate) fn read(&self) -> Result<Contents, TlsError> {
+        let ca = self.ca.read("CA")?;
+        let identity = match &self.identity {
+            Some((certificate, key)) => Some((certificate.read("certificate")?, key.read("key")?)),
+            None => None,
+        };
+        Ok(Contents { ca, identity, cluster: self.cluster.clone() })
+    }
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Source {
+    File(PathBuf),
+    Memory(Vec<u8>),
+}
+
+/// Never shows the content, which may be a key.
+impl fmt::Debug for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Source::File(path) => write!(f, "file {}", path.display()),
+            Source::Memory(_) => f.write_str("text"),
+        }
+    }
+}
+
+impl Source {
+    pub(crate) fn read(&self, purpose: &str) -> Result<Pem, TlsError> {
+        let mut pem = Pem { file: format!("TLS {purpose} {self:?}"), bytes: Vec::new() };
+        match self {
+            Source::Memory(bytes) => pem.bytes.clone_from(bytes),
+            Source::File(path) if path.to_string_lossy().contains("-----BEGIN") => {
+                let problem = format!(
+                    "the path of the TLS {purpose} is PEM text. Save the text in a file, and give its path"
+                );
+                return Err(TlsError::Invalid(problem));
+            }
+            Source::File(path) => {
+                let read =
+                    File::open(path).and_then(|file| file.take(FILE_BYTES).read_to_end(&mut pem.bytes));
+                read.map_err(|error| {
+                    pem.error(format!("can't read it: {error}. Check the path and its permissions"))
+                })?;
+            }
+        }
+        Ok(pem)
+    }
+}
+
+/// What [`TlsFiles`] contained at one moment.
+#[derive(PartialEq)]
+pub(crate) struct Contents {
+    pub(crate) ca: Pem,
+    pub(crate) identity: Option<(Pem, Pem)>,
+    pub(crate) cluster: Option<String>,
+}
+
+#[derive(PartialEq)]
+pub(crate) struct Pem {
+    pub(crate) file: String,
+    bytes: Vec<u8>,
+}
+
+impl Pem {
+    pub(crate) fn error(&self, reason: impl Into<String>) -> TlsError {
+        TlsError::File { file: self.file.clone(), reason: reason.into() }
+    }
+
+    /// Returns at least one certificate.
+    pub(crate) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+        self.sections("CERTIFICATE", "x509")
+    }
+
+    pub(crate) fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
+        let text = String::from_utf8_lossy(&self.bytes);
+        if text.contains("BEGIN ENCRYPTED") || text.contains("4,ENCRYPTED") {
+            return Err(self.error("the key is encrypted. Decrypt it with `openssl pkey -in FILE -out NEW`"));
+        }
+        Ok(self.sections("PRIVATE KEY", "pkey")?.swap_remove(0))
+    }
+
+    fn sections<T: PemObject>(&self, kind: &str, tool: &str) -> Result<Vec<T>, TlsError> {
+        // Editors add byte order marks and indentation. `cat` joins two lines if a file has no final line break.
+        let text = String::from_utf8_lossy(&self.bytes).replace("-----BEGIN", "\n-----BEGIN");
+        let lines: Vec<&str> = text.split(['\r', '\n', '\u{feff}']).map(str::trim).collect();
+        let sections: Result<Vec<T>, _> = T::pem_slice_iter(lines.join("\n").as_bytes()).collect();
+        Err(self.error(match (sections, &self.bytes[..]) {
+            (Ok(sections), _) if !sections.is_empty() => return Ok(sections),
+            (Err(_), _) => "its PEM is damaged or cut off. Copy it again".into(),
+            (_, [0x30, ..]) => format!(
+                "it looks like DER, not PEM. Convert it with `openssl {tool} -inform DER -in FILE -out NEW`"
+            ),
+            (_, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => "it is UTF-16. Save it as UTF-8".into(),
+            _ => format!("it has no line `-----BEGIN {kind}-----`. Check that it is the right file"),
+        }))
+    }
+}

@@ -1,0 +1,194 @@
+//! The handshake. Each flight of TLS records is one inner frame. There are two additions to TLS:
+//!
+//! - The listener confirms with the encrypted byte [`ACCEPTED`]. In TLS 1.3 a dialer finishes before its certificate is checked.
+//! - An end that gives up sends a plain notice: [`NOTICE`], then the label of the cause. TLS alerts can't tell the causes apart.
+
+use std::collections::VecDeque;
+use std::io::{Read, Write};
+use std::sync::Arc;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use atomix_protocol::GroupId;
+use atomix_protocol::codec::Frame;
+use atomix_protocol::handshake::{Refusal, RefusalReason};
+use atomix_transport::Connection;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rustls::pki_types::ServerName;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+
+use crate::certificate::{Holder, SCHEME};
+use crate::credentials::Store;
+use crate::failure::{Cause, Failure};
+use crate::records::{self, are_records, outgoing};
+use crate::verifier::Endpoint;
+
+pub(crate) const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
+/// Waits after which a handshake counts as stalled: for the first frame, and for a later one, which needs a round trip.
+pub(crate) const STALL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
+/// Threads that compute the handshakes of one listener, or those that one transport dials.
+pub(crate) const WORKERS: usize = 2;
+const FLIGHT_BYTES: usize = 64 << 10;
+const FLIGHTS: usize = 4;
+const ACCEPTED: u8 = 1;
+const NOTICE: u8 = 0xff;
+
+/// Time from which a handshake counts as stalled. `None` while it does not wait for the other end.
+pub(crate) type StalledAt = Arc<Mutex<Option<Instant>>>;
+
+pub(crate) struct Handshake {
+    pub(crate) inner: Connection,
+    pub(crate) stalled_at: StalledAt,
+    /// Number of frames that were taken from the other end.
+    pub(crate) flights: usize,
+    received: VecDeque<Bytes>,
+    endpoint: Endpoint,
+    workers: Arc<Semaphore>,
+}
+
+impl Handshake {
+    pub(crate) fn new(inner: Connection, endpoint: Endpoint, workers: Arc<Semaphore>) -> Self {
+        Handshake {
+            inner,
+            stalled_at: Arc::default(),
+            flights: 0,
+            received: VecDeque::new(),
+            endpoint,
+            workers,
+        }
+    }
+
+    pub(crate) async fn dial(&mut self, mut tls: rustls::Connection) -> Result<rustls::Connection, Failure> {
+        self.flush(&mut tls).await?;
+        let first = self.next().await.map_err(|failure| match failure.cause {
+            Cause::CLOSED if !failure.reported => {
+                Cause::NO_TLS.with("or it is stopping: it closed without an answer")
+            }
+            _ => failure,
+        })?;
+        let mut tls = self.exchange(tls, first).await?;
+        feed(&mut tls, &self.next().await?)?;
+        let mut confirmation = [0];
+        match tls.reader().read_exact(&mut confirmation) {
+            Ok(()) if confirmation == [ACCEPTED] => Ok(tls),
+            _ => Err(Cause::PROTOCOL.with("no confirmation")),
+        }
+    }
+
+    pub(crate) async fn accept(&mut self, store: Arc<Store>) -> Result<rustls::Connection, Failure> {
+        let (first, endpoint) = (self.next().await?, self.endpoint);
+        let tls = compute(&self.workers, move || store.refresh().accept(endpoint)).await?;
+        let mut tls = self.exchange(tls, first).await?;
+        tls.writer().write_all(&[ACCEPTED]).map_err(|error| Cause::PROTOCOL.with(error))?;
+        self.flush(&mut tls).await?;
+        Ok(tls)
+    }
+
+    /// Returns the encrypted connection after a successful handshake.
+    pub(crate) fn finish(mut self, tls: rustls::Connection, store: &Store) -> Connection {
+        let leaf = tls.peer_certificates().and_then(<[_]>::first);
+        let holder = leaf.map(|leaf| Holder::of(leaf).expect("the verifier has accepted this certificate"));
+        let expires_at = holder.as_ref().map(|holder| holder.expires_at);
+        let anonymous = || store.current().holder().map(|own| format!("{SCHEME}{}/anonymous", own.cluster));
+        self.inner.peer = holder.map(|holder| holder.peer).or_else(anonymous);
+        records::wrap(self.inner, tls, self.received.into(), expires_at)
+    }
+
+    /// Tells the other end the cause, if that is possible without waiting.
+    pub(crate) fn refuse(&mut self, failure: &Failure) {
+        let frame = match failure.cause {
+            _ if failure.reported => return,
+            Cause::NO_TLS => {
+                let detail = "TLS is required at this address: give the cluster's CA with --tls-ca, or call `.tls(…)` on the builder";
+                Frame::Refusal(Refusal { reason: RefusalReason::Version, detail: detail.into() })
+                    .encode(GroupId::DEFAULT)
+            }
+            cause => [&[NOTICE], cause.label.as_bytes()].concat().into(),
+        };
+        let _ =
+            self.inner.sender.send(&mut vec![frame]).as_mut().poll(&mut Context::from_waker(Waker::noop()));
+    }
+
+    async fn exchange(
+        &mut self,
+        mut tls: rustls::Connection,
+        mut flight: Bytes,
+    ) -> Result<rustls::Connection, Failure> {
+        loop {
+            tls = compute(&self.workers, move || feed(&mut tls, &flight).map(|()| tls)).await?;
+            let done = !tls.is_handshaking();
+            if done && tls.alpn_protocol() != Some(self.endpoint.protocol()) {
+                return Err(Cause::PROTOCOL.with("no ALPN name"));
+            }
+            self.flush(&mut tls).await?;
+            if done {
+                return Ok(tls);
+            }
+            flight = self.next().await?;
+        }
+    }
+
+    async fn flush(&mut self, tls: &mut rustls::Connection) -> Result<(), Failure> {
+        if tls.wants_write() {
+            let flight = outgoing(tls).map_err(|error| Cause::PROTOCOL.with(error))?;
+            *self.stalled_at.lock() = Some(Instant::now() + STALL.1);
+            self.inner.sender.send(&mut vec![flight]).await?;
+            *self.stalled_at.lock() = None;
+        }
+        Ok(())
+    }
+
+    async fn next(&mut self) -> Result<Bytes, Failure> {
+        *self.stalled_at.lock() = Some(Instant::now() + if self.flights == 0 { STALL.0 } else { STALL.1 });
+        if self.received.is_empty() {
+            let mut frames = Vec::new();
+            self.inner.receiver.receive(&mut frames).await?;
+            self.received = frames.into();
+        }
+        *self.stalled_at.lock() = None;
+        let frame = self.received.pop_front().ok_or_else(|| Cause::CLOSED.with(""))?;
+        self.flights += 1;
+        match &frame[..] {
+            [NOTICE, label @ ..] => Err(Failure::from_notice(label)),
+            _ if !are_records(&frame) => Err(Cause::NO_TLS.with("")),
+            _ if frame.len() > FLIGHT_BYTES || self.flights > FLIGHTS => {
+                Err(Cause::PROTOCOL.with("the handshake is too long"))
+            }
+            _ => Ok(frame),
+        }
+    }
+}
+
+/// Returns the name that the certificate of the listener at `host` must have.
+pub(crate) fn expected_name(endpoint: Endpoint, host: &str) -> Result<ServerName<'static>, Failure> {
+    // The verifier ignores the name of a bus.
+    let host = if endpoint == Endpoint::Bus { "bus" } else { host };
+    ServerName::try_from(host.to_owned())
+        .map_err(|_| Cause::WRONG_NAME.with(format!("`{host}` is neither a DNS name nor an IP address")))
+}
+
+/// Runs signature work and file access outside the runtime's threads, which must stay free for heartbeats.
+pub(crate) async fn compute<T: Send + 'static>(
+    workers: &Arc<Semaphore>,
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    let permit = workers.clone().acquire_owned().await;
+    let task = spawn_blocking(move || {
+        let _permit = permit;
+        work()
+    });
+    task.await.map_err(|error| Cause::CLOSED.with(error))?
+}
+
+fn feed(tls: &mut rustls::Connection, mut flight: &[u8]) -> Result<(), Failure> {
+    while !flight.is_empty() {
+        if tls.read_tls(&mut flight).map_err(|error| Cause::PROTOCOL.with(error))? == 0 {
+            return Err(Cause::CLOSED.with(""));
+        }
+        tls.process_new_packets()?;
+    }
+    Ok(())
+}

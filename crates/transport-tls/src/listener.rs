@@ -1,0 +1,173 @@
+//! Runs a bounded number of handshakes at once.
+//!
+//! A host with more than its share of handshakes loses its stalled ones. Handshakes that make progress are never dropped,
+//! because all clients of one host connect at once when a leader fails.
+
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use atomix_transport::{Connection, Listener, TransportError};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::task::{Id, JoinHandle, JoinSet};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+
+use crate::certificate::host;
+use crate::failure::{Cause, FailureLog};
+use crate::handshake::{HANDSHAKE_TIME, Handshake, STALL, StalledAt, WORKERS, compute};
+use crate::transport::TlsTransport;
+
+/// Most handshakes at once: a quarter of the usual limit of open files. Further connections wait in the inner listener.
+pub(crate) const HANDSHAKES: usize = 256;
+/// Most stalled handshakes of one host.
+pub(crate) const HANDSHAKES_PER_HOST: usize = 128;
+/// Time between two searches for stalled handshakes.
+const SWEEP: Duration = Duration::from_millis(10);
+/// Time between two reads of the files without a new connection. Keeps warnings and the expiry gauge current.
+const REFRESH: Duration = Duration::from_secs(10);
+
+type Accepted = Result<Connection, TransportError>;
+type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+pub(crate) struct TlsListener {
+    address: String,
+    accepted: mpsc::Receiver<Accepted>,
+    /// Owns the inner listener. `task` only polls it: an aborted task ends later, but a drop must free the address at once.
+    serving: Arc<Mutex<Option<Serving>>>,
+    task: JoinHandle<()>,
+}
+
+impl TlsListener {
+    pub(crate) fn start(inner: Box<dyn Listener>, transport: TlsTransport) -> Self {
+        let address = inner.address();
+        let (ready, accepted) = mpsc::channel(16);
+        let serving: Serving = Box::pin(async move {
+            tokio::select! {
+                error = serve(inner, &transport, &ready) => drop(ready.send(Err(error)).await),
+                () = refresh(&transport) => {}
+            }
+        });
+        let serving = Arc::new(Mutex::new(Some(serving)));
+        let shared = serving.clone();
+        let task = tokio::spawn(poll_fn(move |cx| {
+            shared.lock().as_mut().map_or(Poll::Ready(()), |serving| serving.as_mut().poll(cx))
+        }));
+        TlsListener { address, accepted, serving, task }
+    }
+}
+
+impl Drop for TlsListener {
+    fn drop(&mut self) {
+        self.serving.lock().take();
+        self.task.abort();
+    }
+}
+
+#[async_trait]
+impl Listener for TlsListener {
+    async fn accept(&mut self) -> Accepted {
+        self.accepted
+            .recv()
+            .await
+            .unwrap_or_else(|| Err(TransportError::Lost("the listener has stopped".into())))
+    }
+
+    fn address(&self) -> String {
+        self.address.clone()
+    }
+}
+
+async fn refresh(transport: &TlsTransport) {
+    loop {
+        FailureLog::register();
+        sleep(REFRESH).await;
+        let store = transport.store.clone();
+        let _ = compute(&transport.workers, move || Ok(store.refresh())).await;
+    }
+}
+
+struct Pending {
+    host: String,
+    stalled_at: StalledAt,
+    evicted: Arc<Notify>,
+}
+
+async fn serve(
+    mut inner: Box<dyn Listener>,
+    transport: &TlsTransport,
+    ready: &mpsc::Sender<Accepted>,
+) -> TransportError {
+    // Not the workers of `transport`: a server's own dials must not wait behind its clients.
+    let workers = Arc::new(Semaphore::new(WORKERS));
+    let (mut tasks, mut pending) = (JoinSet::new(), HashMap::new());
+    let mut sweep = interval(SWEEP);
+    sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            Some(ended) = tasks.join_next_with_id() => {
+                pending.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
+            }
+            _ = sweep.tick(), if pending.len() > HANDSHAKES_PER_HOST => evict(&mut pending),
+            accepted = inner.accept(), if tasks.len() < HANDSHAKES => {
+                let handshake = match accepted {
+                    Ok(connection) => Handshake::new(connection, transport.endpoint, workers.clone()),
+                    Err(error) => return error,
+                };
+                let host = host(&handshake.inner.remote).into();
+                let entry = Pending { host, stalled_at: handshake.stalled_at.clone(), evicted: Arc::default() };
+                let task = tasks.spawn(admit(handshake, transport.clone(), entry.evicted.clone(), ready.clone()));
+                pending.insert(task.id(), entry);
+            }
+        }
+    }
+}
+
+/// Ends the stalled handshakes of each host that has more than its share.
+fn evict(pending: &mut HashMap<Id, Pending>) {
+    let mut hosts: HashMap<String, usize> = HashMap::new();
+    for entry in pending.values() {
+        *hosts.entry(entry.host.clone()).or_default() += 1;
+    }
+    let share = if pending.len() < HANDSHAKES { HANDSHAKES_PER_HOST } else { (HANDSHAKES - 1) / hosts.len() };
+    let (share, now) = (share.min(HANDSHAKES_PER_HOST), Instant::now());
+    pending.retain(|_, entry| {
+        let ends = hosts[&entry.host] > share && entry.stalled_at.lock().is_some_and(|at| at <= now);
+        if ends {
+            entry.evicted.notify_one();
+        }
+        !ends
+    });
+}
+
+async fn admit(
+    mut handshake: Handshake,
+    transport: TlsTransport,
+    evicted: Arc<Notify>,
+    ready: mpsc::Sender<Accepted>,
+) {
+    let outcome = tokio::select! {
+        outcome = handshake.accept(transport.store.clone()) => outcome,
+        () = sleep(HANDSHAKE_TIME) => Err(Cause::TIMEOUT.with("")),
+        () = evicted.notified() => Err(Cause::BUSY.with("")),
+    };
+    match outcome {
+        Ok(tls) => drop(ready.send(Ok(handshake.finish(tls, &transport.store))).await),
+        // A health check that only opens the port has not begun a handshake.
+        Err(failure) if failure.cause == Cause::CLOSED && handshake.flights == 0 => {}
+        Err(failure) => {
+            transport.failures.record(&handshake.inner.remote, &failure);
+            handshake.refuse(&failure);
+            if failure.cause == Cause::NO_TLS {
+                // A plain client may still be sending. A close with unread bytes resets the connection, which may lose the refusal.
+                let draining =
+                    async { while handshake.inner.receiver.receive(&mut Vec::new()).await == Ok(true) {} };
+                let _ = timeout(STALL.0, draining).await;
+            }
+        }
+    }
+}

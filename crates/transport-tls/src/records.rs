@@ -1,0 +1,246 @@
+//! The halves of an established connection.
+//!
+//! The plain text is a stream of outer frames, each a length (u32 LE) and a payload. An inner frame contains whole TLS records.
+
+use std::io::{self, BufRead, BufWriter, Write};
+use std::mem;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use async_trait::async_trait;
+use atomix_transport::{Connection, FrameReceiver, FrameSender, TransportError};
+use bytes::{Buf, Bytes, BytesMut};
+use parking_lot::Mutex;
+use tokio::time::{Instant, Sleep, sleep};
+
+/// Longest outer frame.
+pub(crate) const FRAME_BYTES: usize = 4 << 20;
+/// Longest wait for the rest of an outer frame.
+const FRAME_TIME: Duration = Duration::from_secs(30);
+/// Most plain text in one TLS record.
+const RECORD_BYTES: usize = 16 << 10;
+const HEADER_BYTES: usize = 4;
+
+/// State of both halves. The lock is never held while a half waits.
+struct Session {
+    tls: Mutex<rustls::Connection>,
+    /// End of the other end's certificate.
+    expires_at: Option<SystemTime>,
+}
+
+impl Session {
+    fn time_left(&self) -> Result<Duration, TransportError> {
+        let left = self.expires_at.map_or(Ok(Duration::MAX), |end| end.duration_since(SystemTime::now()));
+        left.map_err(|_| {
+            TransportError::Lost("the certificate with which the other end connected has expired".into())
+        })
+    }
+}
+
+/// Encrypts `inner`. `sealed` contains the inner frames that arrived behind the handshake.
+pub(crate) fn wrap(
+    inner: Connection,
+    tls: rustls::Connection,
+    sealed: Vec<Bytes>,
+    expires_at: Option<SystemTime>,
+) -> Connection {
+    let session = Arc::new(Session { tls: Mutex::new(tls), expires_at });
+    let sender = Box::new(TlsSender { inner: inner.sender, session: session.clone() });
+    let receiver = Box::new(TlsReceiver {
+        inner: inner.receiver,
+        session,
+        sealed,
+        plain: BytesMut::new(),
+        deadline: None,
+        alarm: Box::pin(sleep(Duration::ZERO)),
+        failed: None,
+    });
+    Connection { peer: inner.peer, remote: inner.remote, sender, receiver }
+}
+
+/// Returns true if `frame` consists of one or more whole TLS records.
+pub(crate) fn are_records(mut frame: &[u8]) -> bool {
+    while let [20..=23, 3, _, high, low, rest @ ..] = frame {
+        match rest.get(usize::from(u16::from_be_bytes([*high, *low]))..) {
+            Some([]) => return true,
+            Some(rest) => frame = rest,
+            None => break,
+        }
+    }
+    false
+}
+
+/// Takes the records that wait to be sent.
+pub(crate) fn outgoing(tls: &mut rustls::Connection) -> io::Result<Bytes> {
+    let mut records = Vec::new();
+    while tls.wants_write() {
+        tls.write_tls(&mut records)?;
+    }
+    Ok(records.into())
+}
+
+fn check_length(length: usize) -> Result<(), TransportError> {
+    if length > FRAME_BYTES {
+        return Err(TransportError::BadFrame(format!("{length} bytes are above the limit of {FRAME_BYTES}")));
+    }
+    Ok(())
+}
+
+fn broken(error: impl std::fmt::Display) -> TransportError {
+    TransportError::BadFrame(format!("TLS: {error}"))
+}
+
+struct TlsSender {
+    inner: Box<dyn FrameSender>,
+    session: Arc<Session>,
+}
+
+#[async_trait]
+impl FrameSender for TlsSender {
+    /// Waits only for the inner transport, so `Links` usually finishes the call with one poll.
+    async fn send(&mut self, frames: &mut Vec<Bytes>) -> Result<(), TransportError> {
+        self.session.time_left()?;
+        frames.iter().try_for_each(|frame| check_length(frame.len()))?;
+        let mut sealed = Vec::new();
+        Sealer { session: &self.session, sealed: &mut sealed }.seal(frames).map_err(broken)?;
+        self.inner.send(&mut sealed).await
+    }
+}
+
+/// Turns each write into one inner frame.
+struct Sealer<'a> {
+    session: &'a Session,
+    sealed: &'a mut Vec<Bytes>,
+}
+
+impl Sealer<'_> {
+    /// Short frames share a record. Long ones bypass the buffer.
+    fn seal(self, frames: &mut Vec<Bytes>) -> io::Result<()> {
+        let total: usize = frames.iter().map(|frame| HEADER_BYTES + frame.len()).sum();
+        let mut writer = BufWriter::with_capacity(total.min(RECORD_BYTES), self);
+        for frame in frames.drain(..) {
+            writer.write_all(&(frame.len() as u32).to_le_bytes())?;
+            writer.write_all(&frame)?;
+        }
+        writer.flush()
+    }
+}
+
+impl Write for Sealer<'_> {
+    fn write(&mut self, plain: &[u8]) -> io::Result<usize> {
+        let mut tls = self.session.tls.lock();
+        let taken = tls.writer().write(&plain[..plain.len().min(3 * RECORD_BYTES)])?;
+        self.sealed.push(outgoing(&mut tls)?);
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct TlsReceiver {
+    inner: Box<dyn FrameReceiver>,
+    session: Arc<Session>,
+    /// Inner frames that are not decrypted yet.
+    sealed: Vec<Bytes>,
+    /// Beginning of the next outer frame.
+    plain: BytesMut,
+    /// Time by which that frame must be complete.
+    deadline: Option<Instant>,
+    /// Rings at least once per [`FRAME_TIME`], so a new deadline is never before it. A frame therefore sets no timer.
+    alarm: Pin<Box<Sleep>>,
+    failed: Option<TransportError>,
+}
+
+impl TlsReceiver {
+    fn decrypt(&mut self) -> Result<(), TransportError> {
+        self.plain.reserve(self.sealed.iter().map(Bytes::len).sum());
+        for frame in mem::take(&mut self.sealed) {
+            if !are_records(&frame) {
+                return Err(broken("a frame does not consist of whole records"));
+            }
+            let (mut tls, mut rest) = (self.session.tls.lock(), &frame[..]);
+            while !rest.is_empty() {
+                if tls.read_tls(&mut rest).map_err(broken)? == 0 {
+                    return Err(broken("records follow the end of the session"));
+                }
+                let processed = tls.process_new_packets();
+                let mut reader = tls.reader();
+                while let Ok(chunk @ [_, ..]) = reader.fill_buf() {
+                    self.plain.extend_from_slice(chunk);
+                    let length = chunk.len();
+                    reader.consume(length);
+                }
+                processed.map_err(broken)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn take_complete(&mut self, frames: &mut Vec<Bytes>) -> Result<(), TransportError> {
+        while let Some(header) = self.plain.first_chunk() {
+            let length = u32::from_le_bytes(*header) as usize;
+            check_length(length)?;
+            if self.plain.len() < HEADER_BYTES + length {
+                break;
+            }
+            self.plain.advance(HEADER_BYTES);
+            frames.push(self.plain.split_to(length).freeze());
+            self.deadline = None;
+        }
+        if self.plain.is_empty() {
+            // An idle connection keeps no buffer.
+            self.plain = BytesMut::new();
+        }
+        Ok(())
+    }
+
+    /// Returns the time that is left for an incomplete frame, and starts its clock.
+    fn patience(&mut self) -> Result<Duration, TransportError> {
+        if self.plain.is_empty() {
+            return Ok(FRAME_TIME);
+        }
+        let now = Instant::now();
+        match self.deadline.get_or_insert(now + FRAME_TIME).saturating_duration_since(now) {
+            Duration::ZERO => Err(TransportError::Lost(format!(
+                "the other end did not complete a frame within {FRAME_TIME:?}"
+            ))),
+            left => Ok(left),
+        }
+    }
+}
+
+#[async_trait]
+impl FrameReceiver for TlsReceiver {
+    async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
+        let before = frames.len();
+        loop {
+            let valid_for = self.session.time_left()?;
+            if self.failed.is_none() {
+                let decrypted = self.decrypt();
+                self.failed = self.take_complete(frames).and(decrypted).err();
+            }
+            if frames.len() > before {
+                return Ok(true);
+            }
+            if let Some(error) = &self.failed {
+                return Err(error.clone());
+            }
+            let wait = self.patience()?.min(valid_for);
+            if self.alarm.is_elapsed() {
+                self.alarm.as_mut().reset(Instant::now() + wait);
+            }
+            tokio::select! {
+                biased;
+                open = self.inner.receive(&mut self.sealed) => match open? {
+                    true => {}
+                    false if self.plain.is_empty() => return Ok(false),
+                    false => return Err(TransportError::Lost("the other end closed within a frame".into())),
+                },
+                () = &mut self.alarm => {}
+            }
+        }
+    }
+}

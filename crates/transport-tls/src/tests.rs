@@ -1,0 +1,1 @@
+//! Tests over loopback and in memory.

@@ -1,0 +1,150 @@
+//! Connects and listens with TLS.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use async_trait::async_trait;
+use atomix_transport::{Connection, Listener, Transport, TransportError};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::certificate::host;
+use crate::credentials::Store;
+use crate::failure::{Cause, Failure, FailureLog};
+use crate::files::{TlsError, TlsFiles};
+use crate::handshake::{HANDSHAKE_TIME, Handshake, WORKERS, compute, expected_name};
+use crate::listener::TlsListener;
+use crate::verifier::Endpoint;
+
+/// TLS 1.3 inside the frames of another transport. Frames have up to 4 MiB. The inner transport must carry frames of 64 KiB.
+///
+/// Each new connection uses the current content of the files. If that can't be used, the previous content stays in use.
+/// An established connection goes on until the other end's certificate expires. Clones share their certificates.
+///
+/// ```
+/// # #[cfg(feature = "issue")]
+/// # tokio::runtime::Builder::new_current_thread().enable_time().build()?.block_on(async {
+/// use std::sync::Arc;
+/// use atomix_transport::{MemoryNetwork, Transport};
+/// use atomix_transport_tls::{Authority, TlsTransport, Validity};
+///
+/// let (network, month) = (Arc::new(MemoryNetwork::new()), Validity::days(30));
+/// let ca = Authority::new("prod", Validity::days(3650))?;
+/// let server = TlsTransport::new(network.clone(), ca.server(&["one:8701"], month)?.files())?;
+/// let client = TlsTransport::new(network, ca.client("billing", month)?.files())?;
+///
+/// let mut listener = server.listen("one:8701").await?;
+/// let near = client.connect("one:8701").await?;
+/// assert_eq!(near.peer.as_deref(), Some("atomix://prod/server/one:8701"));
+/// assert_eq!(listener.accept().await?.peer.as_deref(), Some("atomix://prod/client/billing"));
+///
+/// server.replace(ca.server(&["one:8701", "two:8701"], Validity::days(90))?.files())?;
+/// assert_eq!(server.server_names(), ["one:8701", "two:8701"]);
+/// assert!(server.expires_at() > client.expires_at());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # })?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone)]
+pub struct TlsTransport {
+    inner: Arc<dyn Transport>,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) store: Arc<Store>,
+    pub(crate) failures: Arc<FailureLog>,
+    pub(crate) workers: Arc<Semaphore>,
+}
+
+impl TlsTransport {
+    /// Reads and checks `files`, and wraps `inner`.
+    ///
+    /// # Errors
+    /// If a file can't be read, if the key does not match, or if another end with these CAs would refuse the certificate.
+    pub fn new(inner: Arc<dyn Transport>, files: TlsFiles) -> Result<Self, TlsError> {
+        let (store, workers) = (Arc::new(Store::open(files)?), Arc::new(Semaphore::new(WORKERS)));
+        FailureLog::register();
+        Ok(TlsTransport { inner, endpoint: Endpoint::Server, store, failures: Arc::default(), workers })
+    }
+
+    /// Uses `files` for new connections. Files that change on disk need no call.
+    ///
+    /// # Errors
+    /// As [`new`](Self::new), and if the cluster or role would change. The previous certificates then stay in use.
+    pub fn replace(&self, files: TlsFiles) -> Result<(), TlsError> {
+        self.store.replace(files)
+    }
+
+    /// Returns the end of the own certificate that is in use, if there is one. Reads no file.
+    #[must_use]
+    pub fn expires_at(&self) -> Option<SystemTime> {
+        self.store.current().holder().map(|holder| holder.expires_at)
+    }
+
+    /// Returns the NAMEs of the own server certificate. Empty for a client.
+    #[must_use]
+    pub fn server_names(&self) -> Vec<String> {
+        self.store.current().holder().map(|holder| holder.server_names.clone()).unwrap_or_default()
+    }
+
+    /// Returns the CLUSTER of the own certificate, or else the expected one.
+    #[must_use]
+    pub fn cluster(&self) -> Option<String> {
+        self.store.current().verifier.cluster.clone()
+    }
+}
+
+#[async_trait]
+impl Transport for TlsTransport {
+    async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
+        let failed = |failure: Failure| {
+            self.failures.record(address, &failure);
+            TransportError::Unreachable { address: address.into(), reason: failure.to_string() }
+        };
+        let (store, endpoint) = (self.store.clone(), self.endpoint);
+        let name = expected_name(endpoint, host(address)).map_err(failed)?;
+        // The first flight is ready before the connection exists, because a busy listener drops silent connections.
+        let tls =
+            compute(&self.workers, move || store.refresh().dial(endpoint, name)).await.map_err(failed)?;
+        let mut handshake =
+            Handshake::new(self.inner.connect(address).await?, endpoint, self.workers.clone());
+        match timeout(HANDSHAKE_TIME, handshake.dial(tls))
+            .await
+            .unwrap_or_else(|_| Err(Cause::TIMEOUT.with("")))
+        {
+            Ok(tls) => Ok(handshake.finish(tls, &self.store)),
+            Err(failure) => {
+                if failure.cause != Cause::NO_TLS {
+                    handshake.refuse(&failure);
+                }
+                Err(failed(failure))
+            }
+        }
+    }
+
+    async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
+        let reason = match self.store.current().holder() {
+            None => "listening with TLS needs a certificate and its key: set --tls-cert and --tls-key, or `TlsFiles::identity`".into(),
+            Some(own) if self.endpoint == Endpoint::Server && !own.is_server() => {
+                format!("the TLS certificate names a client, not a server ({}). Issue one with `atomix cert server`", own.peer)
+            }
+            Some(_) => return Ok(Box::new(TlsListener::start(self.inner.listen(address).await?, self.clone()))),
+        };
+        Err(TransportError::CannotListen { address: address.into(), reason })
+    }
+
+    fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {
+        self.inner.addresses(written)
+    }
+
+    /// In the variant, both ends must show a certificate of the cluster, of any role. Host names are not checked.
+    fn between_clients(&self) -> Option<Arc<dyn Transport>> {
+        let inner = self.inner.between_clients().unwrap_or_else(|| self.inner.clone());
+        Some(Arc::new(TlsTransport { inner, endpoint: Endpoint::Bus, ..self.clone() }))
+    }
+}
+
+impl fmt::Debug for TlsTransport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TlsTransport").field("holder", &self.store.current().holder()).finish_non_exhaustive()
+    }
+}
