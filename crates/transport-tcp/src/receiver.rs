@@ -1,32 +1,46 @@
 //! The receiving half of a connection.
 
+use std::cell::RefCell;
+use std::future::{Future, poll_fn};
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
 use async_trait::async_trait;
 use atomix_transport::{FrameReceiver, TransportError};
 use bytes::{Bytes, BytesMut};
-use std::io;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::tcp::OwnedReadHalf;
+use tokio::time::{Sleep, sleep};
 
 use crate::frame::{Front, take};
 
-/// Smallest and largest memory for one read. The size doubles when a read fills it.
-const READ_BYTES: (usize, usize) = (8 << 10, 256 << 10);
-/// With less free memory than this, the next read gets a new buffer.
-const LEAST_ROOM: usize = 2 << 10;
+/// Room for the first read after a wait, and least room for further reads.
+const READ_BYTES: usize = 128 << 10;
 /// Approximate limit of one call, so that a busy connection can't fill the memory of its reader.
 const CALL_BYTES: usize = 1 << 20;
+/// The time limit of a frame runs in this many steps. A freeze of this process uses up only one of them.
+const STEPS: u32 = 10;
+
+thread_local! {
+    /// Takes the first read after a wait. So a waiting connection needs no buffer, and a short frame holds no large one.
+    static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
+}
 
 pub(crate) struct TcpReceiver {
     socket: OwnedReadHalf,
     limit: usize,
+    frame_timeout: Option<Duration>,
     /// Received bytes that were not returned yet. Between two calls this is less than one frame.
     buffer: BytesMut,
-    room: usize,
+    /// Number and timer of the current step, after a wait within a frame.
+    step: Option<(u32, Pin<Box<Sleep>>)>,
 }
 
 impl TcpReceiver {
-    pub(crate) fn new(socket: OwnedReadHalf, limit: usize) -> Self {
-        TcpReceiver { socket, limit, buffer: BytesMut::new(), room: READ_BYTES.0 }
+    pub(crate) fn new(socket: OwnedReadHalf, limit: usize, frame_timeout: Option<Duration>) -> Self {
+        TcpReceiver { socket, limit, frame_timeout, buffer: BytesMut::new(), step: None }
     }
 
     /// Removes all complete frames from the buffer. A bad frame behind good ones is reported by the next call.
@@ -35,59 +49,144 @@ impl TcpReceiver {
         loop {
             match take(&mut self.buffer, self.limit) {
                 Ok(Front::Frame(payload)) => frames.push(payload),
-                Ok(Front::Incomplete(wanted)) => {
-                    self.make_room(wanted);
-                    return Ok(frames.len() > before);
-                }
-                Err(_) if frames.len() > before => return Ok(true),
-                Err(error) => return Err(error),
+                _ if frames.len() > before => break,
+                other => return other.map(|_| false),
             }
         }
-    }
-
-    /// Makes room for the next read. The length field of a frame is not trusted: it can at most double the memory for
-    /// the bytes that have arrived.
-    fn make_room(&mut self, wanted: usize) {
-        let missing = wanted.saturating_sub(self.buffer.len());
-        let room = missing.min(self.buffer.len()).max(self.room);
-        if self.buffer.capacity() - self.buffer.len() < LEAST_ROOM.min(room) || missing > self.room {
-            self.buffer.reserve(room);
+        self.step = None;
+        if self.buffer.len() < READ_BYTES {
+            // Leaves the memory to the frames, so that it is freed with them.
+            self.buffer = BytesMut::from(&self.buffer[..]);
         }
+        Ok(true)
     }
 
-    /// Reads what else has arrived, up to the limit of one call.
-    fn read_more(&mut self) -> io::Result<()> {
-        let mut taken = self.buffer.len();
+    /// Appends what has arrived to the buffer. Returns `false` at the end of the stream.
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
+        let read = ready!(SCRATCH.with_borrow_mut(|scratch| {
+            let mut scratch = ReadBuf::new(scratch);
+            Pin::new(&mut self.socket).poll_read(context, &mut scratch).map_ok(|()| {
+                self.buffer.extend_from_slice(scratch.filled());
+                scratch.filled().len()
+            })
+        }))?;
         // A read that did not fill its room has emptied the socket.
-        while self.buffer.len() == self.buffer.capacity() && taken < CALL_BYTES {
-            self.room = (self.room * 2).min(READ_BYTES.1);
-            self.buffer.reserve(self.room);
-            match self.socket.try_read_buf(&mut self.buffer) {
-                Ok(read) => taken += read,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
-                Err(error) => return Err(error),
-            }
+        let (mut taken, mut filled) = (read, read == READ_BYTES);
+        while filled && taken < CALL_BYTES {
+            // The length field of a frame is not trusted: the buffer grows only with the bytes that have arrived.
+            self.buffer.reserve(READ_BYTES);
+            // An error or the end of the stream is reported by the next call, after the frames before it.
+            taken += self.socket.try_read_buf(&mut self.buffer).unwrap_or(0);
+            filled = self.buffer.len() == self.buffer.capacity();
         }
-        Ok(())
+        Poll::Ready(Ok(read > 0))
+    }
+
+    /// Becomes ready when a frame that has begun has used up its time.
+    fn poll_overdue(&mut self, context: &mut Context<'_>) -> Poll<TransportError> {
+        let Some(limit) = self.frame_timeout.filter(|_| !self.buffer.is_empty()) else {
+            return Poll::Pending;
+        };
+        let (step, timer) = self.step.get_or_insert_with(|| (0, Box::pin(sleep(limit / STEPS))));
+        while *step < STEPS {
+            ready!(timer.as_mut().poll(context));
+            timer.set(sleep(limit / STEPS));
+            *step += 1;
+        }
+        Poll::Ready(TransportError::Lost(format!(
+            "the other end did not complete a frame within {limit:?}; check the network, or raise `TcpOptions::frame_timeout`"
+        )))
     }
 }
 
 #[async_trait]
 impl FrameReceiver for TcpReceiver {
     async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
-        let lost = |error: io::Error| TransportError::Lost(error.to_string());
-        loop {
-            if self.take_complete(frames)? {
-                return Ok(true);
+        while !self.take_complete(frames)? {
+            let open = poll_fn(|context| match self.poll_read(context) {
+                Poll::Pending => self.poll_overdue(context).map(Err),
+                read => read.map_err(|error| TransportError::Lost(error.to_string())),
+            });
+            match open.await? {
+                true => {}
+                false if self.buffer.is_empty() => return Ok(false),
+                false => return Err(TransportError::Lost("the other end closed within a frame".into())),
             }
-            match self.socket.read_buf(&mut self.buffer).await.map_err(lost)? {
-                0 if self.buffer.is_empty() => return Ok(false),
-                0 => return Err(TransportError::Lost("the other end closed within a frame".into())),
-                // An error or the end of the stream is reported by the next call, after the frames before it.
-                _ => {
-                    let _ = self.read_more();
-                }
+        }
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::{TcpListener, TcpStream};
+    use tokio::task::yield_now;
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::TcpOptions;
+    use crate::frame::header;
+
+    type Received = Poll<Result<bool, TransportError>>;
+
+    async fn pair() -> (TcpStream, TcpReceiver) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        near.set_nodelay(true).unwrap();
+        let (far, options) = (listener.accept().await.unwrap().0, TcpOptions::default());
+        (near, TcpReceiver::new(far.into_split().0, options.frame_bytes, options.frame_timeout))
+    }
+
+    async fn poll(far: &mut TcpReceiver) -> Received {
+        poll_fn(|context| Poll::Ready(far.receive(&mut Vec::new()).as_mut().poll(context))).await
+    }
+
+    /// Delivers a byte after some seconds. Never waits, because a wait would move the paused clock.
+    async fn deliver((near, far): &mut (TcpStream, TcpReceiver), seconds: u64, byte: u8) -> Received {
+        advance(Duration::from_secs(seconds)).await;
+        let (before, mut received) = (far.buffer.len(), poll(far).await);
+        near.write_all(&[byte]).await.unwrap();
+        while received.is_pending() && far.buffer.len() == before {
+            yield_now().await;
+            received = poll(far).await;
+        }
+        received
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_trickled_frame_runs_out_of_time() {
+        let (mut pair, bytes) = (pair().await, header(&[]));
+        for byte in &bytes[..10] {
+            assert_eq!(deliver(&mut pair, 3, *byte).await, Poll::Pending);
+        }
+        let late = deliver(&mut pair, 3, bytes[10]).await;
+        assert!(
+            matches!(&late, Poll::Ready(Err(error)) if error.to_string().contains("within 30s")),
+            "{late:?}"
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_frame_has_its_own_time_and_a_freeze_does_not_use_it_up() {
+        let mut pair = pair().await;
+        for _ in 0..5 {
+            for (at, byte) in header(&[]).into_iter().enumerate() {
+                let received = deliver(&mut pair, if at == 5 { 3_600 } else { 1 }, byte).await;
+                assert_eq!(received, if at == 11 { Poll::Ready(Ok(true)) } else { Poll::Pending });
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn an_idle_connection_keeps_no_buffer_and_no_timer() {
+        let (mut near, mut far) = pair().await;
+        for payload in [vec![7; 10], vec![7; 1 << 20]] {
+            let (bytes, mut frames) = ([&header(&payload), &payload[..]].concat(), Vec::new());
+            let (sent, received) = tokio::join!(near.write_all(&bytes), far.receive(&mut frames));
+            assert!(sent.is_ok() && received == Ok(true) && frames == [payload]);
+            assert_eq!(poll(&mut far).await, Poll::Pending);
+            assert!(frames[0].is_unique() && far.buffer.capacity() == 0 && far.step.is_none());
         }
     }
 }

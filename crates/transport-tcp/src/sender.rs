@@ -9,7 +9,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::AsyncWriteExt;
 use tokio::net::tcp::OwnedWriteHalf;
 
-use crate::frame::header;
+use crate::frame::{HEADER_BYTES, header};
 
 /// Payloads up to this length are copied into one buffer. For the system, a few short copies cost less than a write of
 /// many pieces.
@@ -18,27 +18,28 @@ const GATHER_BYTES: usize = 4 << 10;
 pub(crate) struct TcpSender {
     socket: OwnedWriteHalf,
     limit: usize,
-    /// Buffer for headers and short payloads. Its memory is reused after sending.
-    gathered: BytesMut,
 }
 
 impl TcpSender {
     pub(crate) fn new(socket: OwnedWriteHalf, limit: usize) -> Self {
-        TcpSender { socket, limit, gathered: BytesMut::new() }
+        TcpSender { socket, limit }
     }
 
-    fn lay_out(&mut self, frames: &mut Vec<Bytes>) -> Pieces {
+    fn lay_out(frames: &mut Vec<Bytes>) -> Pieces {
+        // Each write has its own buffer for headers and short payloads, so an idle connection keeps none.
+        let short: usize = frames.iter().map(Bytes::len).filter(|length| *length <= GATHER_BYTES).sum();
+        let mut gathered = BytesMut::with_capacity(frames.len() * HEADER_BYTES + short);
         let mut pieces = Pieces { pieces: VecDeque::new(), length: 0 };
         for frame in frames.drain(..) {
-            self.gathered.extend_from_slice(&header(&frame));
+            gathered.extend_from_slice(&header(&frame));
             if frame.len() <= GATHER_BYTES {
-                self.gathered.extend_from_slice(&frame);
+                gathered.extend_from_slice(&frame);
             } else {
-                pieces.push(self.gathered.split().freeze());
+                pieces.push(gathered.split().freeze());
                 pieces.push(frame);
             }
         }
-        pieces.push(self.gathered.split().freeze());
+        pieces.push(gathered.freeze());
         pieces
     }
 }
@@ -50,7 +51,7 @@ impl FrameSender for TcpSender {
             let (length, limit) = (frame.len(), self.limit);
             return Err(TransportError::BadFrame(format!("{length} bytes are above the limit of {limit}")));
         }
-        let mut pieces = self.lay_out(frames);
+        let mut pieces = Self::lay_out(frames);
         self.socket.write_all_buf(&mut pieces).await.map_err(|error| TransportError::Lost(error.to_string()))
     }
 }

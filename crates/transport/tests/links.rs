@@ -1,9 +1,11 @@
 //! Many connections by number.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use atomix_transport::{Connection, LinkEvent, LinkLimits, Links, MemoryNetwork, Transport, TransportError};
+use atomix_transport::{
+    Connection, FrameSender, LinkEvent, LinkLimits, Links, MemoryNetwork, Transport, TransportError,
+};
 use bytes::Bytes;
 
 const LINK: u64 = 1;
@@ -126,6 +128,7 @@ async fn connections_beyond_the_limit_are_dropped() {
         }
     };
     assert_eq!(turned_away.await, Ok(false));
+    assert_eq!(counter(&links, "connections_dropped_total"), 1);
 }
 
 #[tokio::test]
@@ -142,4 +145,151 @@ async fn closing_all_waits_for_the_last_frames() {
     let far_end = tokio::spawn(async move { receive(&mut far, 1).await });
     links.close_all().await;
     assert_eq!(far_end.await.expect("no panic"), ["bye"]);
+}
+
+/// Records its number when a write begins. Each write takes `time`.
+struct Slow {
+    link: u64,
+    time: Duration,
+    writes: Arc<Mutex<Vec<u64>>>,
+}
+
+#[async_trait::async_trait]
+impl FrameSender for Slow {
+    async fn send(&mut self, frames: &mut Vec<Bytes>) -> Result<(), TransportError> {
+        self.writes.lock().expect("no panic").push(self.link);
+        tokio::time::sleep(self.time).await;
+        frames.clear();
+        Ok(())
+    }
+}
+
+/// Returns the links 0 to 3 whose writes take some seconds, their other ends, and the order of their writes.
+async fn adopted(seconds: u64) -> (Links, Vec<Connection>, Arc<Mutex<Vec<u64>>>) {
+    let network = MemoryNetwork::new();
+    let mut listener = network.listen("here").await.expect("free");
+    let mut links = Links::new(Arc::new(network.clone()), limits());
+    let (mut far, writes) = (Vec::new(), Arc::default());
+    for link in 0..4 {
+        far.push(network.connect("here").await.expect("listening"));
+        let sender = Box::new(Slow { link, time: Duration::from_secs(seconds), writes: Arc::clone(&writes) });
+        let near = listener.accept().await.expect("connected");
+        links.adopt(link, Connection { peer: Some(format!("peer {link}")), sender, ..near });
+    }
+    (links, far, writes)
+}
+
+/// Moves the paused clock. That happens only after all other tasks have come to rest.
+async fn pass(seconds: u64) {
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
+}
+
+async fn arrive(far: &mut Connection, count: u32) -> Vec<Bytes> {
+    let frames: Vec<_> = (0..count).map(|number| Bytes::copy_from_slice(&number.to_le_bytes())).collect();
+    far.sender.send(&mut frames.clone()).await.expect("the link stands");
+    pass(1).await;
+    frames
+}
+
+fn write(links: &mut Links, lengths: &[(u64, usize)]) {
+    lengths.iter().for_each(|&(link, length)| links.send(link, vec![0; length].into()));
+    links.flush();
+}
+
+fn closed(links: &mut Links) -> Vec<u64> {
+    let link = |event| if let LinkEvent::Closed(link, _) = event { link } else { panic!("{event:?}") };
+    std::iter::from_fn(|| links.try_next()).map(link).collect()
+}
+
+fn counter(links: &Links, name: &str) -> u64 {
+    links.counters().find(|counter| counter.0 == name).expect("a counter").1
+}
+
+#[tokio::test(start_paused = true)]
+async fn peers_and_bytes_are_known() {
+    let (mut links, mut far, _) = adopted(0).await;
+    assert_eq!((links.peer(2), links.peer(9)), (Some("peer 2"), None));
+    write(&mut links, &[(0, 5), (1, 6)]);
+    arrive(&mut far[0], 3).await;
+    links.next().await;
+    assert_eq!((counter(&links, "sent_bytes_total"), counter(&links, "received_bytes_total")), (11, 12));
+}
+
+#[tokio::test(start_paused = true)]
+async fn preferred_links_are_read_and_written_first() {
+    let (mut links, mut far, writes) = adopted(0).await;
+    for far in &mut far {
+        arrive(far, 1).await;
+    }
+    links.prefer(2);
+    links.prefer(3);
+    assert!(matches!(links.next().await, LinkEvent::Frames(2, _)));
+    assert!(matches!(links.try_next(), Some(LinkEvent::Frames(3, _))));
+    assert!(links.try_next_preferred().is_none());
+    assert!(matches!(links.try_next(), Some(LinkEvent::Frames(0, _))));
+    write(&mut links, &[(0, 1), (3, 1), (1, 1), (2, 1)]);
+    assert_eq!(*writes.lock().expect("no panic"), [3, 2, 0, 1]);
+    links.dial(9, "nowhere");
+    links.prefer(9);
+    pass(1).await;
+    assert!(matches!(links.try_next_preferred(), Some(LinkEvent::Closed(9, _))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_stay_in_order_when_a_link_becomes_preferred() {
+    let (mut links, mut far) = dialed(limits()).await;
+    let mut sent = arrive(&mut far, 2_000).await;
+    let LinkEvent::Frames(LINK, mut received) = links.next().await else { panic!("frames arrived") };
+    links.prefer(LINK);
+    sent.extend(arrive(&mut far, 1_000).await);
+    drop(far);
+    pass(1).await;
+    while let LinkEvent::Frames(_, frames) = links.try_next_preferred().expect("the end comes last") {
+        received.extend(frames);
+    }
+    assert!(received == sent && links.try_next().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn busy_links_take_turns_with_short_events() {
+    let (mut links, mut far, _) = adopted(0).await;
+    let sent = [arrive(&mut far[0], 5_000).await, arrive(&mut far[1], 5_000).await];
+    let mut received = [Vec::new(), Vec::new()];
+    while received != sent {
+        let LinkEvent::Frames(link, frames) = links.next().await else { panic!("frames arrived") };
+        assert!(frames.len() <= 256);
+        received[link as usize].extend(frames);
+        assert!(received[0].len().abs_diff(received[1].len()) <= 512);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn above_the_budget_the_link_with_most_waiting_bytes_is_closed() {
+    let (mut links, _far, _) = adopted(10).await;
+    links.limit_waiting(1_000);
+    write(&mut links, &[(0, 900)]);
+    links.prefer(0);
+    write(&mut links, &[(0, 5_000), (1, 300), (2, 500), (3, 200)]);
+    assert!(closed(&mut links).is_empty());
+    write(&mut links, &[(3, 1)]);
+    assert_eq!(closed(&mut links), [2]);
+    // A closed link and a finished write give their bytes back.
+    links.close(3);
+    pass(11).await;
+    assert!(closed(&mut links).is_empty());
+    write(&mut links, &[(1, 1_000)]);
+    assert_eq!(counter(&links, "links_closed_not_reading_total"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_write_closes_an_ordinary_link_under_a_budget() {
+    let (mut links, _far, _) = adopted(1_000).await;
+    write(&mut links, &[(0, 1)]);
+    links.limit_waiting(1_000);
+    write(&mut links, &[(1, 1), (2, 1)]);
+    links.prefer(2);
+    pass(59).await;
+    assert!(closed(&mut links).is_empty());
+    pass(2).await;
+    assert_eq!(closed(&mut links), [1]);
 }
