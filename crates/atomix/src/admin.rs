@@ -28,7 +28,7 @@ pub async fn manage<A: Into<Address>>(
     action: ManageAction,
     patience: Duration,
 ) -> Result<ManageOutcome, Error> {
-    manage_over(crate::atomix::default_transport()?, servers, action, patience).await
+    manage_over(crate::credentials::default_transport()?, servers, action, patience).await
 }
 
 /// As `manage`, over a transport of your own.

@@ -2,8 +2,6 @@
 
 use std::fmt;
 use std::sync::Arc;
-#[cfg(feature = "tcp")]
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use atomix_client::{Client, ClientOptions};
@@ -15,11 +13,9 @@ use atomix_transport::Transport;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::Error;
+use crate::{Credentials, DistributedPermissions, Error, Token};
 
 /// A client of a cluster. It opens the resources of the cluster. Clones share its session.
-/// If the client reaches no server with a leader in time, an address is malformed, or the listed servers
-/// belong to different clusters.
 ///
 /// The session is closed by [`Atomix::close`], or when the last clone and the last resource opened through it are gone.
 #[derive(Clone)]
@@ -56,7 +52,7 @@ impl Atomix {
 
     /// Returns a builder for a client with other settings.
     pub fn builder() -> AtomixBuilder {
-        AtomixBuilder { options: ClientOptions::new::<Address>([]), transport: None }
+        AtomixBuilder { options: ClientOptions::new::<Address>([]), credentials: Credentials::new() }
     }
 
     /// Returns a client that connects when it is first used.
@@ -220,6 +216,14 @@ impl Atomix {
         Ok(found.filter(|listed| listed.kind == kind).map(|listed| listed.path).collect())
     }
 
+    /// Opens the rules and tokens of the cluster.
+    ///
+    /// # Errors
+    /// As [`Atomix::get`], and if there are rules and this client lacks the right `manage` at `/`.
+    pub async fn permissions(&self) -> Result<DistributedPermissions, Error> {
+        self.get(crate::permissions::PATH).await
+    }
+
     /// Returns how many commands were sent more than once.
     #[must_use]
     pub fn retries(&self) -> u64 {
@@ -270,13 +274,26 @@ impl fmt::Debug for Atomix {
 #[must_use]
 pub struct AtomixBuilder {
     options: ClientOptions,
-    transport: Option<Arc<dyn Transport>>,
+    credentials: Credentials,
 }
 
 impl AtomixBuilder {
     /// Sets another transport than TCP.
     pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
-        self.transport = Some(transport);
+        self.credentials = self.credentials.over(transport);
+        self
+    }
+
+    /// Connects with TLS. The client needs a certificate or a [token](AtomixBuilder::token).
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, files: crate::tls::TlsFiles) -> Self {
+        self.credentials = self.credentials.tls(files);
+        self
+    }
+
+    /// Sets the token by which the cluster knows this client. Without TLS, it travels in the clear.
+    pub fn token(mut self, token: Token) -> Self {
+        self.credentials = self.credentials.token(token);
         self
     }
 
@@ -354,7 +371,7 @@ impl AtomixBuilder {
         servers: impl IntoIterator<Item = A>,
     ) -> Result<Atomix, Error> {
         self.options.servers = servers.into_iter().map(Into::into).collect();
-        let transport = self.transport.map_or_else(default_transport, Ok)?;
+        let transport = self.credentials.transport()?;
         let atomix = Atomix::lazy(self.options, transport);
         atomix.client().await?;
         Ok(atomix)
@@ -365,16 +382,4 @@ impl fmt::Debug for AtomixBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AtomixBuilder").field("options", &self.options).finish_non_exhaustive()
     }
-}
-
-/// Returns the TCP transport of this process. All clients and servers share it, with its cache of host names.
-#[cfg(feature = "tcp")]
-pub(crate) fn default_transport() -> Result<Arc<dyn Transport>, Error> {
-    static TCP: LazyLock<Arc<atomix_transport_tcp::TcpTransport>> = LazyLock::new(Arc::default);
-    Ok(TCP.clone())
-}
-
-#[cfg(not(feature = "tcp"))]
-pub(crate) fn default_transport() -> Result<Arc<dyn Transport>, Error> {
-    Err(Error::Settings("no transport: give one, or enable the feature `tcp`".into()))
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::Path;
 use std::path::PathBuf;
 
-use atomix_client::{ClientError, DifferentClusters};
+use atomix_client::{ClientError, Denial, DifferentClusters};
 use atomix_resource::grant::Lost;
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::{CallError, ResourceError};
@@ -82,6 +82,9 @@ pub enum Error {
     /// *unknown*.
     #[error(transparent)]
     Resource(#[from] ResourceError),
+    /// The cluster does not serve this client: it lacks a right, a certificate or a token, or has reached a limit.
+    #[error(transparent)]
+    Denied(Denial),
 }
 
 /// What is wrong with a data directory.
@@ -192,6 +195,7 @@ impl From<ClientError> for Error {
                 Error::Unreachable { tried: tried.iter().map(ToString::to_string).collect(), reason }
             }
             ClientError::DifferentClusters(different) => Error::DifferentClusters(different),
+            ClientError::Denied(denial) => Error::Denied(denial),
             ClientError::SessionEnded => Error::SessionEnded,
             other => Error::Stopped(other.to_string()),
         }

@@ -6,7 +6,7 @@ use atomix_resource::Registry;
 /// Returns a registry with all kinds of resources that this build contains.
 #[cfg(unix)]
 pub(crate) fn families() -> Registry {
-    let registry = Registry::new();
+    let registry = Registry::new().with::<crate::permissions::Permissions>();
     #[cfg(feature = "collections")]
     let registry = atomix_collections::register(registry);
     #[cfg(feature = "coordination")]

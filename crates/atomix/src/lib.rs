@@ -11,6 +11,7 @@
 //! | [`parse_addresses`] | a parser for lists of servers |
 //! | [`Atomix::back_up`], [`restore`] | a backup, and a new cluster from it |
 //! | [`admin`] | requests of operators: changes of the members and of the leader |
+//! | [`permissions`], [`Credentials`], [`Limit`] | what clients may do, how they prove their names, and how much they may use |
 //! | [`Error`] | the errors of this crate |
 //! | `inspect` | the content of a stopped server's data directory |
 //! | [`resource`] | for resources of your own |
@@ -23,6 +24,8 @@
 //! | `variables` (default) | values, numbers, ids |
 //! | `tcp` (default) | TCP, as the default transport |
 //! | `file` (default) | data directories, as the default storage |
+//! | `tls` | TLS with mutual certificates |
+//! | `certificates` | `tls::Authority`, which issues them |
 //!
 //! All tests run on Linux. This crate also compiles on macOS. On Windows it is a client: it has no
 //! [`Replica`], no backups and no `inspect`.
@@ -42,6 +45,7 @@ pub mod admin;
 mod atomix;
 #[cfg(all(unix, feature = "file"))]
 mod backup;
+mod credentials;
 mod error;
 mod families;
 #[cfg(all(unix, feature = "file"))]
@@ -56,14 +60,15 @@ pub use crate::addresses::parse_addresses;
 pub use crate::atomix::{Atomix, AtomixBuilder};
 #[cfg(all(unix, feature = "file"))]
 pub use crate::backup::restore;
+pub use crate::credentials::{Credentials, new_token};
 pub use crate::error::{DirectoryProblem, Error};
 pub use crate::join::Join;
 #[cfg(unix)]
 pub use crate::replica::{Replica, ReplicaBuilder};
 #[cfg(feature = "tcp")]
 pub use crate::status::cluster_status;
-pub use crate::status::cluster_status_over;
-pub use atomix_client::DifferentClusters;
+pub use crate::status::{cluster_counters_over, cluster_status_over};
+pub use atomix_client::{Denial, DifferentClusters, Limit, Token};
 #[cfg(feature = "collections")]
 pub use atomix_collections::{
     self as collections, DistributedMap, DistributedMultiMap, DistributedQueue, DistributedSet,
@@ -88,10 +93,13 @@ pub use atomix_resource as resource;
 pub use atomix_resource::ResourceError;
 pub use atomix_resource::fencing::{FenceRefusal, Fencing, FencingToken};
 pub use atomix_resource::management::{Deleted, Listed, Resumed};
+pub use atomix_resource::permissions::{self, DistributedPermissions, Right};
 pub use atomix_resource::stream::StreamEnd;
 pub use atomix_session::{ClientState, NotDone, Session, SessionEnd, SessionState};
 pub use atomix_storage::Storage;
 pub use atomix_transport::Transport;
+#[cfg(feature = "tls")]
+pub use atomix_transport_tls as tls;
 #[cfg(feature = "variables")]
 pub use atomix_variables::{
     self as variables, DistributedIdGenerator, DistributedLong, DistributedValue, ValueError,

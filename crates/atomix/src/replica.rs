@@ -18,9 +18,8 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use crate::atomix::default_transport;
 use crate::families::families;
-use crate::{Atomix, Error};
+use crate::{Atomix, Credentials, Error, Limit, Token};
 
 /// Longest wait of [`Replica::shutdown`] for the end of the session. A cluster without a majority can't end
 /// it. The session then ends by its timeout.
@@ -65,7 +64,7 @@ impl Replica {
             data_dir: None,
             segment_bytes: None,
             registry: families(),
-            transport: None,
+            credentials: Credentials::new(),
             storage: None,
         }
     }
@@ -179,7 +178,7 @@ pub struct ReplicaBuilder {
     data_dir: Option<PathBuf>,
     segment_bytes: Option<u64>,
     registry: Registry,
-    transport: Option<Arc<dyn Transport>>,
+    credentials: Credentials,
     storage: Option<Box<dyn Storage>>,
 }
 
@@ -306,7 +305,39 @@ impl ReplicaBuilder {
 
     /// Sets another transport than TCP.
     pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
-        self.transport = Some(transport);
+        self.credentials = self.credentials.over(transport);
+        self
+    }
+
+    /// Uses TLS for all connections, with the certificate of a server. The replica's own client then has all rights.
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, files: crate::tls::TlsFiles) -> Self {
+        self.credentials = self.credentials.tls(files);
+        self
+    }
+
+    /// Sets the token with which the server joins, and its own client connects. Only a cluster with rules and without TLS needs it.
+    pub fn token(mut self, token: Token) -> Self {
+        self.credentials = self.credentials.token(token);
+        self
+    }
+
+    /// Refuses to start if the server listens beyond loopback without TLS. By default it only warns.
+    pub fn require_auth(mut self) -> Self {
+        self.server.require_auth = true;
+        self
+    }
+
+    /// Allows everything to the client with this name, whatever the rules are. Use it on all servers after the last operator has lost
+    /// access.
+    pub fn superuser(mut self, client: impl Into<String>) -> Self {
+        self.server.superusers.push(client.into());
+        self
+    }
+
+    /// Sets a limit of clients. All servers of a cluster should have the same limits.
+    pub fn limit(mut self, limit: Limit, most: u64) -> Self {
+        self.server.limits.insert(limit, most);
         self
     }
 
@@ -370,7 +401,7 @@ impl ReplicaBuilder {
     }
 
     async fn start(mut self) -> Result<Replica, Error> {
-        let transport = self.transport.take().map_or_else(default_transport, Ok)?;
+        let transport = self.credentials.transport()?;
         let read = |written: &[Address]| read_addresses(&*transport, written);
         self.server.bootstrap = read(&self.server.bootstrap)?;
         let joins = !self.server.join.is_empty();

@@ -14,7 +14,7 @@ use crate::Error;
 /// [`Error::Unreachable`] if the server does not answer within 5 s.
 #[cfg(feature = "tcp")]
 pub async fn cluster_status(address: impl Into<Address>) -> Result<Status, Error> {
-    cluster_status_over(crate::atomix::default_transport()?, address).await
+    cluster_status_over(crate::credentials::default_transport()?, address).await
 }
 
 /// As `cluster_status`, over a transport of your own.
@@ -26,4 +26,15 @@ pub async fn cluster_status_over(
     address: impl Into<Address>,
 ) -> Result<Status, Error> {
     Ok(atomix_client::status(transport, &address.into(), limits::HANDSHAKE_TIMEOUT).await?)
+}
+
+/// Returns the names and values of one server's counters that [`Status`] lacks. A server of an earlier version has none.
+///
+/// # Errors
+/// As [`cluster_status_over`].
+pub async fn cluster_counters_over(
+    transport: Arc<dyn Transport>,
+    address: impl Into<Address>,
+) -> Result<Vec<(String, u64)>, Error> {
+    Ok(atomix_client::counters(transport, &address.into(), limits::HANDSHAKE_TIMEOUT).await?)
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use atomix_protocol::access::Denial;
 use atomix_protocol::{ClientId, ClusterId, SessionId, SessionKey};
 use atomix_session::core::{Core, Options};
 use atomix_session::{Clock, CoreSession, SharedCore};
@@ -67,6 +68,11 @@ impl Attempt {
         id.map(|id| (Arc::new(CoreSession::new(id, self.shared.clone())), self.shared.clone()))
     }
 
+    /// Returns why servers do not serve this client, if they don't.
+    pub(crate) fn denial(&self) -> Option<Denial> {
+        self.shared.with(|core| core.denial())
+    }
+
     /// Returns the latest reason why a server could not be used.
     pub(crate) fn last_failure(&self) -> String {
         self.shared.last_failure()
@@ -86,7 +92,7 @@ pub(crate) fn draw_client() -> Result<ClientId, ClientError> {
     Ok(ClientId(draw_u128()?))
 }
 
-fn draw_u128() -> Result<u128, ClientError> {
+pub(crate) fn draw_u128() -> Result<u128, ClientError> {
     Ok(u128::from(draw_u64()?) << 64 | u128::from(draw_u64()?))
 }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use crate::ClientError;
-use crate::dialogue::Dialogue;
+use crate::dialogue::{Dialogue, Failure};
 
 /// Pause between two requests while the server takes the snapshot.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -53,7 +53,7 @@ impl Backup {
             Ok(Ok((dialogue, meta))) => {
                 Ok(Backup { dialogue, address: address.clone(), time_limit, meta, offset: 0 })
             }
-            Ok(Err(reason)) => Err(unreachable(reason)),
+            Ok(Err(failure)) => Err(Failure::at(failure, address)),
             Err(_) => Err(unreachable(format!("no snapshot within {} s", time_limit.as_secs_f32()))),
         }
     }
@@ -74,20 +74,20 @@ impl Backup {
                 return Ok(Some(bytes));
             }
             Ok(Ok(_)) => "later snapshots have replaced the one that was being read".into(),
-            Ok(Err(reason)) => reason,
+            Ok(Err(failure)) => return Err(failure.at(&self.address)),
             Err(_) => format!("no answer within {} s", self.time_limit.as_secs_f32()),
         };
         Err(ClientError::Unreachable { tried: vec![self.address.clone()], reason })
     }
 }
 
-async fn ask(dialogue: &mut Dialogue, asked: BackupRequest) -> Result<(BackupAnswer, Bytes), String> {
+async fn ask(dialogue: &mut Dialogue, asked: BackupRequest) -> Result<(BackupAnswer, Bytes), Failure> {
     dialogue.ask(ClientRequest::Backup(asked)).await?;
     loop {
         match dialogue.answer().await? {
             ClientResponse::Backup(answer, bytes) => return Ok((answer, bytes)),
             ClientResponse::Refused { detail } => {
-                return Err(format!("the server refused the request: {detail}"));
+                return Err(format!("the server refused the request: {detail}").into());
             }
             _ => {}
         }

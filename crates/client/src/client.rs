@@ -30,6 +30,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Unreachable`] if no leader was found within [`ClientOptions::connect_timeout`].
     /// [`ClientError::DifferentClusters`] if the configured servers belong to different clusters.
+    /// [`ClientError::Denied`] if the client lacks rights, or has reached a limit.
     /// [`ClientError::Settings`] if the transport can't read an address.
     pub async fn connect(options: ClientOptions, transport: Arc<dyn Transport>) -> Result<Self, ClientError> {
         Self::connect_reporting(options, transport, watch::Sender::new(ClientState::Suspended)).await
@@ -55,7 +56,9 @@ impl Client {
             error = listed.differ() => return Err(error),
         };
         let Ok(Some((session, core))) = opened else {
-            return Err(ClientError::Unreachable { tried: options.servers, reason: attempt.last_failure() });
+            let unreachable =
+                ClientError::Unreachable { tried: options.servers, reason: attempt.last_failure() };
+            return Err(attempt.denial().map_or(unreachable, ClientError::Denied));
         };
         if let Err(error) = listed.settle().await {
             core.close();

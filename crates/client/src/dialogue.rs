@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use atomix_protocol::access::Denial;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
@@ -9,7 +10,32 @@ use atomix_protocol::{Address, BootNonce, ClusterId, GroupId};
 use atomix_transport::{Connection, Transport, TransportError};
 use bytes::Bytes;
 
-/// A connection to one server. Its errors are texts for operators.
+use crate::ClientError;
+
+/// Why a request has no answer.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    Denied(Denial),
+    /// A text for operators.
+    Other(String),
+}
+
+impl Failure {
+    pub(crate) fn at(self, address: &Address) -> ClientError {
+        match self {
+            Failure::Denied(denial) => ClientError::Denied(denial),
+            Failure::Other(reason) => ClientError::Unreachable { tried: vec![address.clone()], reason },
+        }
+    }
+}
+
+impl From<String> for Failure {
+    fn from(reason: String) -> Self {
+        Failure::Other(reason)
+    }
+}
+
+/// A connection to one server.
 #[derive(Debug)]
 pub(crate) struct Dialogue {
     connection: Connection,
@@ -17,18 +43,25 @@ pub(crate) struct Dialogue {
     handshake_done: bool,
     /// Cluster of the server. `None` if it has none yet.
     pub(crate) cluster: Option<ClusterId>,
+    /// Feature level of the server.
+    pub(crate) feature_level: u32,
 }
 
 impl Dialogue {
     /// Connects, and waits for the server's handshake without a time limit.
-    pub(crate) async fn open(transport: &dyn Transport, address: &Address) -> Result<Self, String> {
+    pub(crate) async fn open(transport: &dyn Transport, address: &Address) -> Result<Self, Failure> {
         let connection = transport.connect(address.as_str()).await.map_err(|error| error.to_string())?;
-        let mut dialogue =
-            Dialogue { connection, received: VecDeque::new(), handshake_done: false, cluster: None };
+        let mut dialogue = Dialogue {
+            connection,
+            received: VecDeque::new(),
+            handshake_done: false,
+            cluster: None,
+            feature_level: 0,
+        };
         dialogue.send(&Frame::Hello(Hello::of_client(None, BootNonce(0)))).await?;
-        dialogue.cluster = loop {
+        (dialogue.cluster, dialogue.feature_level) = loop {
             if let Frame::Hello(hello) = dialogue.next().await? {
-                break hello.cluster;
+                break (hello.cluster, hello.feature_level);
             }
         };
         dialogue.handshake_done = true;
@@ -41,7 +74,7 @@ impl Dialogue {
     }
 
     /// Returns the next response of the server.
-    pub(crate) async fn answer(&mut self) -> Result<ClientResponse, String> {
+    pub(crate) async fn answer(&mut self) -> Result<ClientResponse, Failure> {
         loop {
             match self.next().await? {
                 // Servers send their list of addresses without a request.
@@ -52,24 +85,25 @@ impl Dialogue {
         }
     }
 
-    async fn next(&mut self) -> Result<Frame, String> {
+    async fn next(&mut self) -> Result<Frame, Failure> {
         loop {
             if let Some(bytes) = self.received.pop_front() {
                 let frame = Frame::decode(&bytes).map_err(|error| self.unreadable(&error.to_string()))?;
                 return match frame {
                     Frame::Refusal(refusal) => {
-                        Err(format!("the server refused the connection: {}", refusal.detail))
+                        Err(format!("the server refused the connection: {}", refusal.detail).into())
                     }
+                    Frame::Response(ClientResponse::Denied(denial)) => Err(Failure::Denied(denial)),
                     frame => Ok(frame),
                 };
             }
             let mut frames = Vec::new();
             let goes_on = match self.connection.receiver.receive(&mut frames).await {
-                Err(TransportError::BadFrame(why)) => return Err(self.unreadable(&why)),
+                Err(TransportError::BadFrame(why)) => return Err(self.unreadable(&why).into()),
                 ended => ended.map_err(|error| error.to_string())?,
             };
             if !goes_on {
-                return Err("the server closed the connection".into());
+                return Err(Failure::Other("the server closed the connection".into()));
             }
             self.received.extend(frames);
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use atomix_protocol::access::Denial;
 use atomix_protocol::{Address, ClusterId};
 use thiserror::Error;
 
@@ -27,6 +28,9 @@ pub enum ClientError {
     /// The session has ended.
     #[error("the session has ended")]
     SessionEnded,
+    /// The cluster does not serve this client.
+    #[error(transparent)]
+    Denied(Denial),
 }
 
 fn list(addresses: &[Address]) -> String {

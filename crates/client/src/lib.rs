@@ -9,7 +9,8 @@
 //! | `attempt` | one attempt to open a session |
 //! | `recovery` | opens the next session when the last one has ended |
 //! | `driver` | the task between a session's core and its connections |
-//! | `status` | [`status()`]: requests the status of one server |
+//! | `status` | [`status()`], [`counters`]: requests the status of one server |
+//! | `token` | [`with_token`]: shows a token on each connection |
 //! | `backup` | [`Backup`]: reads a snapshot from one server |
 //! | `manage` | [`manage()`]: sends an operator's request to the leader |
 //! | `dialogue` | requests to one server without a session |
@@ -33,11 +34,14 @@ mod manage;
 mod options;
 mod recovery;
 mod status;
+mod token;
 
+pub use atomix_protocol::access::{Denial, Limit, Token};
 pub use backup::Backup;
 pub use client::Client;
 pub use error::{ClientError, DifferentClusters};
 pub use listed::read_addresses;
 pub use manage::manage;
 pub use options::ClientOptions;
-pub use status::status;
+pub use status::{counters, status};
+pub use token::{new_token, with_token};

@@ -10,13 +10,15 @@ use atomix_transport::Transport;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::ClientError;
-use crate::dialogue::Dialogue;
+use crate::dialogue::{Dialogue, Failure};
 use crate::listed::read_addresses;
 
 /// Pause between two rounds through all servers while no leader was found.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Time limit for a server's handshake. Then the next server is tried.
 const HANDSHAKE: Duration = Duration::from_secs(2);
+/// Denials after which the search ends. A follower may not have applied a new rule yet.
+const DENIALS: usize = 8;
 /// Ticket of the request. Each connection carries only one.
 const TICKET: u64 = 1;
 
@@ -34,6 +36,7 @@ const TICKET: u64 = 1;
 ///
 /// # Errors
 /// [`ClientError::Unreachable`] if no leader was reached in time. Then nothing was changed.
+/// [`ClientError::Denied`] if the client lacks the right `manage` at `/`.
 /// [`ClientError::Settings`] if there are no addresses, or if the transport can't read one.
 pub async fn manage(
     transport: Arc<dyn Transport>,
@@ -49,7 +52,7 @@ pub async fn manage(
         Search { transport, action, may_be_done: false, tried: Vec::new(), reason: String::new() };
     let found = timeout_at(Instant::now() + time_limit, search.run(addresses)).await;
     match found {
-        Ok(outcome) => Ok(outcome),
+        Ok(outcome) => outcome,
         Err(_) if search.may_be_done => Ok(ManageOutcome::Unknown),
         Err(_) => {
             if search.reason.is_empty() {
@@ -80,7 +83,8 @@ struct Search {
 
 impl Search {
     /// Tries all servers, round after round, until one gives an outcome.
-    async fn run(&mut self, addresses: &[Address]) -> ManageOutcome {
+    async fn run(&mut self, addresses: &[Address]) -> Result<ManageOutcome, ClientError> {
+        let mut denials = 0;
         loop {
             for address in addresses {
                 let mut next = Some(address.clone());
@@ -89,13 +93,20 @@ impl Search {
                 for _ in 0..2 {
                     let Some(address) = next.take() else { break };
                     match self.ask(&address).await {
-                        Ok(Answer::Outcome(outcome)) => return outcome,
+                        Ok(Answer::Outcome(outcome)) => return Ok(outcome),
                         Ok(Answer::NotLeader(leader)) => {
                             self.reason = format!("{address} is not the leader");
                             next = leader.filter(|leader| *leader != address);
                         }
-                        Err(_) if self.may_be_done => return ManageOutcome::Unknown,
-                        Err(reason) => self.reason = reason,
+                        Err(Failure::Denied(denial)) if denials == DENIALS => {
+                            return Err(ClientError::Denied(denial));
+                        }
+                        Err(Failure::Denied(denial)) => {
+                            (self.may_be_done, self.reason) = (false, denial.to_string());
+                            denials += 1;
+                        }
+                        Err(_) if self.may_be_done => return Ok(ManageOutcome::Unknown),
+                        Err(Failure::Other(reason)) => self.reason = reason,
                     }
                 }
             }
@@ -103,13 +114,13 @@ impl Search {
         }
     }
 
-    async fn ask(&mut self, address: &Address) -> Result<Answer, String> {
+    async fn ask(&mut self, address: &Address) -> Result<Answer, Failure> {
         if !self.tried.contains(address) {
             self.tried.push(address.clone());
         }
         let mut dialogue = match timeout(HANDSHAKE, Dialogue::open(&*self.transport, address)).await {
             Ok(dialogue) => dialogue?,
-            Err(_) => return Err(format!("{address} did not answer within {} s", HANDSHAKE.as_secs())),
+            Err(_) => return Err(format!("{address} did not answer within {} s", HANDSHAKE.as_secs()).into()),
         };
         self.may_be_done = !matches!(self.action, ManageAction::Plan(_));
         dialogue.ask(ClientRequest::Manage(Manage { ticket: TICKET, action: self.action.clone() })).await?;
@@ -119,7 +130,7 @@ impl Search {
                 ClientResponse::NotLeader { leader, .. } => Answer::NotLeader(leader),
                 ClientResponse::Refused { detail } => {
                     self.may_be_done = false;
-                    return Err(format!("the server refused the request: {detail}"));
+                    return Err(format!("the server refused the request: {detail}").into());
                 }
                 _ => continue,
             };

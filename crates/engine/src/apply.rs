@@ -19,6 +19,8 @@ impl Engine {
         if let Some(raft) = &mut self.raft {
             raft.applied(last);
         }
+        self.accounts.applied(last);
+        self.follow_rules(now);
         self.collect_traces(now);
         if let Some(leader) = &mut self.leader {
             leader.applied(now, last);

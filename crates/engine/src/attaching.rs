@@ -2,14 +2,17 @@
 
 use core::time::Duration;
 
+use atomix_protocol::access::Denial;
 use atomix_protocol::client::{
     Attach, Attached, ClientRequest, ClientResponse, EndReason, OpenSession, Opened,
 };
 use atomix_protocol::session::{Open, SessionEntry};
 use atomix_protocol::{ClientId, Index, LinkId, LocalTime, Sequence, SessionId, SessionKey, Term};
 use atomix_raft::Refused;
+use atomix_session::Action;
 use atomix_session::table::{Lookup, SessionInfo};
 
+use crate::accounts::Amounts;
 use crate::engine::Engine;
 use crate::leader::Attachment;
 use crate::links::ClientLink;
@@ -21,6 +24,9 @@ impl Engine {
     pub(crate) fn open(&mut self, now: LocalTime, id: LinkId, open: OpenSession) {
         if !self.leads_or_parks(id, || ClientRequest::Open(open.clone())) {
             return;
+        }
+        if let Err(denial) = self.authorize_owner(id, open.client) {
+            return self.deny(now, id, denial);
         }
         if let Some(session) = self.table.opened_by(open.client, open.attempt) {
             self.finish_opening(now, id, open.attempt, session, open.key);
@@ -39,9 +45,16 @@ impl Engine {
         if is_logged {
             return;
         }
+        let principal = match self.limit_session(now, id, client) {
+            Ok(principal) => principal,
+            Err(limit) => {
+                self.take_opening(client, attempt);
+                return self.deny(now, id, Denial::Limit(limit));
+            }
+        };
         let (least, most) = self.options.session_timeouts;
         let timeout_ms = open.timeout_ms.clamp(millis(least), millis(most));
-        let entry = SessionEntry::Open(Open { client, attempt, key, principal: String::new(), timeout_ms });
+        let entry = SessionEntry::Open(Open { client, attempt, key, principal, timeout_ms });
         if let Err(refused) = self.propose(now, &entry, None) {
             self.take_opening(client, attempt);
             match refused {
@@ -50,6 +63,8 @@ impl Engine {
                 Refused::HandingOver => self.park(id, ClientRequest::Open(open)),
                 _ => self.turn_away(now, id, "busy"),
             }
+        } else {
+            self.count_entry(id, Amounts { sessions: 1, ..Amounts::default() });
         }
     }
 
@@ -85,6 +100,9 @@ impl Engine {
             self.turn_away(now, id, "that attempt opened a session with another key");
             return;
         }
+        if !self.may_attach(now, id, session, &info) {
+            return;
+        }
         self.bind(now, id, session, &info);
         let timeout_ms = millis(info.timeout);
         self.respond(id, ClientResponse::Opened(Opened { attempt, session, timeout_ms }));
@@ -106,6 +124,7 @@ impl Engine {
             return;
         }
         match self.open_session(session, attach.key) {
+            Ok(info) if !self.may_attach(now, id, session, &info) => {}
             Ok(info) => {
                 self.bind(now, id, session, &info);
                 self.respond(id, ClientResponse::Attached(attached(session, &info)));
@@ -113,6 +132,13 @@ impl Engine {
             }
             Err(reason) => self.respond(id, ClientResponse::Ended { session, reason }),
         }
+    }
+
+    /// Returns whether the client at a link may use a session and get its events. Otherwise the link is closed.
+    fn may_attach(&mut self, now: LocalTime, id: LinkId, session: SessionId, info: &SessionInfo) -> bool {
+        let allowed =
+            self.authorize_owner(id, info.client).and_then(|()| self.authorize(id, Action::Events(session)));
+        allowed.map_err(|denial| self.deny(now, id, denial)).is_ok()
     }
 
     fn open_session(&self, session: SessionId, key: SessionKey) -> Result<SessionInfo, EndReason> {
@@ -148,6 +174,7 @@ impl Engine {
             return self.respond(id, self.not_leader());
         }
         match self.open_session(session, attach.key) {
+            Ok(info) if !self.may_attach(now, id, session, &info) => {}
             Ok(info) => {
                 self.tell_history(now, id);
                 if let Some(client) = self.links.client_mut(id) {

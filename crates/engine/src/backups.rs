@@ -18,6 +18,9 @@ impl Engine {
         if self.raft.is_none() {
             return self.turn_away(now, link, "this server has no state: name another member");
         }
+        if self.is_replaying() {
+            return self.respond(link, ClientResponse::Backup(BackupAnswer::NotYet, Bytes::new()));
+        }
         match asked {
             BackupRequest::Begin(index) => {
                 let newest = self.snapshots.newest.clone().filter(|meta| meta.last.index >= index);

@@ -7,9 +7,12 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::session::{Close, CommandHeader, SessionEntry};
 use atomix_protocol::{Address, EntryKind, LinkId, LocalTime, MemberKind, Sequence, SessionId, Term};
 use atomix_raft::{Refused, Role};
+use atomix_session::Action;
 use atomix_session::table::Lookup;
 use bytes::Bytes;
 
+use crate::access::action_of;
+use crate::accounts::Amounts;
 use crate::engine::Engine;
 use crate::leader::{Attachment, Leader};
 
@@ -17,6 +20,9 @@ impl Engine {
     pub(crate) fn on_request(&mut self, now: LocalTime, id: LinkId, request: ClientRequest) {
         let Some(client) = self.links.client_mut(id) else { return };
         let (session, reads_as, detached) = (client.session, client.reads_as, client.detached);
+        if let Err(denial) = self.authorize(id, action_of(&request)) {
+            return self.deny(now, id, denial);
+        }
         if let Some(session) = session {
             self.record_contact(now, session, None);
         }
@@ -25,6 +31,7 @@ impl Engine {
                 let status = self.status(now);
                 self.respond(id, ClientResponse::Status(Box::new(status)));
             }
+            (ClientRequest::Counters, _) => self.respond(id, ClientResponse::Counters(self.named_counters())),
             (ClientRequest::Manage(manage), _) => self.on_manage(now, id, manage),
             (ClientRequest::Backup(request), _) => self.on_backup(now, id, request),
             (ClientRequest::Seen(seen), _) => self.on_seen(id, seen),
@@ -187,17 +194,13 @@ impl Engine {
             return;
         }
         attachment.since_gap = None;
-        let room = sequence.since(header.lowest_unanswered) < self.options.window;
-        let refused = if body.is_some_and(|body| body.len() > self.options.command_bytes) {
-            Some(NotLogged::TooLarge)
-        } else if let Some(reason) = body.and_then(|body| self.lacks_level(body)) {
-            Some(reason)
-        } else if body.is_some_and(|body| !self.has_room_for(body)) {
-            self.marks.full_refused += 1;
-            Some(NotLogged::Full)
-        } else if room {
-            match self.propose_payload(now, payload, None) {
-                Ok(()) => None,
+        let refused = match self.admit_command(now, id, header, body) {
+            Err(reason) => Some(reason),
+            Ok(amounts) => match self.propose_payload(now, payload, None) {
+                Ok(()) => {
+                    amounts.into_iter().for_each(|amounts| self.count_entry(id, amounts));
+                    None
+                }
                 // All links are about to learn of the new role.
                 Err(Refused::NotLeader { .. } | Refused::StaleTerm) => return,
                 Err(Refused::HandingOver) => {
@@ -210,9 +213,7 @@ impl Engine {
                     return;
                 }
                 Err(_) => Some(NotLogged::Busy),
-            }
-        } else {
-            Some(NotLogged::Busy)
+            },
         };
         if let Some(reason) = refused {
             self.marks.not_logged += 1;
@@ -220,6 +221,34 @@ impl Engine {
         } else if let Some(attachment) = self.attachment(header.session) {
             attachment.logged = sequence;
         }
+    }
+
+    /// Decides whether a command may enter the log, or a skip if there is no body. Returns what it uses of its client's limits.
+    fn admit_command(
+        &mut self,
+        now: LocalTime,
+        id: LinkId,
+        header: CommandHeader,
+        body: Option<&Bytes>,
+    ) -> Result<Option<Amounts>, NotLogged> {
+        if let Some(body) = body {
+            if body.len() > self.options.command_bytes {
+                return Err(NotLogged::TooLarge);
+            }
+            self.authorize(id, Action::Command(header.session, body)).map_err(|_| NotLogged::Forbidden)?;
+            self.lacks_level(body).map_or(Ok(()), Err)?;
+            if !self.has_room_for(body) {
+                self.marks.full_refused += 1;
+                return Err(NotLogged::Full);
+            }
+        }
+        if header.sequence.since(header.lowest_unanswered) >= self.options.window {
+            return Err(NotLogged::Busy);
+        }
+        let limited = self.limit_command(now, id, header.session, body);
+        limited.map_err(
+            |limit| if self.links.knows_access(id) { NotLogged::Limit(limit) } else { NotLogged::Busy },
+        )
     }
 
     fn keep_alive(&mut self, now: LocalTime, session: SessionId, alive: KeepAlive) {

@@ -45,7 +45,7 @@ impl Engine {
 
     /// A client or another server has connected. The other end sends its handshake first.
     pub(crate) fn on_accepted(&mut self, now: LocalTime, id: LinkId) {
-        if self.links.is_full() {
+        if self.is_full() {
             self.push(Output::Send(id, refusal_frame(RefusalReason::Busy, "too many connections")));
             self.push(Output::Close(id));
             return;
@@ -114,6 +114,7 @@ impl Engine {
 
     /// A link has closed, or could not be dialled.
     pub(crate) fn on_closed(&mut self, now: LocalTime, id: LinkId) {
+        self.release_connection(id);
         let Some(link) = self.links.remove(id) else { return };
         if let Some(address) = &link.dialed {
             self.peers.lost(now, address, id, &mut self.random);

@@ -10,6 +10,8 @@ use atomix_session::{RestoreError, StateMachine};
 use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
 
+use crate::access::Compared;
+use crate::accounts::Accounts;
 use crate::agreement::Agreement;
 use crate::input::Input;
 use crate::leader::Leader;
@@ -40,6 +42,8 @@ pub struct Engine {
     /// The replicated resources.
     pub(crate) machine: Box<dyn StateMachine>,
     pub(crate) links: Links,
+    pub(crate) accounts: Accounts,
+    pub(crate) compared: Compared,
     pub(crate) peers: Peers,
     pub(crate) cluster_check: ClusterCheck,
     pub(crate) members: Members,
@@ -49,6 +53,8 @@ pub struct Engine {
     pub(crate) levels: Levels,
     pub(crate) agreement: Agreement,
     pub(crate) counters: Counters,
+    /// Named counters of the driver, which clients can request with those of the engine.
+    pub(crate) driver_counters: Vec<(String, u64)>,
     pub(crate) marks: Marks,
     pub(crate) random: Xoshiro256PlusPlus,
     /// The latest time passed in. Invariant: never runs back, even if the driver's clock does.
@@ -80,6 +86,8 @@ impl Engine {
             agreement: Agreement::default(),
             machine,
             links: Links::default(),
+            accounts: Accounts::default(),
+            compared: Compared::default(),
             peers: Peers::default(),
             cluster_check: ClusterCheck::default(),
             members: Members::default(),
@@ -87,6 +95,7 @@ impl Engine {
             disk: Disk::new(&recovered, now),
             snapshots: Snapshots::default(),
             counters: Counters::default(),
+            driver_counters: Vec::new(),
             marks: Marks::default(),
             random: Xoshiro256PlusPlus::seed_from_u64(options.seed),
             now,
@@ -122,6 +131,7 @@ impl Engine {
             Input::Tick => self.consensus(now, atomix_raft::Input::Tick),
             Input::Dialed(link) => self.on_dialed(now, link),
             Input::Accepted(link) => self.on_accepted(now, link),
+            Input::Identified(link, origin) => self.on_identified(now, link, origin),
             Input::Frame(link, frame) => self.on_frame(now, link, &frame),
             Input::Closed(link) => self.on_closed(now, link),
             Input::Written(token) if self.raft.is_some() => self.on_log_written(now, token),
@@ -206,6 +216,12 @@ impl Engine {
         self.machine.as_ref()
     }
 
+    /// Returns whether the handshake of a link has shown a member at its other end.
+    #[must_use]
+    pub fn is_member_link(&self, link: LinkId) -> bool {
+        self.links.peer(link).is_some()
+    }
+
     /// Returns the links to and from a member, for checkers.
     #[must_use]
     pub fn links_with(&self, server: ServerId) -> Vec<LinkId> {
@@ -237,6 +253,7 @@ impl Engine {
     /// Lets consensus and the other parts react to each other until consensus has no more outputs.
     fn settle(&mut self, now: LocalTime) {
         while !self.stopped {
+            self.follow_rules(now);
             self.answer_parked(now);
             self.lead(now);
             let Some(raft) = &mut self.raft else { return };

@@ -2,11 +2,15 @@
 
 use core::time::Duration;
 
+use atomix_protocol::access::Denial;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{FEATURE_LEVEL, Hello, MAGIC, Refusal, RefusalReason, Role, VERSIONS};
+use atomix_protocol::handshake::{
+    ACCESS, FEATURE_LEVEL, Hello, MAGIC, Refusal, RefusalReason, Role, VERSIONS,
+};
 use atomix_protocol::{
     Address, DecodeError, GroupId, Incarnation, LinkId, LocalTime, Member, MemberKind, ServerId,
 };
+use atomix_session::Action;
 use bytes::Bytes;
 
 use crate::engine::Engine;
@@ -53,6 +57,7 @@ impl Engine {
         match Frame::decode_first(bytes) {
             Ok(Frame::Hello(hello)) => self.on_hello(now, id, hello),
             Ok(Frame::Refusal(refusal)) if dialed => self.on_refusal(now, id, &refusal),
+            Ok(Frame::Token(token)) if !dialed => self.on_token(now, id, token),
             Err(DecodeError::UnknownGroup(group)) => {
                 self.refuse(now, id, RefusalReason::UnknownGroup, &format!("unknown group {group}"));
             }
@@ -62,8 +67,17 @@ impl Engine {
     }
 
     fn on_hello(&mut self, now: LocalTime, id: LinkId, hello: Hello) {
-        let Some(link) = self.links.link(id) else { return };
+        let Some(link) = self.links.link_mut(id) else { return };
+        link.knows_access = hello.feature_level >= ACCESS;
         let dialed = link.dialed.clone();
+        if hello.role == Role::Client
+            && let Err(denial) = self.authorize(id, Action::Connect)
+        {
+            return self.deny(now, id, denial);
+        }
+        if let Some(detail) = self.misfit(id, hello.role, hello.server, hello.incarnation) {
+            return self.refuse_certificate(now, id, &detail);
+        }
         match self.classify(&hello, dialed.as_ref()) {
             Err((reason, detail)) => {
                 let removed = reason == RefusalReason::NotAMember && hello.server.is_some();
@@ -80,14 +94,7 @@ impl Engine {
             Ok(Remote::Forming | Remote::Member(_)) if self.failed().is_some() => {
                 self.refuse(now, id, RefusalReason::Busy, "the disk of this server has failed");
             }
-            Ok(Remote::Client) if self.links.is_crowded() => {
-                self.refuse(now, id, RefusalReason::Busy, "too many clients");
-            }
-            Ok(Remote::Client) => {
-                self.send(id, &Frame::Hello(self.hello(Role::Server)));
-                self.settle_stage(id, Stage::Client(ClientLink::default()));
-                self.tell_servers(&[id]);
-            }
+            Ok(Remote::Client) => self.admit_client(now, id),
             Ok(Remote::Forming) => {
                 if dialed.is_none() {
                     self.send(id, &Frame::Hello(self.hello(Role::Peer)));
@@ -113,6 +120,18 @@ impl Engine {
                 self.admit(now, id, hello, server);
             }
         }
+    }
+
+    fn admit_client(&mut self, now: LocalTime, id: LinkId) {
+        if self.is_crowded() {
+            return self.refuse(now, id, RefusalReason::Busy, "too many clients");
+        }
+        if let Err(limit) = self.count_connection(now, id, 0) {
+            return self.deny(now, id, Denial::Limit(limit));
+        }
+        self.send(id, &Frame::Hello(self.hello(Role::Server)));
+        self.settle_stage(id, Stage::Client(ClientLink::default()));
+        self.tell_servers(&[id]);
     }
 
     fn settle_stage(&mut self, id: LinkId, stage: Stage) {
@@ -255,6 +274,10 @@ impl Engine {
                 self.refuse_id(now, id);
             } else if self.is_elsewhere(id) {
                 self.refuse(now, id, RefusalReason::NotAMember, "that server should answer elsewhere");
+            } else if let Some(peer) = self.links.peer(id)
+                && let Some(detail) = self.misfit(id, Role::Peer, Some(peer.server), peer.incarnation)
+            {
+                self.refuse_certificate(now, id, &detail);
             }
         }
     }
@@ -297,6 +320,7 @@ impl Engine {
         let dialed = link.dialed.is_some();
         let Hello { incarnation, boot_nonce, .. } = *hello;
         self.settle_stage(id, Stage::Peer(PeerLink { server, incarnation, boot_nonce }));
+        self.release_connection(id);
         self.probe_for_waiting(now, id, hello);
         if dialed {
             self.peers.outgoing.insert(server, id);
@@ -385,7 +409,7 @@ impl Engine {
     }
 
     /// Ends a handshake from this end.
-    fn refuse(&mut self, now: LocalTime, id: LinkId, reason: RefusalReason, detail: &str) {
+    pub(crate) fn refuse(&mut self, now: LocalTime, id: LinkId, reason: RefusalReason, detail: &str) {
         self.push(Output::Send(id, refusal_frame(reason, detail)));
         if let Some(address) = self.links.link(id).and_then(|link| link.dialed.clone()) {
             self.peers.slow_down(&address);

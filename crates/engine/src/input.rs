@@ -5,6 +5,7 @@ use atomix_protocol::{Entry, EntryId, Index, LinkId, ServerId, WriteBatch};
 use atomix_raft::ChunkOutcome;
 use bytes::Bytes;
 
+use crate::origin::Origin;
 use crate::restore::Restored;
 use crate::waiting_reads::LateRead;
 
@@ -17,6 +18,8 @@ pub enum Input {
     Dialed(LinkId),
     /// A client or another server has connected. The id comes from [`Engine::accept`](crate::Engine::accept).
     Accepted(LinkId),
+    /// What the transport knows about the other end. It follows [`Input::Dialed`] or [`Input::Accepted`] at once.
+    Identified(LinkId, Origin),
     /// A frame arrived on a link.
     Frame(LinkId, Bytes),
     /// A link could not be dialled, or has closed.

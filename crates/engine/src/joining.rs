@@ -136,7 +136,9 @@ impl Engine {
             self.reject(now, id, "a join request with an address that is too long".into());
             return;
         }
-        if server.is_some_and(|server| self.on_new_address(now, server, joining)) {
+        if !self.admits_joiner(now, id, server, joining)
+            || server.is_some_and(|server| self.on_new_address(now, server, joining))
+        {
             return;
         }
         // A removed server that does not know of its removal yet is not added again, since its directory has an id already.

@@ -40,6 +40,7 @@ impl Engine {
     pub(crate) fn step_down(&mut self) {
         if let Some(leader) = self.leader.take() {
             self.agreement.step_down();
+            self.accounts.applied(Index(u64::MAX));
             let held = !leader.held.is_empty();
             self.marks.deposed_in_flight += u64::from(self.detach_all(leader) || held);
         }

@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `leader` | what a leader keeps for one term: attached sessions, their liveness, events and held replies |
 //! | `links`, `peers` | connections, and the addresses of the other servers |
+//! | `origin`, `accounts` | the certificate or token of each connection, and what each client uses |
 //! | `membership` | what this server is in its cluster, and what it knows of the members |
 //! | `waiting_reads` | reads that wait for a confirmation or for an entry |
 //! | `agreement` | hashes that show whether servers have equal copies of a program's own resources |
@@ -21,6 +22,7 @@
 //! | module | job |
 //! |---|---|
 //! | `connections`, `handshake` | dialling, received frames, and which processes may connect |
+//! | `access`, `limits` | what a client may do, and how much |
 //! | `bootstrap`, `joining`, `place` | forming a cluster, joining one, and checking that a directory belongs to it |
 //! | `members`, `moved` | changes of the configuration, of the leader, and of members' addresses |
 //! | `attaching`, `clients`, `events` | sessions, commands and events, as a leader serves them |
@@ -36,6 +38,8 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod access;
+mod accounts;
 mod agreeing;
 mod agreement;
 mod apply;
@@ -54,12 +58,14 @@ mod joining;
 mod leader;
 mod leading;
 mod levels;
+mod limits;
 mod links;
 mod marks;
 mod members;
 mod membership;
 mod moved;
 mod options;
+mod origin;
 mod output;
 mod peers;
 mod place;
@@ -76,6 +82,7 @@ pub use engine::Engine;
 pub use input::Input;
 pub use marks::Marks;
 pub use options::Options;
+pub use origin::Origin;
 pub use output::{Notice, Output, StopReason};
 pub use restore::{Restored, Restoring, Retired};
 pub use storage::Recovered;

@@ -2,15 +2,14 @@
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use atomix_protocol::client::{ClientRequest, Seen};
 use atomix_protocol::handshake::Hello;
 use atomix_protocol::{Address, BootNonce, Incarnation, LinkId, LocalTime, ServerId, SessionId};
 
-/// Most links at a time.
-pub(crate) const LINKS: usize = 10_000;
-/// Links kept free for servers. Many clients must not separate the servers from each other.
-const LINKS_OF_SERVERS: usize = 64;
+use crate::origin::Origin;
+
 /// Time between two probes of a dialled link.
 pub(crate) const PROBE_EVERY: Duration = Duration::from_secs(1);
 
@@ -20,6 +19,11 @@ pub(crate) struct Link {
     /// The dialled address; `None` if the link was accepted.
     pub(crate) dialed: Option<Address>,
     pub(crate) stage: Stage,
+    pub(crate) origin: Origin,
+    /// The account for which the link counts. Links of members count for none.
+    pub(crate) account: Option<Arc<str>>,
+    /// Whether the other end understands denials and named limits.
+    pub(crate) knows_access: bool,
     /// Probes sent since the last frame arrived.
     pub(crate) unanswered: u32,
     deadline: Option<LocalTime>,
@@ -71,6 +75,8 @@ pub(crate) struct ClientLink {
     pub(crate) parked: Option<ClientRequest>,
     /// Number of reads that wait.
     pub(crate) reads: usize,
+    /// Memory that these reads take.
+    pub(crate) read_bytes: usize,
     /// The latest state that the client had seen when it connected. `None` if its version does not send that.
     pub(crate) seen: Option<Seen>,
 }
@@ -100,7 +106,9 @@ impl Links {
 
     pub(crate) fn insert(&mut self, id: LinkId, dialed: Option<Address>, stage: Stage) {
         self.remove(id);
-        self.map.insert(id, Link { dialed, stage, unanswered: 0, deadline: None });
+        let (origin, account, knows_access) = Default::default();
+        self.map
+            .insert(id, Link { dialed, stage, origin, account, knows_access, unanswered: 0, deadline: None });
     }
 
     pub(crate) fn remove(&mut self, id: LinkId) -> Option<Link> {
@@ -147,13 +155,17 @@ impl Links {
         self.map.iter().map(|(id, link)| (*id, link))
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.map.len() >= LINKS
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (LinkId, &mut Link)> {
+        self.map.iter_mut().map(|(id, link)| (*id, link))
     }
 
-    /// Returns whether clients use more links than they may.
-    pub(crate) fn is_crowded(&self) -> bool {
-        self.map.len() > LINKS - LINKS_OF_SERVERS
+    pub(crate) fn len(&self) -> u64 {
+        self.map.len() as u64
+    }
+
+    /// Returns whether the other end understands denials and named limits.
+    pub(crate) fn knows_access(&self, id: LinkId) -> bool {
+        self.link(id).is_some_and(|link| link.knows_access)
     }
 
     /// Sets or clears the time at which a link is looked at again. What happens then depends on its stage.

@@ -77,6 +77,8 @@ pub struct Marks {
     pub reads_too_late: u64,
     /// Commands and openings of sessions refused because a disk was full.
     pub full_refused: u64,
+    /// Handshakes and requests refused for a missing right, certificate or token.
+    pub denied: u64,
     /// Last entry in the log or in the snapshot when this server started.
     pub(crate) recovered_index: Index,
     /// Last entry in the snapshot from which the state was last restored.

@@ -1,7 +1,9 @@
 //! Settings of one server.
 
 use core::time::Duration;
+use std::collections::BTreeMap;
 
+use atomix_protocol::access::Limit;
 use atomix_protocol::{Address, BootNonce, ClusterId, Incarnation, MemberKind, limits};
 
 /// Settings of one server.
@@ -38,6 +40,12 @@ pub struct Options {
     pub outbox_bytes: u64,
     /// Most bytes of one command or query.
     pub command_bytes: usize,
+    /// Limits that an operator has set.
+    pub limits: BTreeMap<Limit, u64>,
+    /// Names of clients to which this server allows everything.
+    pub superusers: Vec<String>,
+    /// Whether other machines can connect without authentication.
+    pub exposed: bool,
     /// Size of the log since the last snapshot that makes the next one due. If the last snapshot is larger, its size counts instead.
     pub snapshot_log_bytes: u64,
     /// Hash of the program. Only servers with equal programs compare their states. With zero, this server compares with none.
@@ -73,6 +81,9 @@ impl Options {
             outbox_bytes: limits::OUTBOX_BYTES,
             command_bytes: limits::COMMAND_BYTES,
             snapshot_log_bytes: limits::SNAPSHOT_LOG_BYTES,
+            limits: BTreeMap::new(),
+            superusers: Vec::new(),
+            exposed: false,
             program: 0,
             fresh_incarnation: Incarnation(0),
             fresh_cluster: ClusterId(0),

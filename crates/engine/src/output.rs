@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use atomix_protocol::access::Denial;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{
     Address, ClusterId, EntryId, Index, LinkId, LocalTime, ServerId, SessionId, Term, WriteBatch,
@@ -135,6 +136,15 @@ impl Output {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Notice {
+    /// The link of a client was closed for a missing right or for a limit.
+    Denied {
+        /// Name of the client.
+        client: String,
+        /// Its host.
+        host: String,
+        /// The reason.
+        denial: Denial,
+    },
     /// Role, term or leader changed.
     Role {
         /// The role now.

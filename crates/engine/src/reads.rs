@@ -6,9 +6,10 @@ use atomix_protocol::client::{
 use atomix_protocol::codec::Frame;
 use atomix_protocol::question::Delivered;
 use atomix_protocol::{GroupId, Index, LinkId, LocalTime, SessionId};
-use atomix_session::QueryContext;
+use atomix_session::{Action, QueryContext};
 use bytes::Bytes;
 
+use crate::accounts::Amounts;
 use crate::engine::Engine;
 use crate::output::Output;
 use crate::waiting_reads::{LateRead, READ_OVERHEAD, Waiting};
@@ -36,7 +37,11 @@ impl Engine {
             self.turn_away(now, link, "the query is too large");
             return;
         }
-        if client.reads >= READS || self.reads.bytes + query.len() + READ_OVERHEAD > READ_BYTES {
+        let bytes = query.len() + READ_OVERHEAD;
+        if client.reads >= READS
+            || self.reads.bytes + bytes > READ_BYTES
+            || self.limit_bytes(link, bytes).is_err()
+        {
             let (ticket, reason) = (header.ticket, NotAnswered::Busy);
             self.respond(link, ClientResponse::NotAnswered { ticket, reason });
             return;
@@ -65,7 +70,10 @@ impl Engine {
 
     fn add_read(&mut self, now: LocalTime, read: LateRead) -> u64 {
         if let Some(client) = self.links.client_mut(read.link) {
+            let bytes = read.query.len() + READ_OVERHEAD;
             client.reads += 1;
+            client.read_bytes += bytes;
+            self.accounts.add(&self.account_of(read.link), Amounts::bytes(bytes));
         }
         self.reads.add(read, now + self.options.read_wait)
     }
@@ -105,7 +113,10 @@ impl Engine {
     fn take_read(&mut self, read: u64) -> Option<LateRead> {
         let Waiting { read, .. } = self.reads.remove(read)?;
         if let Some(client) = self.links.client_mut(read.link) {
+            let bytes = read.query.len() + READ_OVERHEAD;
             client.reads -= 1;
+            client.read_bytes -= bytes;
+            self.accounts.release(&self.account_of(read.link), Amounts::bytes(bytes));
         }
         Some(read)
     }
@@ -169,8 +180,16 @@ impl Engine {
             self.confirm_by_round(now, read);
             return;
         }
+        // The rules are those of the state that the answer shows.
+        let query = waiting.read.query.clone();
+        if self.authorize(link, Action::Query(session, &query)).is_err() {
+            self.take_read(read);
+            let reason =
+                if self.links.knows_access(link) { NotAnswered::Forbidden } else { NotAnswered::Busy };
+            return self.respond(link, ClientResponse::NotAnswered { ticket: header.ticket, reason });
+        }
         let (index, time) = self.table.applied();
-        let body = match Delivered::decode(&waiting.read.query) {
+        let body = match Delivered::decode(&query) {
             // Only a leader knows what clients have acknowledged.
             Some(_) if self.leader.is_none() => return self.fail_reads(&[read]),
             Some(Delivered { index }) => {
@@ -182,7 +201,7 @@ impl Engine {
             }
             None => {
                 let cx = QueryContext { index, time, session, levels: self.table.levels() };
-                self.machine.query(&cx, &waiting.read.query)
+                self.machine.query(&cx, &query)
             }
         };
         let answer = AnswerHeader { ticket: header.ticket, index, event_index: info.needed_event };

@@ -1,5 +1,6 @@
 //! The status of this server, with a notice for operators if something keeps it from its role.
 
+use atomix_protocol::access::Limit;
 use atomix_protocol::status::{Counters, Status};
 use atomix_protocol::{Address, Configuration, Index, LocalTime, Member, MemberKind, ServerId, limits};
 
@@ -44,7 +45,32 @@ impl Engine {
             status.time = raft.cluster_time(now);
         }
         status.counters = self.all_counters();
+        if let Some(warning) = self.exposure() {
+            status.notice += if status.notice.is_empty() { "" } else { "; " };
+            status.notice += warning;
+        }
         status
+    }
+
+    /// Returns the counters and gauges that [`Counters`] lacks. The name of a counter ends with `_total`.
+    #[must_use]
+    pub fn named_counters(&self) -> Vec<(String, u64)> {
+        let own = [
+            ("connections", self.links.len()),
+            ("requests_denied_total", self.marks.denied),
+            ("commands_refused_total", self.marks.not_logged),
+        ];
+        let limits = Limit::ALL.iter().map(|limit| {
+            let refusals = self.accounts.refusals.get(limit).copied().unwrap_or(0);
+            (format!("{}_refusals_total", limit.name().replace('-', "_")), refusals)
+        });
+        let own = own.into_iter().map(|(name, value)| (name.into(), value));
+        own.chain(limits).chain(self.driver_counters.iter().cloned()).collect()
+    }
+
+    /// Sets the driver's part of [`Engine::named_counters`].
+    pub fn set_driver_counters(&mut self, counters: Vec<(String, u64)>) {
+        self.driver_counters = counters;
     }
 
     /// Returns the counters of consensus together with those of this crate.
@@ -77,6 +103,9 @@ impl Engine {
 
     fn notice_in_words(&self) -> String {
         match (&self.membership, &self.raft) {
+            (Membership::Empty { .. }, _) if let Some((address, refused)) = self.peers.refusals().next() => {
+                format!("no vote: {address} refuses this server: {refused}")
+            }
             (Membership::Empty { outside_of: Some(cluster) }, _) if self.joins() => {
                 format!("no vote yet: cluster {cluster} was asked to add this server")
             }

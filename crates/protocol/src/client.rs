@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::access::{Denial, Limit};
 use crate::change::{Change, ChangeRefused, Plan, TransferRefused};
 use crate::entry::EntryId;
 use crate::ids::{Address, ClientId, Index, InstanceId, Sequence, ServerId, SessionId, SessionKey, Term};
@@ -62,6 +63,9 @@ pub enum ClientRequest {
     Manage(Manage),
     /// Requests a part of the server's snapshot for a backup. Needs no session. Earlier servers close the link.
     Backup(BackupRequest),
+    /// Requests the counters that [`Status`] lacks. Needs no session. Only servers from feature level
+    /// [`ACCESS`](crate::handshake::ACCESS) on understand it.
+    Counters,
 }
 
 /// The part of a backup that a client requests.
@@ -237,6 +241,11 @@ pub enum ClientResponse {
     History(History),
     /// A part of the server's snapshot.
     Backup(BackupAnswer, Bytes),
+    /// Names and values of counters.
+    Counters(Vec<(String, u64)>),
+    /// The server does not serve this client, and closes the link. It can take the place of the server's handshake. Sent only to
+    /// clients from feature level [`ACCESS`](crate::handshake::ACCESS) on.
+    Denied(Denial),
 }
 
 /// State of the cluster's history as one server knows it.
@@ -368,6 +377,8 @@ pub enum NotLogged {
     Level,
     /// The leader's disk has only its reserve left, and no other server could take over. The client may retry later.
     Full,
+    /// The client has reached this limit. Earlier clients get [`NotLogged::Busy`].
+    Limit(Limit),
 }
 
 /// Header of an answer.
@@ -381,7 +392,7 @@ pub struct AnswerHeader {
     pub event_index: Index,
 }
 
-/// Why a server did not answer a query. The client repeats the query, elsewhere or later.
+/// Why a server did not answer a query. The client repeats the query, elsewhere or later, unless it is forbidden.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NotAnswered {
     /// This server can't serve the requested consistency now. The address, if any, is that of a server that may.
@@ -390,6 +401,8 @@ pub enum NotAnswered {
     TimedOut,
     /// The server has reached a limit.
     Busy,
+    /// No rule allows the query. Earlier clients get [`NotAnswered::Busy`].
+    Forbidden,
 }
 
 /// Header of the events of one index.

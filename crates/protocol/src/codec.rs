@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::access::Token;
 use crate::bootstrap::BootstrapMessage;
 use crate::client::{
     AnswerHeader, Attach, Attached, BackupAnswer, BackupRequest, ClientRequest, ClientResponse, EndReason,
@@ -122,6 +123,8 @@ pub enum Frame {
     Traces(TraceReport),
     /// From a leader: the receiver's state differs from that of most servers, and a snapshot will replace it. Repeated until that is done.
     Replace,
+    /// Names the sender. It precedes the [`Hello`] of the end that has dialled.
+    Token(Token),
     /// A message between servers.
     Peer(PeerMessage),
     /// A frame from a client.
@@ -139,6 +142,7 @@ const BOOTSTRAP: u8 = 5;
 const KINDS: u8 = 6;
 const TRACES: u8 = 7;
 const REPLACE: u8 = 8;
+const TOKEN: u8 = 9;
 const PRE_VOTE: u8 = 16;
 const PRE_VOTE_REPLY: u8 = 17;
 const REQUEST_VOTE: u8 = 18;
@@ -160,6 +164,7 @@ const STATUS_REQUEST: u8 = 39;
 const MANAGE: u8 = 40;
 const SEEN: u8 = 41;
 const BACKUP_REQUEST: u8 = 42;
+const COUNTERS_REQUEST: u8 = 43;
 const OPENED: u8 = 48;
 const ATTACHED: u8 = 49;
 const REPLY: u8 = 50;
@@ -177,6 +182,8 @@ const MANAGED: u8 = 61;
 const SERVERS: u8 = 62;
 const HISTORY: u8 = 63;
 const BACKUP: u8 = 64;
+const COUNTERS: u8 = 65;
+const DENIED: u8 = 66;
 
 const FIXED: usize = 9;
 
@@ -224,19 +231,20 @@ impl Frame {
             Frame::Kinds(kinds) => frame(KINDS, group, kinds, &[]),
             Frame::Traces(report) => frame(TRACES, group, report, &[]),
             Frame::Replace => frame(REPLACE, group, &(), &[]),
+            Frame::Token(token) => frame(TOKEN, group, token, &[]),
             Frame::Peer(message) => encode_peer(group, message),
             Frame::Request(request) => encode_request(group, request),
             Frame::Response(response) => encode_response(group, response),
         }
     }
 
-    /// Decodes the first frame of a link, which must be a handshake or its refusal. The bytes of any other frame are not parsed.
+    /// Decodes the first frame of a link, which must be a token, a handshake or its refusal. The bytes of any other frame are not parsed.
     ///
     /// # Errors
     /// If the bytes are not exactly one such frame in the default group.
     pub fn decode_first(bytes: &Bytes) -> Result<Frame, DecodeError> {
         match bytes.first() {
-            Some(&(HELLO | REFUSAL)) => Frame::decode(bytes),
+            Some(&(HELLO | REFUSAL | TOKEN)) => Frame::decode(bytes),
             Some(&other) => Err(DecodeError::UnknownKind(other)),
             None => Err(DecodeError::Truncated),
         }
@@ -266,9 +274,10 @@ impl Frame {
             KINDS => raw.only(Frame::Kinds),
             TRACES => raw.only(Frame::Traces),
             REPLACE => raw.only(|()| Frame::Replace),
+            TOKEN => raw.only(Frame::Token),
             PRE_VOTE..=CONFIGURE => decode_peer(raw).map(Frame::Peer),
-            OPEN..=BACKUP_REQUEST => decode_request(raw).map(Frame::Request),
-            OPENED..=BACKUP => decode_response(raw).map(Frame::Response),
+            OPEN..=COUNTERS_REQUEST => decode_request(raw).map(Frame::Request),
+            OPENED..=DENIED => decode_response(raw).map(Frame::Response),
             other => Err(DecodeError::UnknownKind(other)),
         }
     }
@@ -421,6 +430,7 @@ fn encode_request(group: GroupId, request: &ClientRequest) -> Bytes {
         ClientRequest::Status => frame(STATUS_REQUEST, group, &(), &[]),
         ClientRequest::Manage(manage) => frame(MANAGE, group, manage, &[]),
         ClientRequest::Seen(seen) => frame(SEEN, group, seen, &[]),
+        ClientRequest::Counters => frame(COUNTERS_REQUEST, group, &(), &[]),
         ClientRequest::Backup(asked) => frame(BACKUP_REQUEST, group, asked, &[]),
     }
 }
@@ -437,6 +447,7 @@ fn decode_request(raw: Raw<'_>) -> Result<ClientRequest, DecodeError> {
         STATUS_REQUEST => raw.only(|()| ClientRequest::Status),
         MANAGE => raw.only::<Manage, _>(ClientRequest::Manage),
         SEEN => raw.only::<Seen, _>(ClientRequest::Seen),
+        COUNTERS_REQUEST => raw.only(|()| ClientRequest::Counters),
         BACKUP_REQUEST => raw.only::<BackupRequest, _>(ClientRequest::Backup),
         other => Err(DecodeError::UnknownKind(other)),
     }
@@ -460,6 +471,8 @@ fn encode_response(group: GroupId, response: &ClientResponse) -> Bytes {
         ClientResponse::Managed(managed) => frame(MANAGED, group, managed, &[]),
         ClientResponse::Servers(servers) => frame(SERVERS, group, servers, &[]),
         ClientResponse::History(history) => frame(HISTORY, group, history, &[]),
+        ClientResponse::Counters(counters) => frame(COUNTERS, group, counters, &[]),
+        ClientResponse::Denied(denial) => frame(DENIED, group, denial, &[]),
         ClientResponse::Backup(answer, bytes) => frame(BACKUP, group, answer, &[bytes]),
     }
 }
@@ -488,6 +501,8 @@ fn decode_response(raw: Raw<'_>) -> Result<ClientResponse, DecodeError> {
         MANAGED => raw.only::<Managed, _>(ClientResponse::Managed),
         SERVERS => raw.only::<Servers, _>(ClientResponse::Servers),
         HISTORY => raw.only::<History, _>(ClientResponse::History),
+        COUNTERS => raw.only(ClientResponse::Counters),
+        DENIED => raw.only(ClientResponse::Denied),
         BACKUP => raw.with_tail::<BackupAnswer, _>(ClientResponse::Backup),
         other => Err(DecodeError::UnknownKind(other)),
     }

@@ -13,9 +13,11 @@ pub const MAGIC: u32 = 0x4154_4d58;
 /// The oldest and the newest protocol version that this code supports.
 pub const VERSIONS: (u16, u16) = (1, 1);
 
-/// Set of frames that this code understands: those of version 1, and those that compare the histories of client and
-/// server.
-pub const FEATURE_LEVEL: u32 = LEADERSHIPS;
+/// Set of frames that this code understands. Each level includes the lower ones.
+pub const FEATURE_LEVEL: u32 = ACCESS;
+
+/// The first feature level with tokens, denials, named limits and named counters.
+pub const ACCESS: u32 = 3;
 
 /// The first feature level at which clients and servers compare which part of the cluster's history the client has seen
 /// (S12).

@@ -13,6 +13,7 @@
 //! | [`durable`] | what a server writes to disk |
 //! | [`peer`] | messages between servers |
 //! | [`handshake`] | the first frame in each direction |
+//! | [`access`] | rights and limits of clients |
 //! | [`bootstrap`] | messages that form a cluster of empty servers |
 //! | [`session`] | log entries of the session layer |
 //! | [`envelope`] | how a command names its resource |
@@ -32,6 +33,7 @@
 
 extern crate alloc;
 
+pub mod access;
 pub mod bootstrap;
 pub mod change;
 pub mod client;

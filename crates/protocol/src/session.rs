@@ -48,7 +48,7 @@ pub struct Open {
     pub attempt: u64,
     /// Secret of the session.
     pub key: SessionKey,
-    /// Name under which the client was authenticated; empty if it was not.
+    /// Name under which the client was authenticated. If it was not: empty, or `@` and its host.
     pub principal: String,
     /// Session timeout in milliseconds (τ). The leader ends the session after this much silence.
     pub timeout_ms: u64,

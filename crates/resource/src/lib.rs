@@ -94,6 +94,7 @@
 //! | [`stream`] | bounded queues that carry events to the user's task |
 //! | [`fencing`] | writes that carry the fencing token of a lock |
 //! | [`management`] | deleting a resource, and looking up its kind |
+//! | [`permissions`], `access` | rules and tokens of clients, and the right that each request needs |
 //! | [`ordered`] | serde support for large ordered maps |
 //! | [`parts`] | building blocks for the states of resources |
 //! | `outline` | the fields and variants of types, for tests that compare them |
@@ -108,6 +109,7 @@
 // The code that `#[resource]` writes in the tests of this crate names it so.
 extern crate self as atomix_resource;
 
+mod access;
 mod configured;
 mod context;
 pub mod encoding;
@@ -127,6 +129,7 @@ pub mod ordered;
 mod outline;
 pub mod parts;
 mod path;
+pub mod permissions;
 mod place;
 pub mod prelude;
 mod registry;
@@ -144,6 +147,7 @@ mod view;
 mod tests;
 
 pub use atomix_macros::resource;
+pub use atomix_protocol::access::Right;
 pub use atomix_protocol::client::Consistency;
 pub use atomix_protocol::envelope::{OperationStatus, Sharing};
 pub use atomix_protocol::{

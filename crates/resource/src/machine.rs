@@ -1,9 +1,11 @@
 //! A resource with its type erased, as the registry stores it.
 
+use std::any::Any;
 use std::io::{self, Write};
 use std::sync::Arc;
 
 use atomix_protocol::SessionId;
+use atomix_protocol::access::Right;
 use atomix_session::{RestoreError, Slice, TimerId};
 use bytes::Bytes;
 
@@ -18,7 +20,7 @@ use crate::stopped::is_guarded;
 pub(crate) type AnyMachine = Arc<dyn Machine>;
 
 /// The methods of [`Resource`] that the registry calls, without type parameters.
-pub(crate) trait Machine: Send + Sync {
+pub(crate) trait Machine: Any + Send + Sync {
     fn command(&mut self, cx: &mut CommandContext<'_>, number: u16, body: &Bytes) -> Reply;
     fn query(&self, cx: &QueryContext, number: u16, body: &Bytes) -> Reply;
     fn end_session(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice;
@@ -90,6 +92,9 @@ pub(crate) struct Kind {
     pub(crate) revision: Option<u16>,
     /// Number of the operation that closes an instance.
     pub(crate) close: Option<u16>,
+    pub(crate) right: Right,
+    pub(crate) for_readers: &'static [u16],
+    pub(crate) is_removed_unused: bool,
     pub(crate) create: fn(&Bytes) -> Result<AnyMachine, BadConfiguration>,
     pub(crate) restore: fn(u16, &Bytes) -> Result<AnyMachine, RestoreError>,
 }
@@ -100,7 +105,9 @@ impl Kind {
         let level = R::Operations::LEVEL.max(1);
         let revision = is_guarded(R::KIND).then_some(R::REVISION);
         let (close, create, restore) = (R::Operations::CLOSE, create::<R>, restore::<R>);
-        Kind { name: R::KIND, level, revision, close, create, restore }
+        let (right, for_readers, is_removed_unused) =
+            (R::RIGHT, R::COMMANDS_OF_READERS, R::IS_REMOVED_UNUSED);
+        Kind { name: R::KIND, level, revision, close, right, for_readers, is_removed_unused, create, restore }
     }
 }
 

@@ -13,7 +13,7 @@ use atomix_protocol::stop::{Resume, ResumeReply, revision_of};
 use atomix_protocol::trace::AGREEMENT;
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_session::{
-    Context as EntryContext, KindLevel, QueryContext as EntryQueryContext, RestoreError, Slice,
+    Access, Context as EntryContext, KindLevel, QueryContext as EntryQueryContext, RestoreError, Slice,
     SnapshotSource, StateMachine, TimerId, Traced,
 };
 use bytes::Bytes;
@@ -44,7 +44,7 @@ const STEPS_PER_SLICE: usize = 128;
 /// the same resources.
 #[derive(Clone, Default)]
 pub struct Registry {
-    kinds: BTreeMap<&'static str, Kind>,
+    pub(crate) kinds: BTreeMap<&'static str, Kind>,
     pub(crate) state: State,
 }
 
@@ -325,6 +325,10 @@ impl StateMachine for Registry {
         let revisions: Vec<_> = self.kinds.values().filter_map(revision).collect();
         let agreement = (!revisions.is_empty()).then(|| KindLevel { kind: AGREEMENT.into(), level: 1 });
         revisions.into_iter().chain(agreement).collect()
+    }
+
+    fn access(&self) -> Option<&dyn Access> {
+        Some(self)
     }
 
     fn traced(&mut self) -> Option<&mut dyn Traced> {

@@ -1,6 +1,7 @@
 //! The trait that authors of resources implement.
 
 use atomix_protocol::SessionId;
+use atomix_protocol::access::Right;
 use atomix_session::{RestoreError, Slice, TimerId};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -45,6 +46,13 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
 
     /// Whether servers remove an unused resource, because [`Resource::is_idle`] can be true. A client that recovers then creates it again.
     const IS_REMOVED_UNUSED: bool = false;
+
+    /// The right that creates the resource and sends its commands, in a cluster with [rules](crate::permissions). Queries need
+    /// [`Right::Read`].
+    const RIGHT: Right = Right::Write;
+
+    /// Numbers of the commands that need only [`Right::Read`]. They begin or end a watch, or give back what the caller holds.
+    const COMMANDS_OF_READERS: &'static [u16] = &[];
 
     /// Commands and queries, as listed by [`operations!`](crate::operations).
     type Operations: Operations<Self>;

@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::context::{Context, Spent};
 use crate::machine::{AnyMachine, Kind, Machine, unshared};
-use crate::path::is_valid_path;
+use crate::path::{counted_prefixes, is_valid_path};
+use crate::permissions;
 use crate::resource::kind_name;
 use crate::snapshot::{read_exact, read_part, write_part, write_value};
 use crate::stopped::{Changed, Notification, Stopped, guarded, is_guarded, reason};
@@ -49,6 +50,12 @@ pub(crate) struct State {
     pub(crate) openings: OrdMap<InstanceId, u64>,
     /// Number of instances of each resource. Invariant: derived from `instances`.
     pub(crate) users: OrdMap<ResourceId, u64>,
+    /// Number of instances of each session. Invariant: derived from `instances`.
+    pub(crate) handles: OrdMap<SessionId, u64>,
+    /// Number of resources below short prefixes. Invariant: derived from `resources`.
+    pub(crate) below: OrdMap<Arc<str>, u64>,
+    /// The resource at the path of the permissions, which each request needs. Invariant: derived from `resources`.
+    pub(crate) permissions: Option<ResourceId>,
     /// The resource that set each pending timer. Invariant: has exactly the pending timers of the session
     /// table.
     pub(crate) timers: OrdMap<TimerId, ResourceId>,
@@ -95,6 +102,10 @@ impl State {
     pub(crate) fn add_resource(&mut self, resource: ResourceId, slot: Slot) -> ResourceId {
         self.paths.insert(slot.path.clone(), resource);
         self.alive.insert(resource);
+        counted_prefixes(&slot.path).for_each(|prefix| *self.below.entry(prefix.into()).or_default() += 1);
+        if &*slot.path == permissions::PATH {
+            self.permissions = Some(resource);
+        }
         self.resources.insert(resource, slot);
         resource
     }
@@ -104,6 +115,10 @@ impl State {
         if let Some(slot) = self.resources.remove(&resource) {
             self.paths.remove(&slot.path);
             self.alive.remove(&resource);
+            for prefix in counted_prefixes(&slot.path) {
+                count_down(&mut self.below, prefix.into());
+            }
+            self.permissions.take_if(|permissions| *permissions == resource);
             self.stopped.remove(&resource);
             self.tracer.forget(resource);
         }
@@ -114,6 +129,7 @@ impl State {
         self.instances.insert(id, instance);
         self.opened.insert((session, resource, id));
         *self.users.entry(resource).or_default() += 1;
+        *self.handles.entry(session).or_default() += 1;
         if sharing == Sharing::Shared {
             self.shared.insert((session, resource), id);
         }
@@ -127,13 +143,10 @@ impl State {
         if sharing == Sharing::Shared {
             self.shared.remove(&(session, resource));
         }
-        let others = self.users.get(&resource).map_or(0, |users| users - 1);
-        if others > 0 {
-            self.users.insert(resource, others);
-            return;
+        count_down(&mut self.handles, session);
+        if count_down(&mut self.users, resource) == 0 {
+            self.remove_idle(resource);
         }
-        self.users.remove(&resource);
-        self.remove_idle(resource);
     }
 
     /// Removes a resource that no session has open, if it is idle.
@@ -223,6 +236,15 @@ impl State {
         }
         Changed::Done(result)
     }
+}
+
+/// Lowers a count, and removes it at zero. Returns what is left.
+fn count_down<K: Ord + Clone>(counts: &mut OrdMap<K, u64>, key: K) -> u64 {
+    let left = counts.remove(&key).map_or(0, |count| count - 1);
+    if left > 0 {
+        counts.insert(key, left);
+    }
+    left
 }
 
 // Names of the parts of a snapshot, in this order. `resources` has the number of resources, and one part

@@ -7,7 +7,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use atomix_engine::{Engine, Input, Notice, Output, Role};
+use atomix_engine::{Engine, Input, Notice, Origin, Output, Role};
 use atomix_protocol::durable::REACH_UNKNOWN;
 use atomix_protocol::status::Status;
 use atomix_protocol::{LinkId, LocalTime};
@@ -255,7 +255,10 @@ fn read(engine: &mut Engine, links: &mut Links, event: LinkEvent) -> Vec<Input> 
         LinkEvent::Frames(link, frames) => {
             frames.into_iter().map(|frame| Input::Frame(LinkId(link), frame)).collect()
         }
-        LinkEvent::Dialed(link) => vec![Input::Dialed(LinkId(link))],
+        LinkEvent::Dialed(link) => vec![
+            Input::Dialed(LinkId(link)),
+            Input::Identified(LinkId(link), Origin::new(links.peer(link), "")),
+        ],
         LinkEvent::Closed(link, error) => {
             debug!(link, %error, "link closed");
             vec![Input::Closed(LinkId(link))]
@@ -263,8 +266,9 @@ fn read(engine: &mut Engine, links: &mut Links, event: LinkEvent) -> Vec<Input> 
         LinkEvent::Accepted(connection) => {
             let link = engine.accept();
             debug!(%link, remote = connection.remote, "connected");
+            let origin = Origin::new(connection.peer.as_deref(), &connection.remote);
             links.adopt(link.0, connection);
-            vec![Input::Accepted(link)]
+            vec![Input::Accepted(link), Input::Identified(link, origin)]
         }
     }
 }
@@ -318,6 +322,9 @@ fn log(status: &Status, notice: &Notice) {
             )
         }
         Notice::Refused { link, detail } => debug!(server, term, %link, detail, "a connection was refused"),
+        Notice::Denied { client, host, denial } => {
+            info!(server, term, client, host, "a client was refused: {denial}")
+        }
         Notice::Expired(session) => info!(server, term, session = session.0, "session expired"),
         Notice::SnapshotInstalled(index) => info!(server, term, index = index.0, "snapshot installed"),
         Notice::SnapshotTaken(index) => info!(server, term, index = index.0, "snapshot taken"),

@@ -1,7 +1,9 @@
 //! Settings of a server.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use atomix_protocol::access::Limit;
 use atomix_protocol::{Address, MemberKind, limits};
 
 /// Settings of a server.
@@ -55,6 +57,12 @@ pub struct ServerOptions {
     pub link_bytes: usize,
     /// Most connections. Further incoming connections are dropped.
     pub links: usize,
+    /// Limits of clients that differ from their defaults.
+    pub limits: BTreeMap<Limit, u64>,
+    /// Names of clients to which this server allows everything, whatever the rules are.
+    pub superusers: Vec<String>,
+    /// Whether the server refuses to start if other machines could connect without authentication.
+    pub require_auth: bool,
     /// Seed of all random delays. By default the operating system provides it.
     pub seed: Option<u64>,
 }
@@ -84,6 +92,9 @@ impl ServerOptions {
             connect_timeout: Duration::from_secs(2),
             link_bytes: 64 << 20,
             links: limits::SESSIONS + 464,
+            limits: BTreeMap::new(),
+            superusers: Vec::new(),
+            require_auth: false,
             seed: None,
         }
     }

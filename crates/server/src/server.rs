@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use atomix_engine::{Engine, Options, Recovered};
+use atomix_protocol::access::Limit;
 use atomix_protocol::status::Status;
 use atomix_protocol::{Address, BootNonce, ClusterId, Incarnation, LocalTime, MemberKind, limits};
 use atomix_session::StateMachine;
@@ -14,7 +15,7 @@ use rand::rngs::SysRng;
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 use crate::clock::now;
 use crate::driver::{Disk, Driver};
@@ -53,14 +54,14 @@ impl Server {
         let writer = start_writer(opened.writer, done.clone())?;
         let reader = start_reader(opened.reader, done)?;
         let disk = Disk { storage, writer, reader };
-        let listen = options.listen.as_ref().unwrap_or(&options.address);
-        let listener = match transport.listen(listen.as_str()).await {
+        let listener = match listen(&*transport, &options).await {
             Ok(listener) => listener,
             Err(error) => {
                 disk.close().await;
-                return Err(cannot_listen(listen, error));
+                return Err(error);
             }
         };
+        engine_options.exposed = listener.is_exposed();
         let address = match options.listen {
             Some(_) => options.address.clone(),
             None => settle_address(&mut engine_options, &*listener),
@@ -223,6 +224,16 @@ fn engine_options(options: &ServerOptions) -> Result<Options, ServerError> {
     let (events, bytes) = options.outbox;
     engine.outbox_events = events.max(limits::OPTIONAL_EVENTS);
     engine.outbox_bytes = bytes.max(limits::OPTIONAL_EVENTS_BYTES);
+    if let Some((limit, _)) = options.limits.iter().find(|(_, most)| **most == 0) {
+        return Err(ServerError::Settings(format!(
+            "the limit `{limit}` is zero, which allows nothing: raise it"
+        )));
+    }
+    engine.limits.clone_from(&options.limits);
+    // The engine must reach its limit before the links do, because it keeps room for other servers.
+    let links = engine.limits.entry(Limit::AllConnections).or_insert(Limit::AllConnections.default_value());
+    *links = (*links).min(options.links.min(descriptors_for_links()) as u64);
+    engine.superusers.clone_from(&options.superusers);
     engine.fresh_incarnation = Incarnation(random_u128()?);
     engine.fresh_cluster = ClusterId(random_u128()?);
     engine.boot_nonce = BootNonce(random_u64()?);
@@ -260,6 +271,28 @@ async fn recover(
 fn descriptors_for_links() -> usize {
     let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
     limit.map_or(usize::MAX, |limit| limit.saturating_sub((limit / 8).max(32)).max(8))
+}
+
+/// Starts to listen. Warns or refuses if other machines can connect without authentication.
+async fn listen(
+    transport: &dyn Transport,
+    options: &ServerOptions,
+) -> Result<Box<dyn Listener>, ServerError> {
+    let address = options.listen.as_ref().unwrap_or(&options.address);
+    let listener = transport.listen(address.as_str()).await.map_err(|error| cannot_listen(address, error))?;
+    if listener.is_exposed() {
+        let problem = format!(
+            "this server listens at {address} without TLS, so every process that reaches it can read, change and remove everything: set up TLS, or listen on loopback"
+        );
+        if options.require_auth {
+            return Err(ServerError::Settings(format!("authentication is required, but {problem}")));
+        }
+        warn!("{problem}");
+    }
+    for superuser in &options.superusers {
+        warn!(superuser, "this server allows everything to this client, whatever the rules are");
+    }
+    Ok(listener)
 }
 
 fn cannot_listen(address: &Address, error: TransportError) -> ServerError {

@@ -11,6 +11,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `state_machine` | the replicated state machine: [`StateMachine`], its context and its snapshot |
+//! | `access` | the part of a state machine that knows what clients may do: [`Access`] |
 //! | `timers` | timers of the state machine, on cluster time |
 //! | `traced` | the part of a state machine that servers compare: [`Traced`] |
 //! | [`table`] | replicated state: open sessions, the last command of each, kept replies and events |
@@ -28,6 +29,7 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod access;
 pub mod core;
 pub mod deliveries;
 mod levels;
@@ -41,6 +43,7 @@ pub mod table;
 mod timers;
 mod traced;
 
+pub use access::{Access, Action, Usage};
 pub use levels::{KindLevel, LEADERSHIPS, Levels};
 pub use outcome::{NotDone, Outcome, SessionError};
 pub use session::{Completion, EventSink, Session, SessionEnd, SessionState, Subscription};

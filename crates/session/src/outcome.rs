@@ -1,6 +1,7 @@
 //! Results of commands and queries: done, not done, or unknown.
 
 use atomix_protocol::Index;
+use atomix_protocol::access::{Denial, Limit};
 use bytes::Bytes;
 use thiserror::Error;
 
@@ -39,8 +40,8 @@ pub enum NotDone {
     /// The command is larger than the limit.
     #[error("too large")]
     TooLarge,
-    /// The client's principal may not do this.
-    #[error("the client may not do this")]
+    /// No rule allows this to the client.
+    #[error("{}", Denial::Forbidden)]
     Forbidden,
     /// The server could not decode the command.
     #[error("the server could not decode the command")]
@@ -58,4 +59,16 @@ pub enum NotDone {
     /// The session ended before the command was sent, and the client is opening the next one. A retry may succeed.
     #[error("the session has ended, and the client is opening the next one")]
     Recovering,
+    /// The client has too many bytes in flight: [`Limit::BytesInFlight`]. A retry may succeed.
+    #[error("{}", Denial::Limit(Limit::BytesInFlight))]
+    TooManyBytes,
+    /// The client writes too fast: [`Limit::LogRate`]. A retry may succeed.
+    #[error("{}", Denial::Limit(Limit::LogRate))]
+    TooFast,
+    /// The client may create no more resources: [`Limit::Resources`].
+    #[error("{}", Denial::Limit(Limit::Resources))]
+    TooManyResources,
+    /// The session may open no more resources: [`Limit::Handles`].
+    #[error("{}", Denial::Limit(Limit::Handles))]
+    TooManyHandles,
 }

@@ -143,6 +143,10 @@ pub enum SessionEnd {
     /// All servers were restored from a backup that is older than what this session has seen.
     #[error("the cluster was restored from an older copy; later changes are undone")]
     Restored,
+    /// The client has lost its token, or the right to read a resource that the session had open. The cluster keeps the session's
+    /// locks until its timeout has passed.
+    #[error("the client has lost its token, or the right to read a resource that it had open")]
+    Denied,
 }
 
 impl SessionEnd {
@@ -151,7 +155,9 @@ impl SessionEnd {
     pub const fn state(self) -> SessionState {
         match self {
             SessionEnd::Closed => SessionState::Closed,
-            SessionEnd::Expired | SessionEnd::TakenOver | SessionEnd::Restored => SessionState::Expired,
+            SessionEnd::Expired | SessionEnd::TakenOver | SessionEnd::Restored | SessionEnd::Denied => {
+                SessionState::Expired
+            }
         }
     }
 }

@@ -11,6 +11,7 @@ use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
 use thiserror::Error;
 
+use crate::access::Access;
 use crate::levels::{KindLevel, Levels};
 use crate::timers::{TimerId, Timers};
 use crate::traced::Traced;
@@ -72,6 +73,11 @@ pub trait StateMachine: Send {
     /// logs some of these.
     fn serves_readers(&self, _command: &Bytes) -> bool {
         false
+    }
+
+    /// Returns the rules for clients. `None`, the default, if this state machine keeps none.
+    fn access(&self) -> Option<&dyn Access> {
+        None
     }
 
     /// Returns the part that servers compare with each other. `None`, the default, if there is none.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict, Wait};
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, InstanceId,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, InstanceId, Operation,
     QueryContext, Resource, Sequence, SessionId, Slice, TimerId, limits,
 };
 use bytes::Bytes;
@@ -53,6 +53,7 @@ pub struct Queue {
 impl Resource for Queue {
     const KIND: &'static str = "std/queue";
     const IS_REMOVED_UNUSED: bool = true;
+    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER];
     type Operations = QueueOperations;
     type Configuration = Option<QueueSettings>;
     type Event = QueueEvent;

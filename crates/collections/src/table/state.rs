@@ -10,8 +10,8 @@ use std::time::Duration;
 use atomix_resource::fencing::{Fences, Guarded};
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, QueryContext,
-    Resource, SessionId, Slice, TimerId,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation,
+    QueryContext, Resource, SessionId, Slice, TimerId,
 };
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -77,6 +77,7 @@ pub struct Table<K: TableKind = Maps> {
 
 impl<K: TableKind> Resource for Table<K> {
     const KIND: &'static str = K::KIND;
+    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER];
     type Operations = TableOperations;
     type Configuration = ();
     type Event = MapEvent;

@@ -4,8 +4,8 @@
 
 use atomix_resource::grant::{Capacity, GrantEvent, Granting, Grants, Refusal, Verdict};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, QueryContext, Resource,
-    SessionId, Slice, TimerId,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, QueryContext,
+    Resource, SessionId, Slice, TimerId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +58,7 @@ impl Barrier {
 impl Resource for Barrier {
     const KIND: &'static str = "std/barrier";
     const IS_REMOVED_UNUSED: bool = true;
+    const COMMANDS_OF_READERS: &'static [u16] = &[Leave::NUMBER];
     type Operations = BarrierOperations;
     type Configuration = Option<u32>;
     type Event = GrantEvent<()>;

@@ -5,8 +5,8 @@
 use atomix_resource::grant::{Exclusive, GrantEvent, Granting, Grants, Verdict, Wait};
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, QueryContext, Resource,
-    SessionId, Slice, TimerId,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, QueryContext,
+    Resource, Right, SessionId, Slice, TimerId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +47,8 @@ impl Election {
 impl Resource for Election {
     const KIND: &'static str = "std/election";
     const IS_REMOVED_UNUSED: bool = true;
+    const RIGHT: Right = Right::Own;
+    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER];
     type Operations = ElectionOperations;
     type Configuration = ();
     type Event = ElectionEvent;

@@ -10,14 +10,14 @@ use atomix_resource::grant::{GrantEvent, Granting};
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Content, Context, Deletion, Fact,
-    InstanceId, QueryContext, Resource, Sequence, SessionId, Slice, TimerId,
+    InstanceId, Operation, QueryContext, Resource, Right, Sequence, SessionId, Slice, TimerId,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::op::{
-    Cancel, GroupEvent, GroupOperations, How, Join, JoinRefusal, Leave, Leaving, Listed, Members, Remove,
-    SetData, Status, TaskEnd, Unwatch, Watch,
+    Cancel, Finish, GroupEvent, GroupOperations, How, Join, JoinRefusal, Leave, Leaving, Listed, Members,
+    Remove, SetData, Status, StopServing, TaskEnd, Unwatch, Watch,
 };
 use super::tasks::Tasks;
 
@@ -180,6 +180,9 @@ impl Group {
 impl Resource for Group {
     const KIND: &'static str = "std/group";
     const IS_REMOVED_UNUSED: bool = true;
+    const RIGHT: Right = Right::Own;
+    const COMMANDS_OF_READERS: &'static [u16] =
+        &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER, StopServing::NUMBER, Finish::NUMBER, Cancel::NUMBER];
     type Operations = GroupOperations;
     type Configuration = ();
     type Event = GroupEvent;

@@ -4,7 +4,7 @@
 
 use atomix_resource::grant::{Capacity, GrantEvent, Granting, Grants, Verdict};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, QueryContext, Resource, serve_grants,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, serve_grants,
 };
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +34,7 @@ pub struct Latch {
 
 impl Resource for Latch {
     const KIND: &'static str = "std/latch";
+    const COMMANDS_OF_READERS: &'static [u16] = &[Await::NUMBER, Leave::NUMBER];
     type Operations = LatchOperations;
     type Configuration = Option<u64>;
     type Event = GrantEvent<()>;

@@ -4,7 +4,8 @@
 
 use atomix_resource::grant::{GrantEvent, Granting, Grants, Permits, Verdict};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, QueryContext, Resource, serve_grants,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, Right,
+    serve_grants,
 };
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,8 @@ pub struct Lock(Grants<Permits>);
 impl Resource for Lock {
     const KIND: &'static str = "std/lock";
     const IS_REMOVED_UNUSED: bool = true;
+    const RIGHT: Right = Right::Own;
+    const COMMANDS_OF_READERS: &'static [u16] = &[Leave::NUMBER];
     type Operations = LockOperations;
     type Configuration = ();
     type Event = GrantEvent<()>;

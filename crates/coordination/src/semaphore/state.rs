@@ -4,7 +4,8 @@
 
 use atomix_resource::grant::{GrantEvent, Granting, Grants, Permits, Verdict};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, QueryContext, Resource, serve_grants,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, Right,
+    serve_grants,
 };
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,8 @@ pub struct Semaphore(Grants<Permits>);
 impl Resource for Semaphore {
     const KIND: &'static str = "std/semaphore";
     const IS_REMOVED_UNUSED: bool = true;
+    const RIGHT: Right = Right::Own;
+    const COMMANDS_OF_READERS: &'static [u16] = &[Leave::NUMBER];
     type Operations = SemaphoreOperations;
     type Configuration = Option<u32>;
     type Event = GrantEvent<()>;

@@ -56,6 +56,7 @@ impl DistributedMessageBus {
         let handle = Handle::open(session, path, &(), Sharing::Own);
         async move {
             let (opened, opening) = (Mutex::default(), tokio::sync::Mutex::default());
+            let transport = transport.between_clients().unwrap_or(transport);
             Ok(DistributedMessageBus(Arc::new(Shared { handle: handle.await?, transport, opened, opening })))
         }
     }

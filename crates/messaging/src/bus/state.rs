@@ -3,7 +3,7 @@
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, InstanceId,
-    QueryContext, Resource, SessionId, Slice,
+    Operation, QueryContext, Resource, SessionId, Slice,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,7 @@ impl Bus {
 impl Resource for Bus {
     const KIND: &'static str = "std/bus";
     const IS_REMOVED_UNUSED: bool = true;
+    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER];
     type Operations = BusOperations;
     type Configuration = ();
     type Event = BusEvent;

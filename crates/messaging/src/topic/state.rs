@@ -2,8 +2,8 @@
 
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, QueryContext, Resource,
-    SessionId, Slice,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, QueryContext,
+    Resource, SessionId, Slice,
 };
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,7 @@ pub struct Topic {
 impl Resource for Topic {
     const KIND: &'static str = "std/topic";
     const IS_REMOVED_UNUSED: bool = true;
+    const COMMANDS_OF_READERS: &'static [u16] = &[Subscribe::NUMBER, Unsubscribe::NUMBER];
     type Operations = TopicOperations;
     type Configuration = ();
     type Event = TopicEvent;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use atomix_protocol::client::{Attach, ClientRequest, KeepAlive, OpenSession, Seen};
+use atomix_protocol::access::Denial;
+use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, KeepAlive, OpenSession, Seen};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::{Address, GroupId, LinkId, LocalTime, Sequence};
 use bytes::Bytes;
@@ -125,6 +126,13 @@ impl Core {
 
     /// Processes the first frame of a server.
     fn on_handshake(&mut self, now: LocalTime, role: LinkRole, frame: &Frame) {
+        match frame {
+            _ if role == LinkRole::Reader => {}
+            Frame::Response(ClientResponse::Denied(denial)) => return self.on_handshake_denied(now, *denial),
+            Frame::Refusal(refusal) => self.outputs.push(Output::Refused(refusal.detail.clone())),
+            // One server accepts the client, so the others may have old rules. But each server has its own limits.
+            _ => self.denied = self.denied.filter(|(_, denial)| matches!(denial, Denial::Limit(_))),
+        }
         let expected = self.cluster;
         let Some(link) = self.link_mut(role) else {
             return;
@@ -190,6 +198,7 @@ impl Core {
             return;
         };
         link.stage = Stage::Bound;
+        self.denied = None;
         self.cluster = self.cluster.or(link.cluster);
         self.keep_alive(now);
         self.send_commands(now, Sequence::ZERO, self.window.last_submitted());

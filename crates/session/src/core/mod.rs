@@ -21,6 +21,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
 
+use atomix_protocol::access::Denial;
 use atomix_protocol::client::{ClientRequest, Consistency, Leadership};
 use atomix_protocol::status::Status;
 use atomix_protocol::{
@@ -154,6 +155,8 @@ pub struct Core {
     end: Option<SessionEnd>,
     /// Whether the client gave the session up by itself. The cluster may then still keep it.
     gave_up: bool,
+    /// Since when, and why, servers deny this client.
+    denied: Option<(LocalTime, Denial)>,
     status_wanted: bool,
     /// Highest index in any reply, answer or event, and at least the session id.
     seen: Index,
@@ -217,6 +220,7 @@ impl Core {
             state: SessionState::Suspended,
             end: None,
             gave_up: false,
+            denied: None,
             status_wanted: false,
             seen: Index::ZERO,
             leadership: None,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use atomix_protocol::access::Denial;
 use atomix_protocol::client::{
     AnswerHeader, ClientResponse, EndReason, History, NotAnswered, NotLogged, Opened, ReplyHeader,
     ReplyOutcome,
@@ -13,8 +14,11 @@ use super::connection::LinkRole;
 use super::link::Stage;
 use super::window::{self, Ending};
 use super::{Core, Output};
-use crate::outcome::{Outcome, SessionError};
+use crate::outcome::{NotDone, Outcome, SessionError};
 use crate::session::SessionEnd;
+
+/// How long servers must deny handshakes before the client gives up. A follower may not have applied a new rule or token yet.
+const DENIED_FOR: Duration = Duration::from_millis(500);
 
 impl Core {
     pub(super) fn on_response(&mut self, now: LocalTime, role: LinkRole, response: ClientResponse) {
@@ -25,9 +29,18 @@ impl Core {
             (ClientResponse::Servers(servers), ..) => self.router.learn(servers),
             (ClientResponse::History(history), ..) => self.on_history(now, history),
             (ClientResponse::Answer(header, body), _, true) => self.on_answer(now, id, header, body),
+            (
+                ClientResponse::NotAnswered { ticket, reason: NotAnswered::Forbidden },
+                LinkRole::Main,
+                true,
+            ) => {
+                let forbidden =
+                    |number| Output::Answered(number, Err(SessionError::NotDone(NotDone::Forbidden)));
+                self.outputs.extend(self.queries.answer(id, ticket).map(forbidden));
+            }
             (ClientResponse::NotAnswered { ticket, reason }, _, true) => {
-                // The read server has redirected the query, so only the leader can answer it.
-                let redirected = matches!(reason, NotAnswered::Redirect(_));
+                // The read server has redirected the query, or may have old rules. So only the leader can answer it.
+                let redirected = matches!(reason, NotAnswered::Redirect(_) | NotAnswered::Forbidden);
                 self.queries.retry(now, id, ticket, redirected && role == LinkRole::Reader);
             }
             (response, LinkRole::Reader, _) => self.on_reader_response(now, response),
@@ -55,9 +68,31 @@ impl Core {
                 self.outputs.push(Output::Refused(detail));
                 self.leave(now, role);
             }
+            (ClientResponse::Denied(denial), _, _) => {
+                self.denied = Some((now, denial));
+                self.finish(SessionEnd::Denied);
+            }
             // Other responses have no meaning at this stage.
             _ => {}
         }
+    }
+
+    /// A server has denied the handshake of the main link. A session that is open outlasts a limit of connections.
+    pub(super) fn on_handshake_denied(&mut self, now: LocalTime, denial: Denial) {
+        let since = self.denied.filter(|(_, earlier)| *earlier == denial).map_or(now, |(since, _)| since);
+        self.denied = Some((since, denial));
+        let outlasts = matches!(denial, Denial::Limit(_)) && self.session.is_some();
+        if outlasts || now.since(since) < DENIED_FOR {
+            self.leave(now, LinkRole::Main);
+        } else {
+            self.finish(SessionEnd::Denied);
+        }
+    }
+
+    /// Returns why servers do not serve this client, if they don't.
+    #[must_use]
+    pub fn denial(&self) -> Option<Denial> {
+        self.denied.map(|(_, denial)| denial)
     }
 
     /// Handles responses on the read link. That server may lag behind or be cut off, so only a response of the leader

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use atomix_protocol::access::Limit;
 use atomix_protocol::client::NotLogged;
 use atomix_protocol::envelope::Envelope;
 use atomix_protocol::session::{CommandHeader, SessionEntry};
@@ -312,15 +313,22 @@ impl Window {
     }
 }
 
-/// Returns whether the refusal has a temporary cause: the server is busy or its disk is full.
+/// Returns whether the refusal has a temporary cause: the server is busy, its disk is full, or the client sends too much.
 pub(super) fn is_temporary(reason: NotLogged) -> bool {
-    matches!(reason, NotLogged::Busy | NotLogged::Full)
+    matches!(
+        reason,
+        NotLogged::Busy | NotLogged::Full | NotLogged::Limit(Limit::BytesInFlight | Limit::LogRate)
+    )
 }
 
 /// Returns the caller's error for a command that a server refused before logging it.
 pub(super) fn not_logged(reason: NotLogged) -> SessionError {
     SessionError::NotDone(match reason {
-        NotLogged::Busy => NotDone::Busy,
+        NotLogged::Limit(Limit::BytesInFlight) => NotDone::TooManyBytes,
+        NotLogged::Limit(Limit::LogRate) => NotDone::TooFast,
+        NotLogged::Limit(Limit::Resources) => NotDone::TooManyResources,
+        NotLogged::Limit(Limit::Handles) => NotDone::TooManyHandles,
+        NotLogged::Busy | NotLogged::Limit(_) => NotDone::Busy,
         NotLogged::TooLarge => NotDone::TooLarge,
         NotLogged::Forbidden => NotDone::Forbidden,
         NotLogged::Malformed => NotDone::Malformed,

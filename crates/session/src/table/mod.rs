@@ -241,6 +241,18 @@ impl Table {
         (record.attempt == attempt).then_some(session)
     }
 
+    /// Returns the name under which the open session of a client id was opened.
+    #[must_use]
+    pub fn principal(&self, client: ClientId) -> Option<&str> {
+        self.state.session_of(client).map(|(_, record)| record.principal.as_str())
+    }
+
+    /// Counts the open sessions that were opened under a name. It looks at all sessions.
+    #[must_use]
+    pub fn count_of(&self, principal: &str) -> usize {
+        self.state.sessions.values().filter(|record| record.principal == principal).count()
+    }
+
     /// Returns the open sessions in ascending order, with their timeouts.
     pub fn sessions(&self) -> impl Iterator<Item = (SessionId, Duration)> + '_ {
         self.state.sessions.iter().map(|(session, record)| (*session, record.timeout()))

@@ -2,8 +2,8 @@
 
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, QueryContext, Resource,
-    SessionId, Slice,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, QueryContext,
+    Resource, SessionId, Slice,
 };
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,7 @@ pub struct Long {
 
 impl Resource for Long {
     const KIND: &'static str = "std/long";
+    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER];
     type Operations = LongOperations;
     type Configuration = ();
     type Event = LongEvent;

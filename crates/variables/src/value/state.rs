@@ -6,8 +6,8 @@ use std::time::Duration;
 use atomix_resource::fencing::{Fences, Guarded};
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, QueryContext,
-    Resource, SessionId, Slice, TimerId,
+    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Operation,
+    QueryContext, Resource, SessionId, Slice, TimerId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +26,7 @@ pub struct Value {
 
 impl Resource for Value {
     const KIND: &'static str = "std/value";
+    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER];
     type Operations = ValueOperations;
     type Configuration = ();
     type Event = ValueEvent;

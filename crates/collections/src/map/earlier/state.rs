@@ -5,7 +5,7 @@ use std::ops::Bound;
 use atomix_resource::fencing::{Fences, Guarded};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, InstanceId,
-    QueryContext, Resource, Sequence, SessionId, Slice, limits,
+    Operation, QueryContext, Resource, Sequence, SessionId, Slice, limits,
 };
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
@@ -103,6 +103,7 @@ fn first_of(session: SessionId) -> Caller {
 
 impl Resource for MapState {
     const KIND: &'static str = "map";
+    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER];
     type Operations = MapOperations;
     type Configuration = ();
     type Event = MapEvent;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::WaitQueue;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, QueryContext,
-    Resource, Sequence, SessionId, Slice, TimerId, limits,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, Operation,
+    QueryContext, Resource, Right, Sequence, SessionId, Slice, TimerId, limits,
 };
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +51,8 @@ impl LockState {
 
 impl Resource for LockState {
     const KIND: &'static str = "lock";
+    const RIGHT: Right = Right::Own;
+    const COMMANDS_OF_READERS: &'static [u16] = &[Release::NUMBER, Cancel::NUMBER];
     type Operations = LockOperations;
     type Configuration = ();
     type Event = LockEvent;

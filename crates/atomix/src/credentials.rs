@@ -1,0 +1,106 @@
+//! How a client or a server proves its name: a certificate, a token, or both.
+
+use std::sync::Arc;
+#[cfg(feature = "tcp")]
+use std::sync::LazyLock;
+
+use atomix_client::{Token, with_token};
+use atomix_transport::Transport;
+#[cfg(feature = "tls")]
+use atomix_transport_tls::{TlsFiles, TlsTransport};
+
+use crate::Error;
+
+/// Certificates and a token. The builders of clients and replicas take both directly. This type is for functions that take a transport.
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// use atomix::{Credentials, Token, cluster_status_over};
+///
+/// let token = Token::new(&std::fs::read_to_string("operator.token")?);
+/// let status = cluster_status_over(Credentials::new().token(token).transport()?, "127.0.0.1:8701").await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct Credentials {
+    #[cfg(feature = "tls")]
+    tls: Option<TlsFiles>,
+    token: Option<Token>,
+    inner: Option<Inner>,
+}
+
+/// A program's own transport.
+#[derive(Clone)]
+struct Inner(Arc<dyn Transport>);
+
+impl std::fmt::Debug for Inner {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Transport")
+    }
+}
+
+impl Credentials {
+    /// Returns credentials without certificates and without a token.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Uses TLS with these files.
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, files: TlsFiles) -> Self {
+        self.tls = Some(files);
+        self
+    }
+
+    /// Shows a token to servers.
+    pub fn token(mut self, token: Token) -> Self {
+        self.token = Some(token);
+        self
+    }
+
+    /// Uses another transport than TCP.
+    pub fn over(mut self, transport: Arc<dyn Transport>) -> Self {
+        self.inner = Some(Inner(transport));
+        self
+    }
+
+    /// Returns a transport that shows these credentials.
+    ///
+    /// # Errors
+    /// [`Error::Settings`] if a certificate or a key can't be used.
+    pub fn transport(self) -> Result<Arc<dyn Transport>, Error> {
+        let mut transport = self.inner.map_or_else(default_transport, |inner| Ok(inner.0))?;
+        #[cfg(feature = "tls")]
+        if let Some(files) = self.tls {
+            let tls =
+                TlsTransport::new(transport, files).map_err(|error| Error::Settings(error.to_string()))?;
+            transport = Arc::new(tls);
+        }
+        if let Some(token) = self.token {
+            transport = with_token(transport, token);
+        }
+        Ok(transport)
+    }
+}
+
+/// Draws a token for [`DistributedPermissions::add_token`](crate::DistributedPermissions::add_token).
+///
+/// # Errors
+/// If the operating system provides no random numbers.
+pub fn new_token() -> Result<Token, Error> {
+    Ok(atomix_client::new_token()?)
+}
+
+/// Returns the TCP transport of this process. All clients and servers share it, with its cache of host names.
+#[cfg(feature = "tcp")]
+pub(crate) fn default_transport() -> Result<Arc<dyn Transport>, Error> {
+    static TCP: LazyLock<Arc<atomix_transport_tcp::TcpTransport>> = LazyLock::new(Arc::default);
+    Ok(TCP.clone())
+}
+
+#[cfg(not(feature = "tcp"))]
+pub(crate) fn default_transport() -> Result<Arc<dyn Transport>, Error> {
+    Err(Error::Settings("no transport: give one, or enable the feature `tcp`".into()))
+}

@@ -1,0 +1,127 @@
+//! Which right each command and query needs, and at which path.
+
+use std::any::Any;
+
+use atomix_protocol::access::{Right, Token};
+use atomix_protocol::envelope::{Envelope, OpenResource, Sharing};
+use atomix_protocol::question::{Delivered, List};
+use atomix_protocol::stop::Resume;
+use atomix_protocol::{Index, InstanceId, ResourceId, SessionId};
+use atomix_session::{Access, Action, Usage};
+use bytes::Bytes;
+
+use crate::path::counted_prefixes;
+use crate::permissions::{PATH, Permissions};
+use crate::registry::Registry;
+use crate::resource::Resource;
+
+impl Registry {
+    fn permissions(&self) -> Option<&Permissions> {
+        let machine: &dyn Any = &*self.state.resources.get(&self.state.permissions?)?.machine;
+        machine.downcast_ref()
+    }
+
+    /// Returns the right that opens a resource, or creates it.
+    fn right_to_open(&self, open: &OpenResource) -> Right {
+        match self.kinds.get(open.kind.as_str()) {
+            _ if self.state.paths.contains_key(open.path.as_str()) => Right::Read,
+            // A subscriber may come before the first publisher. It chooses no settings, and the resource goes with it.
+            Some(kind) if kind.is_removed_unused && open.configuration.is_empty() => Right::Read,
+            Some(kind) => kind.right,
+            None => Right::Write,
+        }
+    }
+
+    /// Decides about the body of a command or query. `may` returns whether the client has a right at a path.
+    fn allows_body(
+        &self,
+        may: impl Fn(Right, &str) -> bool,
+        session: SessionId,
+        body: &Bytes,
+        is_query: bool,
+    ) -> bool {
+        match Envelope::decode(body) {
+            Ok(Envelope::Open(open)) if open.kind == Permissions::KIND => may(Right::Manage, PATH),
+            Ok(Envelope::Open(open)) => may(self.right_to_open(&open), &open.path),
+            Ok(Envelope::Delete(delete)) => may(Right::Manage, &delete.path),
+            Ok(Envelope::Exists(path)) => may(Right::Read, &path),
+            Ok(Envelope::Operation(operation, _)) => {
+                // A client can guess the id of an instance whose opening is not applied yet. Its path is still unknown.
+                let Some(resource) = self.state.instance_of(session, operation.instance) else {
+                    return false;
+                };
+                // The reply only reports the deletion.
+                let Some(slot) = self.state.resources.get(&resource) else { return true };
+                let Some(kind) = self.kinds.get(slot.kind) else { return false };
+                let reads = is_query
+                    || kind.close == Some(operation.number)
+                    || kind.for_readers.contains(&operation.number);
+                may(if reads { Right::Read } else { kind.right }, &slot.path)
+            }
+            Err(_) => {
+                Delivered::decode(body).is_some_and(|_| is_query)
+                    || List::decode(body).is_some_and(|list| may(Right::Read, &list.under))
+                    || Resume::decode(body).is_some_and(|resume| may(Right::Manage, &resume.path))
+            }
+        }
+    }
+}
+
+impl Access for Registry {
+    fn version(&self) -> Index {
+        self.permissions().map_or(Index::ZERO, |permissions| permissions.changed)
+    }
+
+    fn has_rules(&self) -> bool {
+        self.permissions().is_some_and(Permissions::has_rules)
+    }
+
+    fn client_of(&self, token: &Token) -> Option<&str> {
+        self.permissions()?.client_of(token)
+    }
+
+    fn allows(&self, client: &str, action: Action<'_>) -> bool {
+        let Some(permissions) = self.permissions() else { return false };
+        let may = |right, path: &str| {
+            let (right, path) = if path == PATH { (Right::Manage, "/") } else { (right, path) };
+            permissions.prefix_for(client, right, path).is_some()
+        };
+        if permissions.rules_of(client).is_empty() {
+            return false;
+        }
+        match action {
+            Action::Connect => true,
+            Action::Command(session, body) => self.allows_body(may, session, body, false),
+            Action::Query(session, body) => self.allows_body(may, session, body, true),
+            Action::Events(session) => {
+                let opened = self.state.opened.range((session, ResourceId(0), InstanceId(0))..);
+                let opened = opened.take_while(|(owner, ..)| *owner == session);
+                let mut slots = opened.filter_map(|(_, resource, _)| self.state.resources.get(resource));
+                slots.all(|slot| may(Right::Read, &slot.path))
+            }
+            // `Manage`, and each action of a later version.
+            _ => may(Right::Manage, "/"),
+        }
+    }
+
+    fn usage(&self, client: &str, session: SessionId, command: &Bytes) -> Option<Usage> {
+        let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return None };
+        let state = &self.state;
+        let found = state.paths.get(open.path.as_str());
+        let is_open = found.is_some_and(|found| {
+            open.sharing == Sharing::Shared && state.shared.contains_key(&(session, *found))
+        });
+        let handles = (!is_open).then(|| state.handles.get(&session).copied().unwrap_or(0));
+        let resources = found.is_none().then(|| {
+            let prefix = self
+                .permissions()
+                .and_then(|all| all.prefix_for(client, self.right_to_open(&open), &open.path));
+            let Some(prefix) = prefix.filter(|prefix| *prefix != "/") else {
+                return state.resources.len() as u64;
+            };
+            let below = format!("{prefix}/");
+            counted_prefixes(&below).last().and_then(|prefix| state.below.get(prefix)).copied().unwrap_or(0)
+        });
+        Some(Usage { handles, resources })
+    }
+}

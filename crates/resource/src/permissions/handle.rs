@@ -1,0 +1,127 @@
+//! The handle of the permissions.
+
+use std::sync::Arc;
+
+use atomix_protocol::access::{Right, Token};
+use atomix_protocol::client::Consistency;
+use atomix_protocol::envelope::Sharing;
+use atomix_session::Session;
+
+use super::op::{Add, AddToken, Clear, List, Listing, PermissionRefusal, Remove, RemoveToken, Rule, hash};
+use super::state::{PATH, Permissions};
+use crate::error::{CallError, ResourceError};
+use crate::handle::{Handle, ResourceHandle, open};
+use crate::path::full_path;
+
+/// Shortest token in bytes. A shorter one could be guessed.
+const SHORTEST_TOKEN: usize = 16;
+
+/// Reads and changes the rules and tokens of a cluster. See [the module](crate::permissions).
+///
+/// Once there are rules, the client needs the right `manage` at `/`. After *unknown*, it is harmless to repeat a call.
+#[derive(Clone, Debug)]
+pub struct DistributedPermissions {
+    handle: Handle<Permissions>,
+}
+
+impl DistributedPermissions {
+    /// Opens the permissions.
+    ///
+    /// # Errors
+    /// [`ResourceError::UnknownKind`] while a server has a version without permissions; *not done*; *unknown*.
+    pub fn open(
+        session: &Arc<dyn Session>,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
+        open(session, PATH, &(), Sharing::Shared)
+    }
+
+    /// Gives a client rights at a prefix. Returns whether one of them is new. The first rule must give `manage` at `/`.
+    ///
+    /// # Errors
+    /// A [`PermissionRefusal`]; *not done*; *unknown*.
+    pub fn add(
+        &self,
+        client: &str,
+        rights: &[Right],
+        prefix: &str,
+    ) -> impl Future<Output = Result<bool, CallError<PermissionRefusal>>> + Send + use<> {
+        let call = self.handle.command(&Add { rules: rules(client, rights, prefix) });
+        async move { call.await?.1.map_err(CallError::Refused) }
+    }
+
+    /// Removes rights that a client has at exactly this prefix. Returns whether it had one of them.
+    ///
+    /// A session ends if its client may no longer read a resource that the session has open.
+    ///
+    /// # Errors
+    /// [`PermissionRefusal::NoManager`]; *not done*; *unknown*.
+    pub fn remove(
+        &self,
+        client: &str,
+        rights: &[Right],
+        prefix: &str,
+    ) -> impl Future<Output = Result<bool, CallError<PermissionRefusal>>> + Send + use<> {
+        let call = self.handle.command(&Remove { rules: rules(client, rights, prefix) });
+        async move { call.await?.1.map_err(CallError::Refused) }
+    }
+
+    /// Removes all rules. Afterwards every client may do everything.
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn clear(&self) -> impl Future<Output = Result<(), ResourceError>> + Send + use<> {
+        let call = self.handle.command(&Clear {});
+        async move { call.await.map(drop) }
+    }
+
+    /// Lets the cluster know a client by a token, which must be random. Returns the id of the token. A client can have several.
+    ///
+    /// # Errors
+    /// A [`PermissionRefusal`]; *not done*; *unknown*.
+    pub fn add_token(
+        &self,
+        client: &str,
+        token: &Token,
+    ) -> impl Future<Output = Result<u64, CallError<PermissionRefusal>>> + Send + use<> {
+        let fits = (SHORTEST_TOKEN..=Token::LONGEST).contains(&token.expose().len());
+        let call = fits.then(|| self.handle.command(&AddToken { client: client.into(), hash: hash(token) }));
+        async move {
+            let call = call.ok_or(CallError::Refused(PermissionRefusal::BadToken))?;
+            call.await?.1.map_err(CallError::Refused)
+        }
+    }
+
+    /// Removes a token, and ends the sessions that use it. Returns whether it existed.
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn remove_token(&self, id: u64) -> impl Future<Output = Result<bool, ResourceError>> + Send + use<> {
+        let call = self.handle.command(&RemoveToken { id });
+        async move { Ok(call.await?.1) }
+    }
+
+    /// Returns all rules and tokens. The read is linearizable.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn list(&self) -> impl Future<Output = Result<Listing, ResourceError>> + Send + use<> {
+        let call = self.handle.query(&List {}, Consistency::Linearizable);
+        async move { Ok(call.await?.1) }
+    }
+}
+
+/// Returns one rule for each right. The prefixes `jobs` and `/jobs/` mean `/jobs`.
+fn rules(client: &str, rights: &[Right], prefix: &str) -> Vec<Rule> {
+    let prefix = full_path(prefix);
+    // `//` stays malformed. A script with an empty variable must not give rights at `/`.
+    let prefix = prefix.strip_suffix('/').filter(|rest| rest.len() > 1).unwrap_or(&prefix);
+    rights.iter().map(|right| Rule { client: client.into(), prefix: prefix.into(), right: *right }).collect()
+}
+
+impl ResourceHandle for DistributedPermissions {
+    type State = Permissions;
+
+    fn from_handle(handle: Handle<Permissions>) -> Self {
+        DistributedPermissions { handle }
+    }
+}

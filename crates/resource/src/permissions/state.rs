@@ -1,0 +1,172 @@
+//! The replicated rules and tokens.
+
+use std::collections::BTreeMap;
+
+use atomix_protocol::Index;
+use atomix_protocol::access::{ANONYMOUS, Right, Token};
+use serde::{Deserialize, Serialize};
+
+use super::op::{
+    Add, AddToken, Clear, List, Listing, PermissionOperations, PermissionRefusal, Remove, RemoveToken, Rule,
+    TokenInfo, hash,
+};
+use crate::context::{CommandContext, Context, QueryContext};
+use crate::operation::{Answer, Apply};
+use crate::path::{is_below, is_valid_path};
+use crate::resource::{BadConfiguration, Deletion, NoEvent, Resource};
+
+/// The one path at which servers look for the permissions.
+pub const PATH: &str = "/.atomix/permissions";
+
+/// Most rules, and most tokens. So a [`Listing`] fits into one frame.
+const MOST: usize = 4_096;
+/// Longest name of a client.
+const NAME_BYTES: usize = 128;
+
+/// The rules and tokens of a cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Permissions {
+    /// Invariant: sorted, without duplicates. If there are rules, one of them gives `manage` at `/`.
+    rules: Vec<Rule>,
+    /// The tokens, by their hashes.
+    tokens: BTreeMap<[u8; 32], TokenInfo>,
+    /// Index of the last change.
+    pub(crate) changed: Index,
+}
+
+impl Resource for Permissions {
+    const KIND: &'static str = "std/permissions";
+    const IS_REMOVED_UNUSED: bool = true;
+    const RIGHT: Right = Right::Manage;
+    type Operations = PermissionOperations;
+    type Configuration = ();
+    type Event = NoEvent;
+
+    fn create((): ()) -> Result<Self, BadConfiguration> {
+        Ok(Self::default())
+    }
+
+    /// A script that deletes all resources must not open the cluster to all clients.
+    fn deletion_asked(&mut self, _: &mut Context<'_>, _force: bool) -> Deletion {
+        if self.is_idle() { Deletion::Now } else { Deletion::InUse }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.rules.is_empty() && self.tokens.is_empty()
+    }
+}
+
+impl Permissions {
+    pub(crate) fn has_rules(&self) -> bool {
+        !self.rules.is_empty()
+    }
+
+    pub(crate) fn client_of(&self, token: &Token) -> Option<&str> {
+        self.tokens.get(&hash(token)).map(|token| token.client.as_str())
+    }
+
+    pub(crate) fn rules_of(&self, client: &str) -> &[Rule] {
+        let from = &self.rules[self.rules.partition_point(|rule| rule.client.as_str() < client)..];
+        &from[..from.partition_point(|rule| rule.client == client)]
+    }
+
+    /// Returns the shortest prefix at which a client has a right that covers a path.
+    pub(crate) fn prefix_for(&self, client: &str, needed: Right, path: &str) -> Option<&str> {
+        let covers = |rule: &&Rule| rule.right.includes(needed) && is_below(path, &rule.prefix);
+        self.rules_of(client).iter().find(covers).map(|rule| rule.prefix.as_str())
+    }
+
+    /// Replaces the rules by a sorted list. Returns whether that has changed them.
+    fn replace(&mut self, index: Index, rules: Vec<Rule>) -> Result<bool, PermissionRefusal> {
+        if rules == self.rules {
+            return Ok(false);
+        }
+        if !rules.iter().any(|rule| rule.right == Right::Manage && rule.prefix == "/") {
+            return Err(PermissionRefusal::NoManager);
+        }
+        if rules.len() > MOST {
+            return Err(PermissionRefusal::TooMany);
+        }
+        (self.rules, self.changed) = (rules, index);
+        Ok(true)
+    }
+}
+
+fn check_name(name: &str) -> Result<(), PermissionRefusal> {
+    let is_valid = name.len() <= NAME_BYTES
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@".contains(c));
+    if is_valid { Ok(()) } else { Err(PermissionRefusal::BadName) }
+}
+
+impl Apply<Add> for Permissions {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        Add { mut rules }: Add,
+    ) -> Result<bool, PermissionRefusal> {
+        for Rule { client, prefix, .. } in &rules {
+            check_name(client)?;
+            if prefix.contains('*') || !(prefix == "/" || is_valid_path(prefix)) {
+                return Err(PermissionRefusal::BadPrefix);
+            }
+        }
+        rules.extend_from_slice(&self.rules);
+        rules.sort();
+        rules.dedup();
+        self.replace(cx.index(), rules)
+    }
+}
+
+impl Apply<Remove> for Permissions {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        Remove { mut rules }: Remove,
+    ) -> Result<bool, PermissionRefusal> {
+        rules.sort();
+        let kept = self.rules.iter().filter(|rule| rules.binary_search(rule).is_err()).cloned().collect();
+        self.replace(cx.index(), kept)
+    }
+}
+
+impl Apply<Clear> for Permissions {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, _: Clear) {
+        (self.rules, self.changed) = (Vec::new(), cx.index());
+    }
+}
+
+impl Apply<AddToken> for Permissions {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        AddToken { client, hash }: AddToken,
+    ) -> Result<u64, PermissionRefusal> {
+        check_name(&client)?;
+        if client == ANONYMOUS || self.tokens.get(&hash).is_some_and(|known| known.client != client) {
+            return Err(PermissionRefusal::BadToken);
+        }
+        if self.tokens.len() >= MOST && !self.tokens.contains_key(&hash) {
+            return Err(PermissionRefusal::TooMany);
+        }
+        self.changed = cx.index();
+        Ok(self.tokens.entry(hash).or_insert(TokenInfo { id: cx.index().0, client }).id)
+    }
+}
+
+impl Apply<RemoveToken> for Permissions {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, RemoveToken { id }: RemoveToken) -> bool {
+        let before = self.tokens.len();
+        self.tokens.retain(|_, token| token.id != id);
+        self.changed = cx.index();
+        self.tokens.len() < before
+    }
+}
+
+impl Answer<List> for Permissions {
+    fn answer(&self, _: &QueryContext, _: List) -> Listing {
+        let mut tokens: Vec<_> = self.tokens.values().cloned().collect();
+        tokens.sort_by_key(|token| token.id);
+        Listing { rules: self.rules.clone(), tokens }
+    }
+}
