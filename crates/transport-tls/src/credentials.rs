@@ -31,6 +31,10 @@ impl Credentials {
         if let Some(cluster) = cluster {
             check_name("cluster", cluster).map_err(TlsError::Invalid)?;
         }
+        #[expect(
+            deprecated,
+            reason = "ring has no post-quantum key exchange, but builds five times as fast as aws-lc-rs"
+        )]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut roots = RootCertStore::empty();
         for root in ca.certificates()? {

@@ -27,8 +27,8 @@ use crate::records::{self, are_records, outgoing};
 use crate::verifier::Endpoint;
 
 pub(crate) const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
-/// Waits after which a handshake counts as stalled: for the first frame, and for a later one, which needs a round trip.
-pub(crate) const STALL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
+/// Waits after which a handshake counts as stalled: for the first frame, and for a later one, which the other end must compute.
+pub(crate) const STALL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 /// Threads that compute the handshakes of one listener, or those that one transport dials.
 pub(crate) const WORKERS: usize = 2;
 const FLIGHT_BYTES: usize = 64 << 10;
@@ -36,12 +36,12 @@ const FLIGHTS: usize = 4;
 const ACCEPTED: u8 = 1;
 const NOTICE: u8 = 0xff;
 
-/// Time from which a handshake counts as stalled. `None` while it does not wait for the other end.
-pub(crate) type StalledAt = Arc<Mutex<Option<Instant>>>;
+/// Start of the current wait for the other end, and the duration after which the handshake counts as stalled.
+pub(crate) type Waiting = Arc<Mutex<Option<(Instant, Duration)>>>;
 
 pub(crate) struct Handshake {
     pub(crate) inner: Connection,
-    pub(crate) stalled_at: StalledAt,
+    pub(crate) waiting: Waiting,
     /// Number of frames that were taken from the other end.
     pub(crate) flights: usize,
     received: VecDeque<Bytes>,
@@ -51,14 +51,7 @@ pub(crate) struct Handshake {
 
 impl Handshake {
     pub(crate) fn new(inner: Connection, endpoint: Endpoint, workers: Arc<Semaphore>) -> Self {
-        Handshake {
-            inner,
-            stalled_at: Arc::default(),
-            flights: 0,
-            received: VecDeque::new(),
-            endpoint,
-            workers,
-        }
+        Handshake { inner, waiting: Arc::default(), flights: 0, received: VecDeque::new(), endpoint, workers }
     }
 
     pub(crate) async fn dial(&mut self, mut tls: rustls::Connection) -> Result<rustls::Connection, Failure> {
@@ -134,21 +127,21 @@ impl Handshake {
     async fn flush(&mut self, tls: &mut rustls::Connection) -> Result<(), Failure> {
         if tls.wants_write() {
             let flight = outgoing(tls).map_err(|error| Cause::PROTOCOL.with(error))?;
-            *self.stalled_at.lock() = Some(Instant::now() + STALL.1);
+            *self.waiting.lock() = Some((Instant::now(), STALL.1));
             self.inner.sender.send(&mut vec![flight]).await?;
-            *self.stalled_at.lock() = None;
+            *self.waiting.lock() = None;
         }
         Ok(())
     }
 
     async fn next(&mut self) -> Result<Bytes, Failure> {
-        *self.stalled_at.lock() = Some(Instant::now() + if self.flights == 0 { STALL.0 } else { STALL.1 });
+        *self.waiting.lock() = Some((Instant::now(), if self.flights == 0 { STALL.0 } else { STALL.1 }));
         if self.received.is_empty() {
             let mut frames = Vec::new();
             self.inner.receiver.receive(&mut frames).await?;
             self.received = frames.into();
         }
-        *self.stalled_at.lock() = None;
+        *self.waiting.lock() = None;
         let frame = self.received.pop_front().ok_or_else(|| Cause::CLOSED.with(""))?;
         self.flights += 1;
         match &frame[..] {

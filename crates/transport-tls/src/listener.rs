@@ -19,13 +19,15 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::certificate::host;
 use crate::failure::{Cause, FailureLog};
-use crate::handshake::{HANDSHAKE_TIME, Handshake, STALL, StalledAt, WORKERS, compute};
+use crate::handshake::{HANDSHAKE_TIME, Handshake, STALL, WORKERS, Waiting, compute};
 use crate::transport::TlsTransport;
 
 /// Most handshakes at once: a quarter of the usual limit of open files. Further connections wait in the inner listener.
 pub(crate) const HANDSHAKES: usize = 256;
 /// Most stalled handshakes of one host.
 pub(crate) const HANDSHAKES_PER_HOST: usize = 128;
+/// A host that used up the long wait gets only the short one for this time. Otherwise it could keep the listener full.
+const DISTRUST: Duration = Duration::from_secs(30);
 /// Time between two searches for stalled handshakes.
 const SWEEP: Duration = Duration::from_millis(10);
 /// Time between two reads of the files without a new connection. Keeps warnings and the expiry gauge current.
@@ -93,7 +95,7 @@ async fn refresh(transport: &TlsTransport) {
 
 struct Pending {
     host: String,
-    stalled_at: StalledAt,
+    waiting: Waiting,
     evicted: Arc<Notify>,
 }
 
@@ -104,7 +106,7 @@ async fn serve(
 ) -> TransportError {
     // Not the workers of `transport`: a server's own dials must not wait behind its clients.
     let workers = Arc::new(Semaphore::new(WORKERS));
-    let (mut tasks, mut pending) = (JoinSet::new(), HashMap::new());
+    let (mut tasks, mut pending, mut distrusted) = (JoinSet::new(), HashMap::new(), HashMap::new());
     let mut sweep = interval(SWEEP);
     sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -112,14 +114,14 @@ async fn serve(
             Some(ended) = tasks.join_next_with_id() => {
                 pending.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
             }
-            _ = sweep.tick(), if pending.len() > HANDSHAKES_PER_HOST => evict(&mut pending),
+            _ = sweep.tick(), if pending.len() > HANDSHAKES_PER_HOST => evict(&mut pending, &mut distrusted),
             accepted = inner.accept(), if tasks.len() < HANDSHAKES => {
                 let handshake = match accepted {
                     Ok(connection) => Handshake::new(connection, transport.endpoint, workers.clone()),
                     Err(error) => return error,
                 };
                 let host = host(&handshake.inner.remote).into();
-                let entry = Pending { host, stalled_at: handshake.stalled_at.clone(), evicted: Arc::default() };
+                let entry = Pending { host, waiting: handshake.waiting.clone(), evicted: Arc::default() };
                 let task = tasks.spawn(admit(handshake, transport.clone(), entry.evicted.clone(), ready.clone()));
                 pending.insert(task.id(), entry);
             }
@@ -128,15 +130,21 @@ async fn serve(
 }
 
 /// Ends the stalled handshakes of each host that has more than its share.
-fn evict(pending: &mut HashMap<Id, Pending>) {
+fn evict(pending: &mut HashMap<Id, Pending>, distrusted: &mut HashMap<String, Instant>) {
     let mut hosts: HashMap<String, usize> = HashMap::new();
     for entry in pending.values() {
         *hosts.entry(entry.host.clone()).or_default() += 1;
     }
     let share = if pending.len() < HANDSHAKES { HANDSHAKES_PER_HOST } else { (HANDSHAKES - 1) / hosts.len() };
     let (share, now) = (share.min(HANDSHAKES_PER_HOST), Instant::now());
+    distrusted.retain(|_, until| *until > now);
     pending.retain(|_, entry| {
-        let ends = hosts[&entry.host] > share && entry.stalled_at.lock().is_some_and(|at| at <= now);
+        let Some((since, patience)) = *entry.waiting.lock() else { return true };
+        let patience = if distrusted.contains_key(&entry.host) { STALL.0 } else { patience };
+        let ends = hosts[&entry.host] > share && since + patience <= now;
+        if ends && patience == STALL.1 {
+            distrusted.insert(entry.host.clone(), now + DISTRUST);
+        }
         if ends {
             entry.evicted.notify_one();
         }

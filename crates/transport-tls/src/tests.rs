@@ -1,1 +1,0 @@
-//! Tests over loopback and in memory.

@@ -1,0 +1,148 @@
+//! Frames, limits, and ends without TLS.
+
+use std::io::Write;
+use std::task::{Context, Poll, Waker};
+
+use atomix_protocol::codec::Frame;
+use atomix_protocol::handshake::{Hello, RefusalReason};
+use atomix_protocol::{BootNonce, GroupId};
+use atomix_transport_tcp::TcpTransport;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use super::*;
+use crate::handshake::{HANDSHAKE_TIME, Handshake};
+use crate::listener::{HANDSHAKES, HANDSHAKES_PER_HOST};
+use crate::records::{FRAME_BYTES, outgoing};
+
+#[tokio::test]
+async fn conforms_over_tcp() {
+    let files = World::new().ca.server(&["127.0.0.1:0"], valid()).unwrap().files();
+    let tls = TlsTransport::new(Arc::new(TcpTransport::default()), files).unwrap();
+    assert_eq!(tls.addresses(&["a:1, b:2".into()]).unwrap(), ["a:1", "b:2"]);
+    // A port that is bound but does not listen.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    atomix_testkit::conformance::transport::suite(
+        Arc::new(tls),
+        "127.0.0.1:0",
+        &closed.local_addr().unwrap().to_string(),
+    )
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_longest_frame_is_sent_in_one_poll() {
+    let world = World::new();
+    let (mut near, mut far) = pair(&world.client(), &mut world.server().listen(ADDRESS).await.unwrap()).await;
+    let long = Bytes::from(vec![7; FRAME_BYTES + 1]);
+    says(near.sender.send(&mut vec!["unsent".into(), long.clone()]).await.unwrap_err(), "above the limit");
+    let polled =
+        near.sender.send(&mut vec![long.slice(1..)]).as_mut().poll(&mut Context::from_waker(Waker::noop()));
+    assert_eq!(polled, Poll::Ready(Ok(())));
+    assert!(receive(&mut far).await.unwrap() == [long.slice(1..)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn incomplete_oversized_and_changed_frames_end_the_connection() {
+    let world = World::new();
+    let (client, mut listener) = (world.client(), world.server().listen(ADDRESS).await.unwrap());
+    for (plain, flip, words) in [
+        (b"\x02\0\0\0a", 0, "within 30s"),
+        (b"\x01\0\x40\0a", 0, "above the limit"),
+        (b"\x01\0\0\0a", 1, "decrypt"),
+    ] {
+        let mut near = Handshake::new(
+            world.network.connect(ADDRESS).await.unwrap(),
+            client.endpoint,
+            client.workers.clone(),
+        );
+        let tls = client.store.current().dial(client.endpoint, "one".try_into().unwrap()).unwrap();
+        let mut tls = near.dial(tls).await.unwrap();
+        let mut far = listener.accept().await.unwrap();
+        assert!(
+            timeout(Duration::from_secs(100), receive(&mut far)).await.is_err(),
+            "an idle connection stays"
+        );
+        let mut seal =
+            |plain: &[u8]| tls.writer().write_all(plain).and_then(|()| outgoing(&mut tls)).unwrap();
+        let (good, mut bad) = (seal(b"\x02\0\0\0ok"), seal(plain).to_vec());
+        bad[9] ^= flip;
+        near.inner.sender.send(&mut vec![good, bad.into()]).await.unwrap();
+        assert_eq!(receive(&mut far).await.unwrap(), ["ok"]);
+        says(timeout(Duration::from_secs(31), receive(&mut far)).await.unwrap().unwrap_err(), words);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_end_without_tls_is_named() {
+    let world = World::new();
+    let _listener = world.server().listen(ADDRESS).await.unwrap();
+    let mut plain = world.network.connect(ADDRESS).await.unwrap();
+    plain
+        .sender
+        .send(&mut vec![Frame::Hello(Hello::of_client(None, BootNonce(1))).encode(GroupId::DEFAULT)])
+        .await
+        .unwrap();
+    let Ok(Frame::Refusal(refusal)) = Frame::decode_first(&receive(&mut plain).await.unwrap()[0]) else {
+        panic!("no refusal")
+    };
+    assert_eq!(refusal.reason, RefusalReason::Version);
+    says(refusal.detail, "TLS is required");
+    says(warnings().concat(), "speaks no TLS");
+
+    let mut plain = world.network.listen("plain:1").await.unwrap();
+    tokio::spawn(async move { receive(&mut plain.accept().await.unwrap()).await });
+    says(world.client().connect("plain:1").await.unwrap_err(), "speaks no TLS");
+    let _silent = world.network.listen("silent:1").await.unwrap();
+    says(world.client().connect("silent:1").await.unwrap_err(), "timed out");
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_connections_do_not_keep_honest_ones_out() {
+    let world = World::new();
+    let mut listener = world.server().listen(ADDRESS).await.unwrap();
+    let (start, mut silent) = (Instant::now(), Vec::new());
+    for _ in 0..2_000 {
+        silent.push(world.network.connect(ADDRESS).await.unwrap());
+    }
+    pair(&world.client(), &mut listener).await;
+    assert!(start.elapsed() < HANDSHAKE_TIME / 4, "on the paused clock");
+    let mut kept = 0;
+    for connection in &mut silent {
+        kept += usize::from(receive(connection).await.unwrap() != [&b"\xffbusy"[..]]);
+    }
+    assert!(kept <= HANDSHAKES_PER_HOST, "{kept}");
+    let mut single = world.network.connect(ADDRESS).await.unwrap();
+    assert_eq!(receive(&mut single).await.unwrap(), [&b"\xfftimeout"[..]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn connections_that_stop_after_their_first_flight_make_room_too() {
+    let world = World::new();
+    let (client, mut listener) = (world.client(), world.server().listen(ADDRESS).await.unwrap());
+    let mut tls = client.store.current().dial(client.endpoint, "one".try_into().unwrap()).unwrap();
+    let (start, hello, mut stopped) = (Instant::now(), outgoing(&mut tls).unwrap(), Vec::new());
+    for _ in 0..2 * HANDSHAKES {
+        let mut connection = world.network.connect(ADDRESS).await.unwrap();
+        connection.sender.send(&mut vec![hello.clone()]).await.unwrap();
+        stopped.push(connection);
+    }
+    pair(&client, &mut listener).await;
+    assert!(start.elapsed() < HANDSHAKE_TIME / 2, "on the paused clock");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_from_one_host_is_admitted() {
+    let world = World::new();
+    let mut listener = world.server().listen(ADDRESS).await.unwrap();
+    tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+    let clients = std::iter::repeat_n(world.with(world.trust()), HANDSHAKES + 20);
+    let dials: JoinSet<_> =
+        clients.map(|client| async move { client.connect(ADDRESS).await.unwrap() }).collect();
+    dials.join_all().await;
+    // Neither does a health check of the port cause a warning.
+    drop(world.network.connect(ADDRESS).await);
+    settle().await;
+    assert_eq!(warnings(), [""; 0]);
+}
