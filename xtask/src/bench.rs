@@ -2,6 +2,7 @@
 
 mod bus;
 mod catch_up;
+mod crowd;
 mod failover;
 mod keys;
 mod lock;
@@ -44,6 +45,8 @@ pub(crate) enum Bench {
     Recovery,
     /// Memory of a server during ten million writes
     Memory,
+    /// Writes while the leader has idle connections and slow writers
+    Crowd,
     /// The process that the recovery benchmark starts
     #[value(hide = true)]
     Recover,
@@ -71,6 +74,9 @@ pub(crate) fn run(bench: Bench, data: Option<&Path>) -> Result<End> {
 
 async fn with_servers(bench: Bench) -> Result<End> {
     let executable = server::build()?;
+    if bench == Bench::Crowd {
+        crowd::allow_connections()?;
+    }
     let servers = if bench == Bench::Memory { 1 } else { 3 };
     let mut cluster = Cluster::start(&executable, servers, &[])?;
     let measured = match bench {
@@ -80,6 +86,7 @@ async fn with_servers(bench: Bench) -> Result<End> {
         Bench::Keys => keys::run(&cluster).await,
         Bench::Members => members::run(&mut cluster, &executable).await,
         Bench::Memory => memory::run(&cluster).await,
+        Bench::Crowd => crowd::run(&cluster).await,
         Bench::CatchUp => catch_up::run(&mut cluster, &executable).await,
         _ => write::run(&cluster).await,
     };
