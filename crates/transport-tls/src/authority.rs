@@ -68,7 +68,7 @@ impl Authority {
     /// If the name or the validity is not allowed.
     pub fn new(cluster: &str, validity: Validity) -> Result<Self, TlsError> {
         check_name("cluster", cluster).map_err(TlsError::Invalid)?;
-        let key = KeyPair::generate().map_err(invalid)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(invalid)?;
         let mut params = ca_params(&key);
         params.subject_alt_names.push(uri(format!("{SCHEME}{cluster}"))?);
         validity.apply(&mut params)?;
@@ -197,7 +197,7 @@ impl Authority {
         params.key_usages.push(KeyUsagePurpose::DigitalSignature);
         params.extended_key_usages.push(ClientAuth);
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate().map_err(invalid)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(invalid)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(invalid)?.pem();
         Ok(Issued { ca: self.certificate.clone(), certificate, key: key.serialize_pem() })
     }

@@ -35,7 +35,10 @@ impl Credentials {
             deprecated,
             reason = "ring has no post-quantum key exchange, but builds five times as fast as aws-lc-rs"
         )]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut provider = rustls::crypto::ring::default_provider();
+        // With P-384 in first place, the key exchange would be most of the work of a handshake.
+        provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+        let provider = Arc::new(provider);
         let mut roots = RootCertStore::empty();
         for root in ca.certificates()? {
             roots.add(root).map_err(|_| ca.error("one of its certificates is damaged. Copy it again"))?;

@@ -16,8 +16,6 @@ use atomix_transport::Connection;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
-use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use crate::certificate::{Holder, SCHEME};
@@ -25,12 +23,11 @@ use crate::credentials::Store;
 use crate::failure::{Cause, Failure};
 use crate::records::{self, are_records, outgoing};
 use crate::verifier::Endpoint;
+use crate::workers::Workers;
 
 pub(crate) const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
 /// Waits after which a handshake counts as stalled: for the first frame, and for a later one, which the other end must compute.
 pub(crate) const STALL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
-/// Threads that compute the handshakes of one listener, or those that one transport dials.
-pub(crate) const WORKERS: usize = 2;
 const FLIGHT_BYTES: usize = 64 << 10;
 const FLIGHTS: usize = 4;
 const ACCEPTED: u8 = 1;
@@ -46,11 +43,11 @@ pub(crate) struct Handshake {
     pub(crate) flights: usize,
     received: VecDeque<Bytes>,
     endpoint: Endpoint,
-    workers: Arc<Semaphore>,
+    workers: Workers,
 }
 
 impl Handshake {
-    pub(crate) fn new(inner: Connection, endpoint: Endpoint, workers: Arc<Semaphore>) -> Self {
+    pub(crate) fn new(inner: Connection, endpoint: Endpoint, workers: Workers) -> Self {
         Handshake { inner, waiting: Arc::default(), flights: 0, received: VecDeque::new(), endpoint, workers }
     }
 
@@ -73,7 +70,7 @@ impl Handshake {
 
     pub(crate) async fn accept(&mut self, store: Arc<Store>) -> Result<rustls::Connection, Failure> {
         let (first, endpoint) = (self.next().await?, self.endpoint);
-        let tls = compute(&self.workers, move || store.refresh().accept(endpoint)).await?;
+        let tls = self.workers.run(move || store.refresh().accept(endpoint)).await?;
         let mut tls = self.exchange(tls, first).await?;
         tls.writer().write_all(&[ACCEPTED]).map_err(|error| Cause::PROTOCOL.with(error))?;
         self.flush(&mut tls).await?;
@@ -111,7 +108,7 @@ impl Handshake {
         mut flight: Bytes,
     ) -> Result<rustls::Connection, Failure> {
         loop {
-            tls = compute(&self.workers, move || feed(&mut tls, &flight).map(|()| tls)).await?;
+            tls = self.workers.run(move || feed(&mut tls, &flight).map(|()| tls)).await?;
             let done = !tls.is_handshaking();
             if done && tls.alpn_protocol() != Some(self.endpoint.protocol()) {
                 return Err(Cause::PROTOCOL.with("no ALPN name"));
@@ -161,19 +158,6 @@ pub(crate) fn expected_name(endpoint: Endpoint, host: &str) -> Result<ServerName
     let host = if endpoint == Endpoint::Bus { "bus" } else { host };
     ServerName::try_from(host.to_owned())
         .map_err(|_| Cause::WRONG_NAME.with(format!("`{host}` is neither a DNS name nor an IP address")))
-}
-
-/// Runs signature work and file access outside the runtime's threads, which must stay free for heartbeats.
-pub(crate) async fn compute<T: Send + 'static>(
-    workers: &Arc<Semaphore>,
-    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
-) -> Result<T, Failure> {
-    let permit = workers.clone().acquire_owned().await;
-    let task = spawn_blocking(move || {
-        let _permit = permit;
-        work()
-    });
-    task.await.map_err(|error| Cause::CLOSED.with(error))?
 }
 
 fn feed(tls: &mut rustls::Connection, mut flight: &[u8]) -> Result<(), Failure> {

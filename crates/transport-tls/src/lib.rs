@@ -15,6 +15,7 @@
 //! | `verifier` | decides whether the other end's certificate is accepted |
 //! | `handshake`, `failure` | the handshake, and the causes of its failure |
 //! | `listener` | runs a bounded number of handshakes at once |
+//! | `workers` | computes handshakes on other threads |
 //! | `records` | the halves of an established connection |
 //! | `authority` | issues certificates: `Authority`, with the feature `issue` |
 
@@ -33,6 +34,7 @@ mod records;
 mod tests;
 mod transport;
 mod verifier;
+mod workers;
 
 #[cfg(any(test, feature = "issue"))]
 pub use authority::{Authority, Issued, Validity};

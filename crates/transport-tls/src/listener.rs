@@ -13,14 +13,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use atomix_transport::{Connection, Listener, TransportError};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::sync::{Notify, mpsc};
 use tokio::task::{Id, JoinHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::certificate::host;
 use crate::failure::{Cause, FailureLog};
-use crate::handshake::{HANDSHAKE_TIME, Handshake, STALL, WORKERS, Waiting, compute};
+use crate::handshake::{HANDSHAKE_TIME, Handshake, STALL, Waiting};
 use crate::transport::TlsTransport;
+use crate::workers::Workers;
 
 /// Most handshakes at once: a quarter of the usual limit of open files. Further connections wait in the inner listener.
 pub(crate) const HANDSHAKES: usize = 256;
@@ -89,7 +90,7 @@ async fn refresh(transport: &TlsTransport) {
         FailureLog::register();
         sleep(REFRESH).await;
         let store = transport.store.clone();
-        let _ = compute(&transport.workers, move || Ok(store.refresh())).await;
+        let _ = transport.workers.run(move || Ok(store.refresh())).await;
     }
 }
 
@@ -105,7 +106,7 @@ async fn serve(
     ready: &mpsc::Sender<Accepted>,
 ) -> TransportError {
     // Not the workers of `transport`: a server's own dials must not wait behind its clients.
-    let workers = Arc::new(Semaphore::new(WORKERS));
+    let workers = Workers::default();
     let (mut tasks, mut pending, mut distrusted) = (JoinSet::new(), HashMap::new(), HashMap::new());
     let mut sweep = interval(SWEEP);
     sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -6,16 +6,16 @@ use std::time::SystemTime;
 
 use async_trait::async_trait;
 use atomix_transport::{Connection, Listener, Transport, TransportError};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::certificate::host;
 use crate::credentials::Store;
 use crate::failure::{Cause, Failure, FailureLog};
 use crate::files::{TlsError, TlsFiles};
-use crate::handshake::{HANDSHAKE_TIME, Handshake, WORKERS, compute, expected_name};
+use crate::handshake::{HANDSHAKE_TIME, Handshake, expected_name};
 use crate::listener::TlsListener;
 use crate::verifier::Endpoint;
+use crate::workers::Workers;
 
 /// TLS 1.3 inside the frames of another transport. Frames have up to 4 MiB. The inner transport must carry frames of 64 KiB.
 ///
@@ -52,7 +52,7 @@ pub struct TlsTransport {
     pub(crate) endpoint: Endpoint,
     pub(crate) store: Arc<Store>,
     pub(crate) failures: Arc<FailureLog>,
-    pub(crate) workers: Arc<Semaphore>,
+    pub(crate) workers: Workers,
 }
 
 impl TlsTransport {
@@ -61,7 +61,7 @@ impl TlsTransport {
     /// # Errors
     /// If a file can't be read, if the key does not match, or if another end with these CAs would refuse the certificate.
     pub fn new(inner: Arc<dyn Transport>, files: TlsFiles) -> Result<Self, TlsError> {
-        let (store, workers) = (Arc::new(Store::open(files)?), Arc::new(Semaphore::new(WORKERS)));
+        let (store, workers) = (Arc::new(Store::open(files)?), Workers::default());
         FailureLog::register();
         Ok(TlsTransport { inner, endpoint: Endpoint::Server, store, failures: Arc::default(), workers })
     }
@@ -103,8 +103,7 @@ impl Transport for TlsTransport {
         let (store, endpoint) = (self.store.clone(), self.endpoint);
         let name = expected_name(endpoint, host(address)).map_err(failed)?;
         // The first flight is ready before the connection exists, because a busy listener drops silent connections.
-        let tls =
-            compute(&self.workers, move || store.refresh().dial(endpoint, name)).await.map_err(failed)?;
+        let tls = self.workers.run(move || store.refresh().dial(endpoint, name)).await.map_err(failed)?;
         let mut handshake =
             Handshake::new(self.inner.connect(address).await?, endpoint, self.workers.clone());
         match timeout(HANDSHAKE_TIME, handshake.dial(tls))
