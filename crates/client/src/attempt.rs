@@ -13,12 +13,14 @@ use tokio::runtime::Handle;
 
 use crate::clock::BootClock;
 use crate::driver::Driver;
+use crate::spans::{SpannedSession, Spans};
 use crate::{ClientError, ClientOptions};
 
 /// An attempt to open a session. If it is dropped and a session may have been opened, its driver continues until that
 /// session is closed or has expired.
 pub(crate) struct Attempt {
     shared: Arc<SharedCore>,
+    spans: Spans,
     has_succeeded: bool,
 }
 
@@ -53,19 +55,21 @@ impl Attempt {
         let core = Core::new(core, draw_u64()?, clock.now());
         let shared = SharedCore::new(core, clock, options.operation_timeout);
         let limits = LinkLimits { connect_timeout: options.attempt_timeout, ..LinkLimits::default() };
-        tokio::spawn(Driver::new(shared.clone(), Links::new(transport, limits)).run());
-        Ok(Attempt { shared, has_succeeded: false })
+        let spans = Spans::default();
+        tokio::spawn(Driver::new(shared.clone(), Links::new(transport, limits), spans.clone()).run());
+        Ok(Attempt { shared, spans, has_succeeded: false })
     }
 
     /// Waits for the session. `None` if the attempt has failed for good.
-    pub(crate) async fn opened(&mut self) -> Option<(Arc<CoreSession>, Arc<SharedCore>)> {
+    pub(crate) async fn opened(&mut self) -> Option<(Arc<SpannedSession>, Arc<SharedCore>)> {
         let (mut opened, mut states) = (self.shared.opened(), self.shared.states());
         let id: Option<SessionId> = tokio::select! {
             opened = opened.wait_for(Option::is_some) => opened.ok().and_then(|session| *session),
             _ = states.wait_for(|state| state.is_final()) => None,
         };
         self.has_succeeded = id.is_some();
-        id.map(|id| (Arc::new(CoreSession::new(id, self.shared.clone())), self.shared.clone()))
+        let inner = CoreSession::new(id?, self.shared.clone());
+        Some((Arc::new(SpannedSession { inner, spans: self.spans.clone() }), self.shared.clone()))
     }
 
     /// Returns why servers do not serve this client, if they don't.

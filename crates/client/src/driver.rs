@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 
 use crate::jumps::Jumps;
+use crate::spans::Spans;
 
 /// Most events taken before their outputs are carried out.
 const EVENTS_PER_TURN: usize = 256;
@@ -22,11 +23,12 @@ pub(crate) struct Driver {
     shared: Arc<SharedCore>,
     links: Links,
     jumps: Jumps,
+    spans: Spans,
 }
 
 impl Driver {
-    pub(crate) fn new(shared: Arc<SharedCore>, links: Links) -> Self {
-        Driver { shared, links, jumps: Jumps::watch() }
+    pub(crate) fn new(shared: Arc<SharedCore>, links: Links, spans: Spans) -> Self {
+        Driver { shared, links, jumps: Jumps::watch(), spans }
     }
 
     /// Runs until the session has ended.
@@ -50,7 +52,7 @@ impl Driver {
 
     /// Processes one batch. Returns when the next one is due. `None` after the session has ended.
     fn turn(&mut self, first: Option<LinkEvent>) -> Option<Due> {
-        let Driver { shared, links, .. } = self;
+        let Driver { shared, links, spans, .. } = self;
         let mut events = first.into_iter();
         let mut taken = 0;
         let (mut inputs, mut last_failure) = (VecDeque::new(), None);
@@ -65,6 +67,7 @@ impl Driver {
         if let Some(why) = last_failure {
             shared.note_failure(why);
         }
+        spans.complete(&outputs);
         for output in shared.complete(outputs) {
             match output {
                 Output::Dial(link, address) => links.dial(link.0, address.as_str()),
@@ -87,6 +90,7 @@ impl Drop for Driver {
             self.turn(None);
         }
         self.shared.abandon();
+        self.spans.abandon();
     }
 }
 

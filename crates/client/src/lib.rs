@@ -9,6 +9,7 @@
 //! | `attempt` | one attempt to open a session |
 //! | `recovery` | opens the next session when the last one has ended |
 //! | `driver` | the task between a session's core and its connections |
+//! | `spans` | a `tracing` span for each command |
 //! | `status` | [`status()`], [`counters`]: requests the status of one server |
 //! | `token` | [`with_token`]: shows a token on each connection |
 //! | `backup` | [`Backup`]: reads a snapshot from one server |
@@ -33,6 +34,7 @@ mod listed;
 mod manage;
 mod options;
 mod recovery;
+mod spans;
 mod status;
 mod token;
 

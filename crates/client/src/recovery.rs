@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use atomix_protocol::{ClientId, ClusterId};
-use atomix_session::{ClientState, CoreSession, SessionEnd, SessionState, Sessions, SharedCore};
+use atomix_session::{ClientState, SessionEnd, SessionState, Sessions, SharedCore};
 use atomix_transport::Transport;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use crate::attempt::{Attempt, draw_client, draw_u64};
+use crate::spans::SpannedSession;
 use crate::{ClientError, ClientOptions};
 
 /// Longest pause before a session is opened. A network fault ends many clients' sessions at the same time, so pauses
@@ -183,7 +184,7 @@ impl Recovery {
         }
     }
 
-    async fn open(&mut self, shared: &Shared) -> Result<(Arc<CoreSession>, Arc<SharedCore>), ClientError> {
+    async fn open(&mut self, shared: &Shared) -> Result<(Arc<SpannedSession>, Arc<SharedCore>), ClientError> {
         let (cluster, servers, gave_up) =
             shared.core().with(|core| (core.cluster(), core.servers().to_vec(), core.gave_up()));
         self.cluster = self.cluster.or(cluster);

@@ -3,13 +3,15 @@
 //! Not in here: any decision about consensus, sessions, reads, cluster formation or handshakes.
 //! [`atomix_engine::Engine`] makes all of them. An `if` about these subjects in this crate is a bug.
 //!
-//! This crate moves inputs and outputs in batches. It waits for an event, takes all events that are ready, and carries
+//! This crate moves inputs and outputs in batches. It waits for an event, takes the events that are ready, and carries
 //! out the engine's outputs with one flush per connection and one write to the disk.
 //!
 //! | module | what it does |
 //! |---|---|
 //! | `server` | [`Server`]: starts, reports its status, shuts down |
 //! | `driver` | the event loop |
+//! | `intake` | chooses the events of one turn: the disk and other servers before clients |
+//! | `notices`, `meters`, `spans` | log lines, metrics, and the spans of commands |
 //! | `storage_thread` | writes batches, publishes snapshots, compacts the log, in order |
 //! | `snapshot_thread` | writes local snapshots and those that a leader sends |
 //! | `read_thread` | reads beside the storage thread |
@@ -29,12 +31,16 @@ compile_error!(
 mod clock;
 mod driver;
 mod error;
+mod intake;
+mod meters;
+mod notices;
 mod options;
 mod program;
 mod read_thread;
 mod restore;
 mod server;
 mod snapshot_thread;
+mod spans;
 mod storage_thread;
 
 pub use atomix_engine::StopReason;

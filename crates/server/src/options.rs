@@ -55,6 +55,8 @@ pub struct ServerOptions {
     pub connect_timeout: Duration,
     /// Most bytes that wait because the other end of a connection does not read. A connection with more is closed.
     pub link_bytes: usize,
+    /// Most bytes that wait for all clients together. Above it, the connections with most waiting bytes are closed.
+    pub waiting_bytes: usize,
     /// Most connections. Further incoming connections are dropped.
     pub links: usize,
     /// Limits of clients that differ from their defaults.
@@ -91,6 +93,7 @@ impl ServerOptions {
             log_memory_bytes: limits::LOG_MEMORY_BYTES,
             connect_timeout: Duration::from_secs(2),
             link_bytes: 64 << 20,
+            waiting_bytes: 256 << 20,
             links: limits::SESSIONS + 464,
             limits: BTreeMap::new(),
             superusers: Vec::new(),

@@ -19,8 +19,11 @@ use tracing::{error, info, warn};
 
 use crate::clock::now;
 use crate::driver::{Disk, Driver};
+use crate::meters::Meters;
+use crate::notices::NoticeLog;
 use crate::read_thread::start_reader;
 use crate::snapshot_thread::{SnapshotEpochs, start_writer};
+use crate::spans::Spans;
 use crate::storage_thread::{Done, Opened, Worker, panic_message};
 use crate::{ServerError, ServerOptions, program, storage_thread};
 
@@ -38,7 +41,7 @@ pub struct Server {
 
 impl Server {
     /// Recovers the stored state, starts to listen, and returns. Needs a tokio runtime with time enabled, on which the
-    /// server then runs. Disk access has threads of its own.
+    /// server then runs. Disk access has threads of its own. Metrics go to the `metrics` recorder that is installed at this time.
     ///
     /// # Errors
     /// If options contradict each other, the storage can't be read, or the server can't listen at its address.
@@ -80,13 +83,16 @@ impl Server {
             ..LinkLimits::default()
         };
         let mut links = Links::new(transport, limits);
+        links.limit_waiting(options.waiting_bytes);
         links.serve(listener);
         info!(address = %address, "listening");
         let status = watch::Sender::new(engine.status(now()));
         let watching = status.subscribe();
         let epochs = SnapshotEpochs::default();
         let ended = watch::Sender::new(None);
-        let driver = Driver {
+        let meters = Meters::new(&address);
+        disk.storage.give(storage_thread::Job::Measure(meters.sync.clone()));
+        let mut driver = Driver {
             engine,
             links,
             disk: Some(disk),
@@ -96,7 +102,11 @@ impl Server {
             epochs,
             ended: ended.clone(),
             published: LocalTime::ZERO,
+            meters,
+            spans: Spans::new(),
+            notices: NoticeLog::default(),
         };
+        driver.publish(now());
         let (stop, stopped) = oneshot::channel();
         let watched = ended.subscribe();
         let running = supervise(driver, ended, stopped);

@@ -14,6 +14,7 @@ use atomix_engine::{Input, Recovered};
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Index, WriteBatch};
 use atomix_storage::{SnapshotWriter, Storage, StorageError, StorageReader, load};
+use metrics::Histogram;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 use tracing::debug;
@@ -32,6 +33,8 @@ pub(crate) enum Job {
     Write(u64, WriteBatch),
     Publish(SnapshotMeta),
     Compact(Index),
+    /// Sets the histogram of later writes. Its label is known only once the server listens.
+    Measure(Histogram),
 }
 
 /// The recovered state, with the objects that write snapshots and read.
@@ -111,6 +114,8 @@ struct StorageLoop<'a> {
     room: bool,
     /// Time of the last check.
     last_check: Instant,
+    /// Durations of writes, each until it is durable.
+    syncs: Histogram,
 }
 
 impl<'a> StorageLoop<'a> {
@@ -129,6 +134,7 @@ impl<'a> StorageLoop<'a> {
             refused: false,
             room: true,
             last_check,
+            syncs: Histogram::noop(),
         }
     }
 
@@ -152,8 +158,9 @@ impl<'a> StorageLoop<'a> {
     fn carry_out(&mut self, job: Job) -> Result<(), StorageError> {
         match job {
             Job::Write(token, batch) => {
-                let done = self.done;
+                let (done, begun) = (self.done, Instant::now());
                 let written = self.storage.write_and_tell(&batch, &mut || {
+                    self.syncs.record(begun.elapsed());
                     let _ = done.send(Ok(Input::Written(token)));
                 });
                 match written {
@@ -169,6 +176,7 @@ impl<'a> StorageLoop<'a> {
                     Err(error) => return Err(error),
                 }
             }
+            Job::Measure(syncs) => self.syncs = syncs,
             Job::Publish(meta) => {
                 self.waiting.push_back(meta);
                 self.publish()?;

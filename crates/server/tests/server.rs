@@ -1,5 +1,8 @@
 //! The server with a state machine of its own: how it starts, ends, and reports failures.
 
+mod load;
+mod monitoring;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,0 +1,191 @@
+//! The metrics of a server, for the `metrics` facade. `docs/monitoring.md` lists them.
+//!
+//! Counters and gauges are copied whenever the status is published, so a request costs nothing here.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use atomix_engine::{Input, Notice};
+use atomix_protocol::access::Limit;
+use atomix_protocol::status::Status;
+use atomix_protocol::{Address, LocalTime, Term};
+use metrics::{Counter, Gauge, Histogram, Label, Unit};
+
+use crate::clock::now;
+
+type Reading = fn(&Status) -> u64;
+
+/// Name, description and value of each metric in the status. The name of a counter ends with `_total`.
+const OF_STATUS: &[(&str, &str, Reading)] = &[
+    ("ready", "1 if the server knows a leader and its disk has room.", |s| s.is_ready().into()),
+    ("has_leader", "1 if the server knows a leader.", |s| s.leader.is_some().into()),
+    ("is_leader", "1 if the server leads.", |s| (s.role == "leader").into()),
+    ("is_voter", "1 if the server votes.", |s| s.votes.into()),
+    ("disk_failed", "1 if the disk has failed.", |s| (s.role == "failed").into()),
+    ("disk_full", "1 if only the disk's reserve is left.", |s| s.full.into()),
+    ("log_damaged", "1 until a leader has repaired the log.", |s| s.abstains_until.is_some().into()),
+    ("members", "Members of the cluster.", |s| s.members.len() as u64),
+    ("configuration_joint", "1 while the voters change.", |s| s.joint.into()),
+    ("term", "Current Raft term.", |s| s.term.0),
+    ("last_index", "Last entry in the log.", |s| s.last_index.0),
+    ("durable_index", "Last entry on disk.", |s| s.durable_index.0),
+    ("commit_index", "Last entry known to be committed.", |s| s.commit_index.0),
+    ("applied_index", "Last entry applied.", |s| s.applied_index.0),
+    ("snapshot_index", "Last entry in the newest snapshot.", |s| s.snapshot_index.0),
+    ("sessions", "Open sessions.", |s| s.sessions),
+    ("largest_appends_in_flight", "Most appends ever in flight to one follower.", |s| {
+        s.counters.largest_in_flight
+    }),
+    ("syncs_total", "Batches made durable.", |s| s.counters.syncs),
+    ("entries_synced_total", "Entries made durable.", |s| s.counters.entries_synced),
+    ("appends_sent_total", "Messages sent with entries.", |s| s.counters.appends_sent),
+    ("entries_sent_total", "Entries sent to followers.", |s| s.counters.entries_sent),
+    ("read_rounds_total", "Quorum rounds begun for reads.", |s| s.counters.read_rounds),
+    ("reads_confirmed_total", "Linearizable reads confirmed.", |s| s.counters.reads_confirmed),
+    ("commands_applied_total", "Commands applied.", |s| s.counters.commands_applied),
+    ("commands_repeated_total", "Repeated commands answered with the kept reply.", |s| {
+        s.counters.answered_from_table
+    }),
+    ("queries_answered_total", "Queries answered.", |s| s.counters.queries_answered),
+    ("elections_total", "Elections that this server started.", |s| s.counters.elections),
+    ("sessions_expired_total", "Sessions that expired.", |s| s.counters.sessions_expired),
+    ("sessions_given_up_total", "Sessions ended for a full outbox.", |s| s.counters.sessions_given_up),
+    ("snapshots_taken_total", "Snapshots taken.", |s| s.counters.snapshots_taken),
+    ("snapshots_installed_total", "Snapshots received from a leader.", |s| s.counters.snapshots_installed),
+    ("frames_refused_total", "Frames and handshakes refused.", |s| s.counters.frames_refused),
+    ("events_sent_total", "Events sent to clients.", |s| s.counters.events_sent),
+    ("events_resent_total", "Events sent again on a new connection.", |s| s.counters.events_resent),
+];
+
+/// Descriptions of the engine's named counters.
+const NAMED: &[(&str, &str)] = &[
+    ("connections", "Open connections of clients and servers."),
+    ("requests_denied_total", "Requests refused for a missing right, certificate or token."),
+    ("commands_refused_total", "Commands refused before they were logged."),
+    ("limit_refusals_total", "Refusals because of a limit."),
+    ("links_closed_not_reading_total", "Connections closed because the other end did not read."),
+    ("connections_dropped_total", "Connections dropped at once for lack of room."),
+    ("sent_bytes_total", "Bytes of frames sent."),
+    ("received_bytes_total", "Bytes of frames received."),
+    ("leader_changes_total", "Leaderships that this server has seen, including the first."),
+    ("full_turns_total", "Turns of the event loop that reached their limit of work."),
+];
+
+/// Gauges that fall to zero when the server stops. The recorder may live longer than the server.
+const WHILE_RUNNING: [&str; 5] = ["ready", "has_leader", "is_leader", "is_voter", "connections"];
+
+pub(crate) struct Meters {
+    server: Label,
+    series: BTreeMap<String, Series>,
+    pub(crate) sync: Histogram,
+    pub(crate) turn: Histogram,
+    snapshot: Histogram,
+    /// Start of the latest local snapshot.
+    pub(crate) snapshot_begun: LocalTime,
+    pub(crate) full_turns: u64,
+    leader_changes: u64,
+    /// Latest term in which this server knew a leader.
+    led_term: Term,
+}
+
+impl Meters {
+    pub(crate) fn new(address: &Address) -> Self {
+        let server = Label::new("server", address.to_string());
+        let histogram = |name: &'static str, help: &'static str| {
+            metrics::describe_histogram!(name, Unit::Seconds, help);
+            metrics::histogram!(name, vec![server.clone()])
+        };
+        let series = OF_STATUS
+            .iter()
+            .map(|&(name, help, _)| (name.into(), Series::new(name, help, vec![server.clone()])));
+        Meters {
+            series: series.collect(),
+            sync: histogram("atomix_disk_sync_seconds", "Time to write and sync one batch."),
+            turn: histogram("atomix_turn_seconds", "Time of one turn of the event loop."),
+            snapshot: histogram("atomix_snapshot_seconds", "Time to write a snapshot, including pauses."),
+            snapshot_begun: LocalTime::ZERO,
+            full_turns: 0,
+            leader_changes: 0,
+            led_term: Term::ZERO,
+            server,
+        }
+    }
+
+    /// Returns the event loop's own counters.
+    pub(crate) fn counters(&self) -> [(&'static str, u64); 2] {
+        [("leader_changes_total", self.leader_changes), ("full_turns_total", self.full_turns)]
+    }
+
+    pub(crate) fn on_done(&self, input: &Input) {
+        if let Input::SnapshotTaken(_) = input {
+            self.snapshot.record(now().since(self.snapshot_begun));
+        }
+    }
+
+    pub(crate) fn on_notice(&mut self, notice: &Notice) {
+        if let Notice::Role { term, leader: Some(_), .. } = notice {
+            self.leader_changes += u64::from(mem::replace(&mut self.led_term, *term) != *term);
+        }
+    }
+
+    pub(crate) fn publish(&mut self, status: &Status, named: Vec<(String, u64)>) {
+        for (name, _, read) in OF_STATUS {
+            self.set(name, read(status));
+        }
+        for (name, value) in named {
+            self.series.entry(name).or_insert_with_key(|name| Series::named(name, &self.server)).set(value);
+        }
+    }
+
+    fn set(&mut self, name: &str, value: u64) {
+        if let Some(series) = self.series.get_mut(name) {
+            series.set(value);
+        }
+    }
+}
+
+impl Drop for Meters {
+    fn drop(&mut self) {
+        WHILE_RUNNING.iter().for_each(|name| self.set(name, 0));
+    }
+}
+
+enum Series {
+    /// A counter with its last value. Only differences are added, so a server that restarts within a process counts on.
+    Counter(Counter, u64),
+    Gauge(Gauge),
+}
+
+impl Series {
+    fn new(name: &str, help: &'static str, labels: Vec<Label>) -> Self {
+        let name = format!("atomix_{name}");
+        if name.ends_with("_total") {
+            metrics::describe_counter!(name.clone(), help);
+            Series::Counter(metrics::counter!(name, labels), 0)
+        } else {
+            metrics::describe_gauge!(name.clone(), help);
+            Series::Gauge(metrics::gauge!(name, labels))
+        }
+    }
+
+    /// Registers a named counter of the engine. The refusals of all limits form one metric, with the limit as a label.
+    fn named(mut name: &str, server: &Label) -> Self {
+        let mut labels = vec![server.clone()];
+        let setting = name.strip_suffix("_refusals_total").unwrap_or_default().replace('_', "-");
+        if Limit::ALL.iter().any(|limit| limit.name() == setting) {
+            name = "limit_refusals_total";
+            labels.push(Label::new("limit", setting));
+        }
+        let help = NAMED.iter().find(|(known, _)| *known == name).map_or("", |(_, help)| help);
+        Series::new(name, help, labels)
+    }
+
+    fn set(&mut self, value: u64) {
+        match self {
+            Series::Counter(counter, last) => {
+                counter.increment(value.saturating_sub(mem::replace(last, value)))
+            }
+            Series::Gauge(gauge) => gauge.set(value as f64),
+        }
+    }
+}

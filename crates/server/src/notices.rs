@@ -1,0 +1,207 @@
+//! Writes the engine's notices to the log.
+
+use std::mem;
+use std::time::Duration;
+
+use atomix_engine::{Notice, Role};
+use atomix_protocol::LocalTime;
+use atomix_protocol::durable::REACH_UNKNOWN;
+use atomix_protocol::status::Status;
+use tracing::{debug, error, info, warn};
+
+/// Most lines about refused clients in one period. A client without rights must not fill the disk with them.
+const DENIALS: u32 = 10;
+const PERIOD: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(crate) struct NoticeLog {
+    period_ends: LocalTime,
+    /// Denials logged in this period.
+    logged: u32,
+    /// Denials left out since the last one that was logged.
+    suppressed: u64,
+}
+
+impl NoticeLog {
+    pub(crate) fn write(&mut self, now: LocalTime, status: &Status, notice: &Notice) {
+        let (server, term) = (status.server.map_or(0, |id| id.0), status.term.0);
+        let Notice::Denied { client, host, denial } = notice else { return log(server, term, notice) };
+        if let Some(suppressed) = self.admit_denial(now) {
+            info!(server, term, client, host, suppressed, "a client was refused: {denial}");
+        }
+    }
+
+    /// If a denial may be logged, returns how many were left out before it.
+    fn admit_denial(&mut self, now: LocalTime) -> Option<u64> {
+        if now >= self.period_ends {
+            (self.period_ends, self.logged) = (now + PERIOD, 0);
+        }
+        if self.logged == DENIALS {
+            self.suppressed += 1;
+            return None;
+        }
+        self.logged += 1;
+        Some(mem::take(&mut self.suppressed))
+    }
+}
+
+fn log(server: u64, term: u64, notice: &Notice) {
+    match notice {
+        Notice::Role { role, term, leader } => {
+            let leader = leader.map_or(0, |id| id.0);
+            if matches!(role, Role::Leader | Role::Follower) {
+                info!(server, term = term.0, role = role.as_str(), leader, "role changed");
+            } else {
+                debug!(server, term = term.0, role = role.as_str(), leader, "role changed");
+            }
+        }
+        Notice::Differs { path, index, servers, stopped } => {
+            let servers = servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+            let index = index.0;
+            if *stopped {
+                warn!(
+                    server,
+                    term,
+                    path,
+                    index,
+                    "servers have different copies of this resource, so the resource stops"
+                );
+            } else {
+                warn!(
+                    server,
+                    term,
+                    path,
+                    index,
+                    servers,
+                    "servers have different copies of this resource; the servers named here replace theirs with the majority's copy"
+                );
+            }
+        }
+        Notice::Stopped { path, reason } => warn!(server, term, path, "{reason}"),
+        Notice::Odd => {
+            warn!(
+                server,
+                term,
+                "this server's state differs from that of the others; it replaces its state with the leader's"
+            )
+        }
+        Notice::Refused { link, detail } => debug!(server, term, %link, detail, "a connection was refused"),
+        Notice::Expired(session) => info!(server, term, session = session.0, "session expired"),
+        Notice::SnapshotInstalled(index) => info!(server, term, index = index.0, "snapshot installed"),
+        Notice::SnapshotTaken(index) => info!(server, term, index = index.0, "snapshot taken"),
+        other => log_membership(server, term, other),
+    }
+}
+
+/// Logs a notice about the members of the cluster.
+fn log_membership(server: u64, term: u64, notice: &Notice) {
+    match notice {
+        Notice::Member { cluster, server } => {
+            info!(server = server.0, %cluster, "this server is a member of the cluster")
+        }
+        Notice::Joiner { cluster, asks: true } => {
+            info!(%cluster, "joining the cluster; this server has no vote yet")
+        }
+        Notice::Joiner { cluster, asks: false } => {
+            warn!(%cluster, "the listed servers form a cluster in which this data directory is no member, so this server has no vote; to add it to that cluster, start it with `--join`");
+        }
+        Notice::WishNotRepeated => {
+            warn!(
+                server,
+                term,
+                "this server has a lower role than its options request; an operator may have demoted it, so it does not request a promotion: promote it if needed"
+            );
+        }
+        Notice::Configuration { index, members, joint } => {
+            info!(server, term, index = index.0, members, joint, "configuration committed");
+        }
+        Notice::Moved { server: member, address } => {
+            info!(server, term, member = member.0, %address, "a member has a new address; the leader adds it to the configuration")
+        }
+        Notice::Joining { address, index } => {
+            info!(server, term, %address, index = index.0, "a server is joining the cluster")
+        }
+        Notice::Removed { configuration } => {
+            warn!(
+                server,
+                term,
+                index = configuration.0,
+                "this server was removed from the cluster and has no vote; to return, it must join with an empty data directory"
+            );
+        }
+        Notice::BootstrapDiffers => {
+            warn!(
+                server,
+                term, "the servers listed at the start differ from the current configuration, which applies"
+            )
+        }
+        other => log_disk(server, term, other),
+    }
+}
+
+/// Logs a notice about the disk.
+fn log_disk(server: u64, term: u64, notice: &Notice) {
+    match notice {
+        Notice::Damaged { damage, abstains_until: Some(until) } => {
+            let damage = damage.join("; ");
+            let until = match *until {
+                REACH_UNKNOWN => "the end of the leader's log".to_owned(),
+                until => until.to_string(),
+            };
+            warn!(
+                server,
+                term,
+                damage,
+                until,
+                "part of the log is damaged; this server does not vote until a leader has sent the lost entries again"
+            );
+        }
+        Notice::Damaged { damage, abstains_until: None } => {
+            warn!(server, term, damage = damage.join("; "), "a file is damaged, but no data is lost")
+        }
+        Notice::Repaired(index) => {
+            info!(server, term, index = index.0, "the damaged log is repaired; this server votes again")
+        }
+        Notice::Forgetful { server: follower, address } => {
+            warn!(
+                server,
+                term,
+                follower = follower.0,
+                %address,
+                "a member lacks entries that it had acknowledged, although no file is damaged there; if its data directory was replaced by an older copy, start it with an empty directory and `--join`"
+            );
+        }
+        Notice::Full(true) => {
+            warn!(
+                server,
+                term,
+                "the disk is full except for the reserve, so this server accepts no commands: free some space"
+            );
+        }
+        Notice::Full(false) => info!(server, term, "the disk has free space again"),
+        Notice::Failed { why, told } => {
+            let successor = told.map_or(0, |id| id.0);
+            error!(
+                server,
+                term,
+                successor,
+                "the disk failed: {why}; this server stopped serving and only reports its status: repair the disk, then restart the server"
+            );
+        }
+        other => error!(server, term, notice = ?other, "a notice without a log message"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn denials_beyond_the_rate_are_counted_in_the_next_line() {
+        let (mut log, start) = (NoticeLog::default(), LocalTime::ZERO);
+        assert_eq!((0..25).filter_map(|_| log.admit_denial(start)).collect::<Vec<_>>(), [0; 10]);
+        assert_eq!(log.admit_denial(start + PERIOD / 2), None);
+        assert_eq!(log.admit_denial(start + PERIOD), Some(16));
+        assert_eq!(log.admit_denial(start + PERIOD), Some(0));
+    }
+}

@@ -1,0 +1,55 @@
+# Alert rules for Prometheus. They expect one job for each cluster, with a name that begins with "atomix".
+groups:
+  - name: atomix
+    rules:
+      - alert: AtomixServerDown
+        expr: up{job=~"atomix.*"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer. Start it before another server fails."
+      - alert: AtomixNoLeader
+        expr: max by (job) (atomix_has_leader) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has no leader. Check that a majority of the voters runs and is reachable."
+      - alert: AtomixVoterWithoutLeader
+        expr: atomix_has_leader == 0 and atomix_is_voter == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} knows no leader. Read its notice in `atomix status`."
+      - alert: AtomixDiskFailed
+        expr: atomix_disk_failed == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a failed disk. Repair the disk, then restart the server."
+      - alert: AtomixDiskFull
+        expr: atomix_disk_full == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a full disk. Free some space."
+      - alert: AtomixFrequentLeaderChanges
+        expr: increase(atomix_leader_changes_total[15m]) > 4
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees many changes of leader. Check disks, CPU and network."
+      - alert: AtomixSlowDisk
+        expr: histogram_quantile(0.99, rate(atomix_disk_sync_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} needs more than 100 ms for some syncs. Give the log a faster disk."
+      - alert: AtomixLimitReached
+        expr: rate(atomix_limit_refusals_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refuses clients. Correct the client, or raise {{ $labels.limit }}."
+      - alert: AtomixCertificateExpires
+        expr: atomix_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a certificate that ends within 14 days. Replace it."
