@@ -8,6 +8,7 @@ mod membership;
 
 use std::fmt::Write as _;
 
+use atomix_protocol::access::{Denial, Limit, Token};
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::client::{
     AnswerHeader, Attach, Attached, BackupAnswer, BackupRequest, ClientRequest, ClientResponse, Consistency,
@@ -333,10 +334,31 @@ fn backup_frames() -> Vec<(&'static str, Frame)> {
     requests.into_iter().chain(responses).map(|frame| ("backup", frame)).collect()
 }
 
+fn access_frames() -> Vec<(&'static str, Frame)> {
+    let limits = Limit::ALL.iter().copied().map(Denial::Limit);
+    let denials = [Denial::Anonymous, Denial::UnknownToken, Denial::Forbidden].into_iter().chain(limits);
+    let responses = [
+        ClientResponse::Counters(vec![("connections".into(), 300)]),
+        ClientResponse::NotLogged { sequence: Sequence(3), reason: NotLogged::Limit(Limit::LogRate) },
+        ClientResponse::NotAnswered { ticket: 4, reason: NotAnswered::Forbidden },
+    ];
+    let responses = responses.into_iter().chain(denials.map(ClientResponse::Denied)).map(Frame::Response);
+    let requests = [Frame::Token(Token::new("secret")), Frame::Request(ClientRequest::Counters)];
+    requests.into_iter().chain(responses).map(|frame| ("access", frame)).collect()
+}
+
 fn frames() -> Vec<(&'static str, Frame)> {
     let membership = membership::frames(&configuration());
-    [opening_frames(), peer_frames(), request_frames(), response_frames(), membership, backup_frames()]
-        .concat()
+    [
+        opening_frames(),
+        peer_frames(),
+        request_frames(),
+        response_frames(),
+        membership,
+        backup_frames(),
+        access_frames(),
+    ]
+    .concat()
 }
 
 fn entries() -> Vec<(&'static str, SessionEntry)> {

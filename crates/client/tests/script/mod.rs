@@ -180,7 +180,7 @@ impl State {
                 return;
             }
             ClientRequest::Status => ClientResponse::Status(Default::default()),
-            ClientRequest::Manage(_) | ClientRequest::Backup(_) => {
+            ClientRequest::Manage(_) | ClientRequest::Backup(_) | ClientRequest::Counters => {
                 panic!("unexpected request of an operator")
             }
             _ if self.script == Script::Silent => return,

@@ -9,7 +9,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::world::World;
 
-fn disturb(world: &mut World, random: &mut Xoshiro256PlusPlus) {
+pub(crate) fn disturb(world: &mut World, random: &mut Xoshiro256PlusPlus) {
     let count = world.servers.len();
     let victim = random.next_u64() as usize % count;
     let other = random.next_u64() as usize % count;
@@ -24,7 +24,7 @@ fn disturb(world: &mut World, random: &mut Xoshiro256PlusPlus) {
     }
 }
 
-fn mend(world: &mut World) {
+pub(crate) fn mend(world: &mut World) {
     world.heal();
     for index in 0..world.servers.len() {
         assert_eq!(world.servers[index].stopped, None, "nobody has a reason to stop");

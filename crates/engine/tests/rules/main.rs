@@ -1,6 +1,8 @@
 //! The rules of docs/protocol.md, tested with one server, with a few servers, and with clients. Tests are named by rule.
 
+mod access;
 mod bootstrap;
+mod certificates;
 mod chaos;
 mod clients;
 mod damaged;
@@ -10,6 +12,7 @@ mod expiry;
 mod failed;
 mod failover;
 mod full;
+mod guarded;
 mod hand_over;
 mod handshake;
 mod history;
@@ -20,12 +23,14 @@ mod journal;
 mod leadership;
 mod leases;
 mod levels;
+mod limits;
 mod lone;
 mod members;
 mod moved;
 mod operator;
 mod place;
 mod reads;
+mod revocation;
 mod sessions;
 mod snapshots;
 mod solo;

@@ -4,11 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use atomix_engine::{Engine, Input, Notice, Options, Output, Recovered, StopReason};
+use atomix_engine::{Engine, Input, Notice, Options, Origin, Output, Recovered, StopReason};
+use atomix_protocol::GroupId;
+use atomix_protocol::access::Token;
+use atomix_protocol::codec::Frame;
 use atomix_protocol::status::Status;
 use atomix_protocol::{Address, BootNonce, ClientId, ClusterId, Incarnation, LinkId, LocalTime, SessionKey};
 use atomix_session::core::{Core, Input as ClientInput, Options as ClientOptions, Output as ClientOutput};
-use atomix_session::{Outcome, SessionError};
+use atomix_session::{Outcome, SessionError, StateMachine};
 use bytes::Bytes;
 
 use crate::disk::Disk;
@@ -59,6 +62,11 @@ pub(crate) struct World {
     pub(crate) servers: Vec<Server>,
     pub(crate) clients: Vec<Client>,
     pub(crate) options: fn(&mut Options),
+    /// The state machine of all servers, if it is not a journal.
+    pub(crate) machine: Option<fn() -> Box<dyn StateMachine>>,
+    /// The name that the transport reports of a node, and the token that a node shows.
+    pub(crate) certificates: BTreeMap<usize, String>,
+    pub(crate) tokens: BTreeMap<usize, Token>,
     events: BTreeMap<(LocalTime, u64), Event>,
     sequence: u64,
     /// Both ends of every open link.
@@ -93,6 +101,9 @@ impl World {
             servers: servers.collect(),
             clients: Vec::new(),
             options: |_| (),
+            machine: None,
+            certificates: BTreeMap::new(),
+            tokens: BTreeMap::new(),
             events: BTreeMap::new(),
             sequence: 0,
             links: BTreeMap::new(),
@@ -140,7 +151,8 @@ impl World {
         options.seed = nonce as u64;
         (self.options)(&mut options);
         let recovered: Recovered = server.disk.recover();
-        let machine = Box::new(Journal::of_kinds(server.kinds));
+        let machine =
+            self.machine.map_or_else(|| Box::new(Journal::of_kinds(server.kinds)) as _, |new| new());
         let engine = Engine::new(options, recovered, machine, self.now).expect("a sound snapshot");
         server.engine = Some(engine);
         self.drain(index);
@@ -402,12 +414,23 @@ impl World {
         self.links.insert(from, to);
         self.links.insert(to, from);
         self.step(server, Input::Accepted(link));
+        self.identify(to, from.0);
+        if let Some(token) = self.tokens.get(&from.0) {
+            self.send(from, Frame::Token(token.clone()).encode(GroupId::DEFAULT));
+        }
         if from.0 >= CLIENTS {
             self.clients[from.0 - CLIENTS].core.step(self.now, ClientInput::Dialed(from.2));
             self.drain(from.0);
         } else {
             self.step(from.0, Input::Dialed(from.2));
+            self.identify(from, server);
         }
+    }
+
+    /// Reports the node at the other end of a server's link. All nodes have one host.
+    fn identify(&mut self, (server, _, link): End, node: usize) {
+        let origin = Origin::new(self.certificates.get(&node).map(String::as_str), "host:1");
+        self.step(server, Input::Identified(link, origin));
     }
 
     fn schedule(&mut self, after: Duration, event: Event) {

@@ -202,7 +202,8 @@ impl World {
             ClientRequest::Seen(_)
             | ClientRequest::Status
             | ClientRequest::Manage(_)
-            | ClientRequest::Backup(_) => {
+            | ClientRequest::Backup(_)
+            | ClientRequest::Counters => {
                 panic!("the reply belongs to no open request")
             }
         }

@@ -1,0 +1,263 @@
+//! Rules and tokens: which requests a server refuses.
+
+use std::time::Duration;
+
+use atomix_protocol::access::{Denial, Right, Token};
+use atomix_protocol::client::{ClientRequest, ClientResponse, Consistency, NotAnswered, QueryHeader};
+use atomix_protocol::codec::Frame;
+use atomix_protocol::envelope::{DeleteResource, Envelope};
+use atomix_protocol::handshake::Hello;
+use atomix_protocol::question::{Delivered, List};
+use atomix_protocol::{ClientId, DecodeError, Index, InstanceId, Sequence};
+use atomix_resource::Resource;
+use atomix_resource::permissions::op::{Add as AddRules, RemoveToken};
+use atomix_resource::permissions::{PATH, Permissions};
+use atomix_variables::long::Long;
+use atomix_variables::long::op::{Add, Get, Watch};
+use bytes::Bytes;
+
+use crate::guarded::{FORBIDDEN, Open, certificate, opening, rule};
+use crate::solo::{client, open};
+use crate::world::{CLIENTS, World};
+
+fn denied(denial: Denial) -> Frame {
+    Frame::Response(ClientResponse::Denied(denial))
+}
+
+/// Returns one frame of each kind that the decoder knows. So a new kind is a part of these tests at once.
+fn every_kind() -> Vec<Frame> {
+    let decode = |kind: u8, zeros: u8| {
+        Frame::decode(&[vec![kind, 0, 0, 0, 0, zeros, 0, 0, 0], vec![0; zeros.into()]].concat().into())
+    };
+    let known = (0..=u8::MAX).filter(|kind| decode(*kind, 0) != Err(DecodeError::UnknownKind(*kind)));
+    known
+        .map(|kind| (0..100).find_map(|zeros| decode(kind, zeros).ok()).expect("zeros are a header"))
+        .collect()
+}
+
+#[test]
+fn a1_a_client_without_rights_is_refused_for_every_kind_of_request() {
+    let (mut world, _) = World::with_rules(1, |_| ());
+    let (leader, hello) = (world.leader().expect("a leader"), Frame::Hello(client(None)));
+    let (before, kinds) = (world.status(leader).last_index, every_kind());
+    assert!(kinds.contains(&Frame::Request(ClientRequest::Status)), "{kinds:?}");
+    for frame in &kinds {
+        for (peer, token, denial) in [
+            (Some("atomix://test/client/stranger"), None, Denial::Forbidden),
+            (Some("atomix://test/anonymous"), None, Denial::Anonymous),
+            (None, None, Denial::Anonymous),
+            (None, Some(Frame::Token(Token::new("guessed"))), Denial::UnknownToken),
+        ] {
+            let frames: Vec<Frame> = token.into_iter().chain([hello.clone(), frame.clone()]).collect();
+            assert_eq!(world.exchange(peer, &frames).1, [denied(denial)], "a stranger was served: {frame:?}");
+        }
+    }
+    assert_eq!(world.status(leader).last_index, before);
+    assert_eq!(world.counter("requests_denied_total"), 4 * kinds.len() as u64);
+}
+
+#[test]
+fn a1_only_a_manager_of_all_paths_manages_the_cluster() {
+    let (mut world, permissions) = World::with_rules(1, |_| ());
+    world.permit(permissions, "team", Right::Write, "/");
+    world.permit(permissions, "team", Right::Manage, "/.atomix");
+    for frame in every_kind() {
+        use ClientRequest as Asked;
+        let Frame::Request(request) = &frame else { continue };
+        let manages = match request {
+            Asked::Manage(_) | Asked::Backup(_) => true,
+            Asked::Seen(_) | Asked::Open(_) | Asked::Attach(_) | Asked::Status | Asked::Counters => false,
+            Asked::Command(_)
+            | Asked::Query(..)
+            | Asked::KeepAlive(_)
+            | Asked::Acknowledge { .. }
+            | Asked::Close => false,
+        };
+        for (name, is_denied) in [("team", manages), ("operator", false)] {
+            let (_, heard) =
+                world.exchange(Some(&certificate(name)), &[Frame::Hello(client(None)), frame.clone()]);
+            assert_eq!(heard.contains(&denied(Denial::Forbidden)), is_denied, "{name}: {request:?}");
+        }
+    }
+    let team = world.named("team");
+    for (kind, path) in [(Permissions::KIND, PATH), (Permissions::KIND, "/own"), (Long::KIND, PATH)] {
+        assert_eq!(world.command(team, opening(kind, path)), FORBIDDEN, "{kind} at {path}");
+    }
+}
+
+#[test]
+fn a1_every_kind_of_command_and_query_needs_a_right_at_its_path() {
+    let (mut world, permissions) = World::with_rules(1, |_| ());
+    let secret = world.open(permissions.client, Long::KIND, "/ab");
+    world.permit(permissions, "team", Right::Manage, "/a");
+    let team = world.named("team");
+    // A body is a tag, as a rule a path, and more fields. All tags are tried, also those that have no meaning yet.
+    let bodies = (0..=u8::MAX)
+        .flat_map(|tag| (0..4).map(move |zeros| [&[tag, 3][..], b"/ab", &vec![0; zeros]].concat()));
+    for body in bodies.map(Bytes::from).chain([secret.body(&Get {}), secret.body(&Watch {})]) {
+        assert_eq!(world.command(team, body.clone()), FORBIDDEN, "{body:?}");
+        assert_eq!(world.query(team, body.clone(), Consistency::Causal), FORBIDDEN, "{body:?}");
+    }
+    let list = |under: &str| List { under: under.into(), after: String::new() }.encode();
+    assert_eq!(world.query(team, list("/"), Consistency::Linearizable), FORBIDDEN);
+    for body in [list("/a"), Envelope::Exists("/a/b".into()).encode(), Delivered { index: Index(1) }.encode()]
+    {
+        world.query(team, body, Consistency::Linearizable).expect("allowed");
+    }
+}
+
+#[test]
+fn a1_each_right_allows_only_its_own_operations() {
+    let (mut world, permissions) = World::with_rules(1, |_| ());
+    world.open(permissions.client, Long::KIND, "/a/number");
+    for right in Right::ALL {
+        world.permit(permissions, right.name(), right, "/a");
+        let client = world.named(right.name());
+        let number = world.open(client, Long::KIND, "/a/number");
+        world.call(number, &Watch {});
+        world.query(client, number.body(&Get {}), Consistency::Linearizable).expect("every right reads");
+        let delete = Envelope::Delete(DeleteResource { path: "/a/number".into(), force: false });
+        let bodies =
+            [number.body(&Add { delta: 1 }), opening(Long::KIND, &format!("/a/{right}")), delete.encode()];
+        let writes = matches!(right, Right::Write | Right::Manage);
+        assert_eq!(
+            bodies.map(|body| world.command(client, body) != FORBIDDEN),
+            [writes, writes, right == Right::Manage],
+            "{right}"
+        );
+    }
+}
+
+#[test]
+fn a1_a_guessed_instance_does_not_let_a_reader_write() {
+    let (mut world, permissions) = World::with_rules(1, |_| ());
+    world.open(permissions.client, Long::KIND, "/number");
+    world.permit(permissions, "reader", Right::Read, "/");
+    let client = world.named("reader");
+    let instance = InstanceId(world.session(client).0 + 1);
+    world.begin(client, opening(Long::KIND, "/number"));
+    assert_eq!(
+        world.command(client, Open { client, instance }.body(&Add { delta: 1 })),
+        FORBIDDEN,
+        "a reader wrote"
+    );
+    assert_eq!(world.open(client, Long::KIND, "/number").instance, instance, "the guess was right");
+}
+
+#[test]
+fn a1_a_follower_applies_the_rules_to_reads() {
+    let (mut world, permissions) = World::with_rules(1, |_| ());
+    world.permit(permissions, "team", Right::Read, "/a");
+    world.add_token(permissions, "team");
+    let follower = (world.leader().expect("a leader") + 1) % 3;
+    let team = world.client(Some(follower));
+    world.run(Duration::from_secs(2));
+    let before = world.engine(follower).marks().denied;
+    assert_eq!(world.query(team, Envelope::Exists("/b".into()).encode(), Consistency::Causal), FORBIDDEN);
+    assert_eq!(world.engine(follower).marks().denied, before + 1);
+}
+
+#[test]
+fn a1_a_client_does_not_take_over_the_session_of_another_name() {
+    let (mut world, permissions) = World::with_rules(1, |_| ());
+    let [owner, other] = ["owner", "other"].map(|name| {
+        world.permit(permissions, name, Right::Own, "/");
+        world.certificates.insert(CLIENTS + world.clients.len(), certificate(name));
+        let client = world.client_with(|_, options| options.client = ClientId(7));
+        world.run(Duration::from_secs(1));
+        client
+    });
+    assert_eq!(world.denial(other), Some(Denial::Forbidden));
+    assert_eq!(world.clients[owner].core.end(), None);
+}
+
+#[test]
+fn a1_without_rules_tls_still_needs_a_certificate_or_a_token() {
+    let (mut world, permissions) = World::without_rules(1, |_| ());
+    world.certificates.extend([1, 2].map(|client| (CLIENTS + client, "atomix://test/anonymous".into())));
+    let stranger = world.client(None);
+    assert_eq!(world.denial(stranger), Some(Denial::Anonymous));
+    world.add_token(permissions, "team");
+    let team = world.client(None);
+    world.open(team, Long::KIND, "/number");
+}
+
+#[test]
+fn a1_a_superuser_needs_no_rule() {
+    let (mut world, _) = World::with_rules(1, |options| options.superusers = vec!["anonymous".into()]);
+    let client = world.client(None);
+    world.open(client, Permissions::KIND, PATH);
+}
+
+#[test]
+fn a1_an_earlier_client_gets_only_refusals_that_it_can_read() {
+    let (mut world, permissions) = World::with_rules(1, |_| ());
+    let hello = Frame::Hello(Hello { feature_level: 1, ..client(None) });
+    assert!(matches!(world.exchange(None, std::slice::from_ref(&hello)).1[..], [Frame::Refusal(_)]));
+    world.permit(permissions, "anonymous", Right::Write, "/old");
+    let (link, _) = world.exchange(None, &[hello, Frame::Request(ClientRequest::Open(open(1)))]);
+    let header = QueryHeader {
+        ticket: 1,
+        consistency: Consistency::Causal,
+        after_index: Index::ZERO,
+        after_sequence: Sequence::ZERO,
+    };
+    let query = ClientRequest::Query(header, Envelope::Exists("/new".into()).encode());
+    let busy = ClientResponse::NotAnswered { ticket: 1, reason: NotAnswered::Busy };
+    assert_eq!(world.go_on(link, &[Frame::Request(query)]), [Frame::Response(busy)]);
+}
+
+#[test]
+fn a2_the_session_of_a_removed_token_gets_no_events_and_lasts_for_its_timeout() {
+    let (mut world, permissions) = World::with_rules(1, |_| ());
+    let number = world.open(permissions.client, Long::KIND, "/number");
+    world.permit(permissions, "team", Right::Read, "/");
+    let id = world.add_token(permissions, "team");
+    let team = world.client(None);
+    let (watched, session) = (world.open(team, Long::KIND, "/number"), world.session(team));
+    world.call(watched, &Watch {});
+    world.call(number, &Add { delta: 1 }).expect("it fits");
+    let valid_until = world.clients[team].core.valid_until();
+    assert!(world.call(permissions, &RemoveToken { id }));
+    world.call(number, &Add { delta: 1 }).expect("it fits");
+    assert_eq!((world.denial(team), world.clients[team].events.len()), (Some(Denial::UnknownToken), 1));
+    world.until("an expiry", |world| world.engine(0).table().session(session).is_none());
+    assert!(world.now >= valid_until);
+}
+
+#[test]
+fn a2_a_watch_that_was_logged_behind_the_first_rule_ends() {
+    let (mut world, permissions) = World::without_rules(1, |_| ());
+    let client = world.named("team");
+    let instance = InstanceId(world.session(client).0 + 2);
+    let rules = [rule("operator", Right::Manage, "/"), rule("team", Right::Read, "/team")].concat();
+    world.begin(permissions.client, permissions.body(&AddRules { rules }));
+    world.run(Duration::from_micros(900));
+    let opened = world.begin(client, opening(Long::KIND, "/secret"));
+    world.begin(client, Open { client, instance }.body(&Watch {}));
+    assert_eq!(world.ending(client, opened).map(|outcome| outcome.index.0), Ok(instance.0));
+    assert_eq!(world.denial(client), Some(Denial::Forbidden));
+}
+
+#[test]
+fn a2_a_client_with_a_token_outlasts_servers_that_have_not_applied_their_logs() {
+    let (mut world, permissions) = World::with_rules(1, |_| ());
+    world.permit(permissions, "team", Right::Write, "/");
+    world.add_token(permissions, "team");
+    let team = world.client(None);
+    let number = world.open(team, Long::KIND, "/number");
+    (0..3).for_each(|server| world.crash(server));
+    world.start(0);
+    world.run(Duration::from_secs(10));
+    world.start(1);
+    assert_eq!(world.call(number, &Add { delta: 1 }), Ok(1));
+}
+
+#[test]
+fn a_server_that_others_reach_without_tls_warns_in_its_status() {
+    let (mut world, permissions) = World::without_rules(1, |options| options.exposed = true);
+    let leader = world.leader().expect("a leader");
+    assert!(world.status(leader).notice.starts_with("warning: no TLS and no rules"));
+    world.permit(permissions, "operator", Right::Manage, "/");
+    assert!(world.status(leader).notice.contains("tokens travel in the clear"));
+}
