@@ -6,6 +6,7 @@
 //! |---|---|
 //! | [`Replica`] | a server in this process, with its client |
 //! | [`Atomix`] | a client of a cluster, which opens resources |
+//! | [`Cluster`] | several servers in this process, for trying things out and for tests |
 //! | [`Join`] | use without async code |
 //! | [`cluster_status`] | the status of one server |
 //! | [`parse_addresses`] | a parser for lists of servers |
@@ -46,6 +47,8 @@ mod atomix;
 #[cfg(all(unix, feature = "file"))]
 mod backup;
 mod credentials;
+#[cfg(all(unix, feature = "tcp"))]
+mod dev;
 mod error;
 mod families;
 #[cfg(all(unix, feature = "file"))]
@@ -61,6 +64,8 @@ pub use crate::atomix::{Atomix, AtomixBuilder};
 #[cfg(all(unix, feature = "file"))]
 pub use crate::backup::restore;
 pub use crate::credentials::{Credentials, new_token};
+#[cfg(all(unix, feature = "tcp"))]
+pub use crate::dev::{Cluster, ClusterBuilder};
 pub use crate::error::{DirectoryProblem, Error};
 pub use crate::join::Join;
 #[cfg(unix)]
