@@ -17,7 +17,7 @@ use rustix::process::{Signal, kill_process};
 use tokio::process::{Child, Command};
 
 use crate::exit::{Failure, Result, ensure, failure, try_write};
-use crate::{signals, status};
+use crate::{config, credentials, signals, status};
 
 /// Time between two checks of an awaited condition.
 pub(crate) const POLL: Duration = Duration::from_millis(5);
@@ -144,7 +144,7 @@ impl Cluster {
     /// If the system refuses.
     pub fn start_server_under(&mut self, server: usize, program: &[&str]) -> io::Result<()> {
         let line: Vec<&Path> = program.iter().map(Path::new).chain([self.executable.as_path()]).collect();
-        let process = Command::new(line[0])
+        let process = config::unconfigured(line[0])
             .args(&line[1..])
             .args(["serve", "--exit-with-stdin", "--listen", &self.servers[server].address])
             .args(&self.servers[server].entry)
@@ -232,12 +232,15 @@ impl Cluster {
     /// Returns the status of a server. `None` if it does not answer.
     pub async fn status(&self, server: usize) -> Option<Status> {
         self.servers[server].process.as_ref()?;
-        status::query_one(&self.servers[server].address, STATUS).await.ok()
+        status::query_one(&credentials::transport(None, None).ok()?, &self.servers[server].address, STATUS)
+            .await
+            .ok()
     }
 
     /// Returns the status of each running server.
     pub async fn statuses(&self) -> Vec<Option<Status>> {
-        let answers = status::query(&self.addresses(), STATUS).await.into_iter().zip(&self.servers);
+        let Ok(tcp) = credentials::transport(None, None) else { return vec![None; self.size()] };
+        let answers = status::query(&tcp, &self.addresses(), STATUS).await.into_iter().zip(&self.servers);
         answers.map(|(answer, server)| answer.status.ok().filter(|_| server.process.is_some())).collect()
     }
 

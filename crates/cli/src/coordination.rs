@@ -152,8 +152,10 @@ pub(crate) async fn run_election(args: Election) -> Result<u8> {
 /// Runs the command while this process leads. Stands for election again after a lost leadership or session.
 async fn stand(at: &At, job: &args::Job) -> Result<u8> {
     let mut signals = Listening::to_pass_on(at.cluster.exit_with_stdin)?;
-    let mut client: Option<Atomix> = None;
+    let mut has_connected = false;
     loop {
+        // The end of an earlier session says nothing about this attempt, which may be denied.
+        let mut client: Option<Atomix> = None;
         let request = async |atomix: &Atomix| {
             client = Some(atomix.clone());
             let leadership = atomix.election(&at.path).await?.on_election().await?.next().await?;
@@ -161,10 +163,11 @@ async fn stand(at: &At, job: &args::Job) -> Result<u8> {
             Ok((leadership, vec![("ATOMIX_EPOCH", Some(epoch)), ("ATOMIX_ELECTION_PATH", Some(path))]))
         };
         let result = job::run_with(&mut signals, at, job, request).await;
+        has_connected |= client.is_some();
         let session_end = client.as_ref().and_then(Atomix::session_end);
         let is_over = session_end.is_some_and(|end| end != SessionEnd::Closed);
         let failure = match result {
-            Err(failure) if signals.has_received || client.is_none() => return Err(failure),
+            Err(failure) if signals.has_received || !has_connected => return Err(failure),
             Err(failure) if is_over || matches!(failure.exit, Exit::LockLost | Exit::Unreachable) => failure,
             ended => return ended,
         };

@@ -100,6 +100,11 @@ pub(crate) fn try_write(bytes: &[u8]) -> Result<bool> {
     }
 }
 
+/// Writes a line to standard error, since results go to standard output. A closed standard error is ignored.
+pub(crate) fn note(words: &str) {
+    let _ = writeln!(io::stderr(), "atomix: {words}");
+}
+
 /// Prints a failure to standard error, and returns its exit code. Waits at most a second for a blocked reader.
 pub(crate) fn complain(failure: &Failure) -> Exit {
     let line = format!("atomix: {failure}\n");
@@ -137,6 +142,8 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         use Exit::{DataDirectory, DuplicateIdentity, LockLost, OutcomeUnknown, Refused, Unreachable, Usage};
         let (exit, advice) = match &error {
+            // A denial names its remedy.
+            Error::Denied(_) => return Failure::new(Refused, error.to_string()),
             Error::Settings(_) => (Usage, "see `atomix --help`"),
             Error::DataDirectory { path, problem, .. } => (DataDirectory, &*advice(path, *problem)),
             Error::DuplicateIdentity(_) => (
@@ -229,6 +236,9 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
             "nothing was changed; make room on the disks of the servers, and they accept commands again"
         }
         ResourceError::InUse(_) => "use --force to revoke what clients hold of it",
+        ResourceError::NotDone(NotDone::Forbidden | NotDone::TooManyResources | NotDone::TooManyHandles) => {
+            "nothing was changed"
+        }
         ResourceError::NotDone(_) => "try again",
         _ => "nothing was changed",
     };

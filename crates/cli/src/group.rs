@@ -21,7 +21,8 @@ type AnyGroup = DistributedMembershipGroup<Any>;
 /// The grant is the membership of this process.
 impl Grant for AnyGroup {
     const RECOVERS: bool = true;
-    const LOSS: &'static str = "another process joined as the same member, or the member was removed";
+    const LOSS: &'static str =
+        "another process joined as the same member, or the member was removed or lost its rights";
 
     fn valid_for(&self) -> Duration {
         FOR_GOOD

@@ -7,7 +7,9 @@
 //! |---|---|
 //! | `run` | reads the command line, and runs the command |
 //! | `args` | the command line, with its help texts |
-//! | `serve` | `atomix serve` |
+//! | `serve`, `dev`, `admin` | `atomix serve`, `atomix dev`, and their admin address |
+//! | `config` | the layers of a server's settings, and `atomix config` |
+//! | `permit`, `cert`, `credentials` | `atomix permit`, `atomix cert`, and the certificate and token of a command |
 //! | `map`, `set`, `queue`, `variable`, `topic` | commands for collections, variables and topics |
 //! | `coordination`, `group` | commands for locks, semaphores, elections, barriers, latches and groups |
 //! | `job` | a command that runs while this process holds a lock or another grant |
@@ -29,10 +31,15 @@ compile_error!(
     "the command line of Atomix runs on Linux: on other systems, use the crate `atomix` in a program"
 );
 
+mod admin;
 mod args;
+mod cert;
 pub mod cluster;
+mod config;
 mod coordination;
+mod credentials;
 mod demo;
+mod dev;
 pub mod exit;
 mod group;
 mod job;
@@ -41,6 +48,7 @@ mod log;
 mod management;
 mod map;
 mod member;
+mod permit;
 mod queue;
 mod run;
 mod serve;

@@ -4,14 +4,14 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use atomix::resource::Registry;
-use atomix::{Replica, ReplicaBuilder, Storage};
+use atomix::{ReplicaBuilder, Storage};
 use clap::Parser;
 
 use crate::args::Command;
 use crate::exit::{Exit, Failure, Result, complain, failure};
 use crate::{
-    cluster, coordination, demo, group, job, log, management, map, member, queue, serve, set, status, topic,
-    variable,
+    cert, cluster, config, coordination, demo, dev, group, job, log, management, map, member, permit, queue,
+    serve, set, status, topic, variable,
 };
 
 /// Runs the binary `atomix` inside a program that adds its own resources to the servers. It has all commands of `atomix`.
@@ -71,10 +71,11 @@ async fn execute(
 ) -> Result<u8> {
     match command {
         Command::Demo => demo::run().await?,
-        Command::Serve(args) => {
-            let builder = Replica::builder(args.listen.as_str()).registry(register);
-            serve::run(store(builder, &args.data_dir)?, args).await?;
-        }
+        Command::Serve(args) => serve::run(config::load(&args)?, register, store).await?,
+        Command::Dev(args) => dev::run(args, register).await?,
+        Command::Config(args) => config::run(&args)?,
+        Command::Permit(args) => permit::run(args).await?,
+        Command::Cert(args) => cert::run(args)?,
         Command::Map(args) => map::run(args).await?,
         Command::Set(args) => set::run(args).await?,
         Command::Multimap(args) => set::run_multimap(args).await?,

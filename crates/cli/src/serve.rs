@@ -2,48 +2,52 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
-use atomix::{Error, ReplicaBuilder};
+use atomix::resource::Registry;
+use atomix::{Error, Replica, ReplicaBuilder};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing_appender::non_blocking::WorkerGuard;
 use tracing_subscriber::EnvFilter;
 
-use crate::args::Serve;
+use crate::admin::Admin;
+use crate::args::Settings;
+use crate::config::Checked;
 use crate::exit::Result;
 use crate::signals;
 
 /// Longest time of a clean end, which needs the rest of the cluster.
 const SHUTDOWN: Duration = Duration::from_secs(5);
 
-/// Runs a server until a signal ends it, or until it can't continue. The builder has the address and the storage already.
-pub(crate) async fn run(builder: ReplicaBuilder, args: Serve) -> Result {
-    let _log = log();
+/// Runs a server until a signal ends it, or until it can't continue.
+pub(crate) async fn run(
+    Checked { listen, data_dir, tls, token, settings: args }: Checked,
+    register: impl FnOnce(Registry) -> Registry,
+    store: impl FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>,
+) -> Result {
+    let _log = log("info");
     allow_many_files();
-    let advertised = args.advertise.as_ref().unwrap_or(&args.listen);
+    let admin = args.admin.as_deref().map(Admin::start).transpose()?;
+    let advertised = args.advertise.as_ref().unwrap_or(&listen);
     if advertised.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
         tracing::warn!(
             "other machines can't reach this server at {advertised}: use --advertise with its address"
         );
     }
-    let builder = set(builder, args.advertise, ReplicaBuilder::advertise);
-    let builder = set(builder, args.heartbeat, ReplicaBuilder::heartbeat);
-    let builder = set(builder, args.election_timeout, |builder, (shortest, longest)| {
-        builder.election_timeout(shortest, longest)
-    });
-    let builder = set(builder, args.lease, ReplicaBuilder::lease_reads);
-    let builder = set(builder, args.longest_session_timeout, ReplicaBuilder::longest_session_timeout);
-    let builder = set(builder, args.snapshot_log_bytes, ReplicaBuilder::snapshot_log_bytes);
-    let builder = set(builder, args.segment_bytes, ReplicaBuilder::segment_bytes);
-    let builder = set(builder, args.wanted, ReplicaBuilder::member_kind);
-    let builder = set(builder, args.priority, ReplicaBuilder::priority);
+    let builder = store(Replica::builder(listen).registry(register), &data_dir)?;
+    let builder = set(builder, tls, ReplicaBuilder::tls);
+    let builder = configure(set(builder, token, ReplicaBuilder::token), &args);
     let replica = if args.join.is_empty() {
         builder.bootstrap(args.bootstrap.iter().map(String::as_str)).await?
     } else {
         builder.join(args.join.iter().map(String::as_str)).await?
     };
-    tracing::info!(listen = %replica.address(), data = %args.data_dir.display(), "serving");
+    if let Some(admin) = admin {
+        admin.watch([&replica]);
+    }
+    tracing::info!(listen = %replica.address(), data = %data_dir.display(), "serving");
     let mut end = pin!(async {
         tokio::select! {
             signal = signals::interrupted() => signal,
@@ -70,8 +74,24 @@ pub(crate) async fn run(builder: ReplicaBuilder, args: Serve) -> Result {
     })?)
 }
 
-/// Applies a setting if the command line has it.
-fn set<B, T>(builder: B, value: Option<T>, apply: impl FnOnce(B, T) -> B) -> B {
+fn configure(builder: ReplicaBuilder, args: &Settings) -> ReplicaBuilder {
+    let (shortest, longest) = args.election_timeout;
+    let builder = builder.heartbeat(args.heartbeat).election_timeout(shortest, longest);
+    let builder = set(builder, args.advertise.as_deref(), ReplicaBuilder::advertise);
+    let builder = set(builder, args.lease, ReplicaBuilder::lease_reads);
+    let builder = set(builder, args.longest_session_timeout, ReplicaBuilder::longest_session_timeout);
+    let builder = set(builder, args.snapshot_log_bytes, ReplicaBuilder::snapshot_log_bytes);
+    let builder = set(builder, args.segment_bytes, ReplicaBuilder::segment_bytes);
+    let builder = set(builder, args.wanted, ReplicaBuilder::member_kind);
+    let builder = set(builder, args.priority, ReplicaBuilder::priority);
+    let superusers = args.superuser.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
+    let builder = superusers.fold(builder, ReplicaBuilder::superuser);
+    let builder = args.limits.0.iter().fold(builder, |builder, (limit, most)| builder.limit(*limit, *most));
+    if args.require_auth { builder.require_auth() } else { builder }
+}
+
+/// Applies a setting if it is given.
+pub(crate) fn set<B, T>(builder: B, value: Option<T>, apply: impl FnOnce(B, T) -> B) -> B {
     match value {
         Some(value) => apply(builder, value),
         None => builder,
@@ -79,15 +99,15 @@ fn set<B, T>(builder: B, value: Option<T>, apply: impl FnOnce(B, T) -> B) -> B {
 }
 
 /// Raises the limit of open files, since each client takes one. The default limit suits programs that use `select`.
-fn allow_many_files() {
+pub(crate) fn allow_many_files() {
     let limit = getrlimit(Resource::Nofile);
     // If the system refuses, the server continues with the present limit.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }
 
 /// Sends the log to standard error until the guard is dropped. A blocked reader loses lines, and never blocks the server.
-fn log() -> WorkerGuard {
-    let filter = EnvFilter::try_from_env("ATOMIX_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
+pub(crate) fn log(level: &str) -> WorkerGuard {
+    let filter = EnvFilter::try_from_env("ATOMIX_LOG").unwrap_or_else(|_| EnvFilter::new(level));
     let ansi = io::IsTerminal::is_terminal(&io::stderr());
     let (writer, guard) = tracing_appender::non_blocking(io::stderr());
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_ansi(ansi).init();

@@ -61,10 +61,12 @@ pub(crate) async fn with_client<T>(
     result
 }
 
-/// Adds to a failure that the cluster was restored, if that ended the session.
+/// Adds to a failure that the cluster was restored or the client was denied, if that ended the session.
 pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
     result.map_err(|failure| match atomix.session_end() {
-        Some(end @ SessionEnd::Restored) => Failure::new(failure.exit, format!("{end}; {}", failure.message)),
+        Some(end @ (SessionEnd::Restored | SessionEnd::Denied)) => {
+            Failure::new(failure.exit, format!("{end}; {}", failure.message))
+        }
         _ => failure,
     })
 }
@@ -72,6 +74,7 @@ pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
 /// Connects to a cluster. A client that recovers opens a new session when its session has ended.
 pub(crate) async fn connect(cluster: &Cluster, session_timeout: Duration, recovers: bool) -> Result<Atomix> {
     let builder = Atomix::builder()
+        .transport(cluster.identity.transport()?)
         .connect_timeout(cluster.timeout)
         .operation_timeout(cluster.timeout)
         .session_timeout(session_timeout);

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use crate::exit::{Failure, Result, bail, failure};
 
 /// Signals that interrupt a command.
-const INTERRUPTS: &[Signal] = &[Signal::INT, Signal::TERM, Signal::HUP];
+pub(crate) const INTERRUPTS: &[Signal] = &[Signal::INT, Signal::TERM, Signal::HUP];
 
 /// Resolves when SIGINT, SIGTERM or SIGHUP arrives. Under `nohup`, SIGHUP stays ignored.
 ///

@@ -2,24 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::{
-    Counters, DifferentClusters, Error, Index, Member, MemberKind, REACH_UNKNOWN, Status, cluster_status,
-    parse_addresses,
+    Counters, DifferentClusters, Error, Index, Member, MemberKind, REACH_UNKNOWN, Status, Transport,
+    cluster_counters_over, cluster_status_over, parse_addresses,
 };
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::args::ClusterLook;
-use crate::exit::{Result, bail, print_report};
+use crate::exit::{Exit, Result, bail, failure, print_report};
 use crate::table::{Table, or_dash};
 
 /// The status of a server, or the reason why there is none.
 #[derive(Clone, Debug)]
 pub(crate) struct Answer {
     pub(crate) address: String,
-    pub(crate) status: Result<Status, String>,
+    pub(crate) status: Result<Status>,
 }
 
 /// Returns the statuses of the servers that have answered.
@@ -29,30 +30,55 @@ pub(crate) fn answered(answers: &[Answer]) -> impl Iterator<Item = &Status> {
 
 /// Runs the command.
 pub(crate) async fn run(ClusterLook { cluster, json }: &ClusterLook) -> Result {
-    let answers = query_all(&cluster.cluster, cluster.timeout).await?;
+    let transport = cluster.identity.transport()?;
+    let answers = query_all(&transport, &cluster.cluster, cluster.timeout).await?;
     let notice = different_clusters(&cluster.cluster, &answers).map(|different| different.to_string());
-    let text =
+    let mut text =
         notice.as_ref().map_or_else(String::new, |notice| format!("{notice}\n\n")) + &as_text(&answers);
-    let servers: Value = answers.iter().map(as_json).collect();
+    let mut servers: Vec<Value> = answers.iter().map(as_json).collect();
+    for (answer, server) in answers.iter().zip(&mut servers).filter(|(answer, _)| answer.status.is_ok()) {
+        let counters = cluster_counters_over(transport.clone(), answer.address.as_str());
+        // Null if the server has gone meanwhile.
+        let counters = tokio::time::timeout(cluster.timeout, counters).await.ok().and_then(Result::ok);
+        text.extend(counters.as_deref().and_then(|counters| refusals(&answer.address, counters)));
+        server["named_counters"] = json!(counters.map(BTreeMap::from_iter));
+    }
     print_report(*json, json!({ "servers": servers, "notice": notice.unwrap_or_default() }), text);
     Ok(())
 }
 
+/// Returns a line with the counters of refusals that are not zero.
+fn refusals(address: &str, counters: &[(String, u64)]) -> Option<String> {
+    let counted = counters
+        .iter()
+        .filter(|(name, count)| *count > 0 && (name.contains("_refus") || name.contains("_denied")));
+    let counted = Vec::from_iter(counted.map(|(name, count)| format!("{name} {count}")));
+    (!counted.is_empty()).then(|| format!("{address}: since its start: {}\n", counted.join(", ")))
+}
+
 /// Queries servers, and all members that they know. Fails if none of these servers answers.
-pub(crate) async fn query_all(servers: &[String], within: Duration) -> Result<Vec<Answer>> {
+pub(crate) async fn query_all(
+    transport: &Arc<dyn Transport>,
+    servers: &[String],
+    within: Duration,
+) -> Result<Vec<Answer>> {
     let servers: Vec<String> = parse_addresses(servers)?.iter().map(ToString::to_string).collect();
-    let mut answers = query(&servers, within).await;
+    let mut answers = query(transport, &servers, within).await;
     let Some(first) = answers.first() else {
         bail!(Usage, "--cluster names no server: name one, such as 127.0.0.1:8701")
     };
     if let (Err(reason), None) = (&first.status, answered(&answers).next()) {
+        let mut failures = answers.iter().filter_map(|answer| answer.status.as_ref().err());
+        if let Some(denied) = failures.find(|failure| failure.exit == Exit::Refused) {
+            return Err(denied.clone());
+        }
         let advice = "is one of them running? check --cluster";
         bail!(Unreachable, "no server answered (tried {}): {reason}; {advice}", servers.join(", "));
     }
     let members = answered(&answers).flat_map(|status| &status.members);
     let mut others: BTreeSet<String> = members.map(|member| member.client_address.to_string()).collect();
     others.retain(|address| !servers.contains(address));
-    answers.extend(query(&Vec::from_iter(others), within).await);
+    answers.extend(query(transport, &Vec::from_iter(others), within).await);
     Ok(answers)
 }
 
@@ -65,22 +91,34 @@ pub(crate) fn different_clusters(listed: &[String], answers: &[Answer]) -> Optio
 }
 
 /// Queries all servers at once. Returns the answers in the order of the addresses.
-pub(crate) async fn query(addresses: &[String], within: Duration) -> Vec<Answer> {
+pub(crate) async fn query(
+    transport: &Arc<dyn Transport>,
+    addresses: &[String],
+    within: Duration,
+) -> Vec<Answer> {
     let mut queries = JoinSet::new();
     for (place, address) in addresses.iter().cloned().enumerate() {
-        queries.spawn(async move { (place, Answer { status: query_one(&address, within).await, address }) });
+        let transport = transport.clone();
+        queries.spawn(async move {
+            (place, Answer { status: query_one(&transport, &address, within).await, address })
+        });
     }
     BTreeMap::from_iter(queries.join_all().await).into_values().collect()
 }
 
 /// Returns the status of a server, or the reason why there is none.
-pub(crate) async fn query_one(address: &str, within: Duration) -> Result<Status, String> {
-    match tokio::time::timeout(within, cluster_status(address)).await {
+pub(crate) async fn query_one(
+    transport: &Arc<dyn Transport>,
+    address: &str,
+    within: Duration,
+) -> Result<Status> {
+    match tokio::time::timeout(within, cluster_status_over(transport.clone(), address)).await {
         Ok(Ok(status)) => Ok(status),
         // The caller knows the address.
-        Ok(Err(Error::Unreachable { reason, .. })) => Err(reason),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no answer within {} ms", within.as_millis())),
+        Ok(Err(Error::Unreachable { reason, .. })) => Err(failure!(Unreachable, "{reason}")),
+        Ok(Err(denied @ Error::Denied(_))) => Err(denied.into()),
+        Ok(Err(error)) => Err(failure!(Unreachable, "{error}")),
+        Err(_) => Err(failure!(Unreachable, "no answer within {} ms", within.as_millis())),
     }
 }
 
@@ -117,7 +155,7 @@ pub(crate) fn kind_in_words(kind: MemberKind) -> &'static str {
 
 fn as_json(answer: &Answer) -> Value {
     match &answer.status {
-        Err(error) => json!({ "address": answer.address, "error": error }),
+        Err(error) => json!({ "address": answer.address, "error": error.message }),
         Ok(status) => json!({
             "address": answer.address,
             "server": status.server.map(|id| id.0),
@@ -174,7 +212,11 @@ fn as_text(answers: &[Answer]) -> String {
         let status = match status {
             Ok(status) => status,
             Err(error) => {
-                servers.row(["-", address.as_str(), "unreachable"]);
+                servers.row([
+                    "-",
+                    address.as_str(),
+                    if error.exit == Exit::Refused { "denied" } else { "unreachable" },
+                ]);
                 notes += &format!("{address}: {error}\n");
                 continue;
             }
@@ -246,7 +288,7 @@ mod tests {
         };
         vec![
             Answer { address: "127.0.0.1:1".into(), status: Ok(status) },
-            Answer { address: "127.0.0.1:2".into(), status: Err("refused".into()) },
+            Answer { address: "127.0.0.1:2".into(), status: Err(failure!(Unreachable, "refused")) },
         ]
     }
 

@@ -1,12 +1,15 @@
 //! The binary, as its users meet it: processes, exit codes, messages.
 
+mod admin;
 mod backup;
 mod cluster;
 mod collections;
 mod command_line;
+mod config;
 mod daily;
 mod data;
 mod demo;
+mod dev;
 mod directory;
 mod election;
 mod group;
@@ -16,11 +19,14 @@ mod lock;
 mod log;
 mod management;
 mod members;
+mod permit;
 mod replacing;
 mod run;
 mod running;
 mod shares;
+mod shell;
 mod terminal;
+mod tls;
 mod topic;
 mod watch;
 mod words;

@@ -1,5 +1,6 @@
 //! The command line. The comments of commands and options are their `--help` texts.
 
+mod access;
 mod coordination;
 mod data;
 mod log;
@@ -13,11 +14,12 @@ use std::time::Duration;
 use clap::{Args, Parser};
 
 use self::values::{addresses, duration};
-pub(crate) use self::{coordination::*, data::*, log::*, member::*, serve::*};
+pub(crate) use self::{access::*, coordination::*, data::*, log::*, member::*, serve::*};
 
 const EXAMPLES: &str = "\
 Examples:
   atomix demo
+  atomix dev
   atomix serve --listen 127.0.0.1:8701 --bootstrap 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --data-dir data/1
   export ATOMIX_CLUSTER=127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703
   atomix map put /users ada \"Ada Lovelace\"
@@ -49,6 +51,11 @@ Exits with 0 only if every check held.")]
     Demo,
     /// Runs one server
     Serve(Serve),
+    /// Runs a whole cluster in one process, for trying things out and for tests
+    Dev(Dev),
+    /// Checks the settings of a server
+    #[command(subcommand)]
+    Config(Config),
     /// Reads, writes or watches a map
     #[command(subcommand)]
     Map(Map),
@@ -176,7 +183,7 @@ Examples:
   atomix status --cluster 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703
   atomix status --json --cluster 127.0.0.1:8701
 
-Queries the servers in --cluster and all members that they know. Exits with 3 if none answers.")]
+Queries the servers in --cluster and all members that they know. Exits with 3 if none answers, and with 1 if they refuse this client.")]
     Status(ClusterLook),
     /// Checks or prints the data directory of a stopped server
     #[command(subcommand)]
@@ -184,6 +191,12 @@ Queries the servers in --cluster and all members that they know. Exits with 3 if
     /// Lists, adds, removes, promotes or demotes members of the cluster, or transfers the leadership
     #[command(subcommand)]
     Member(Member),
+    /// Changes or prints what clients may do, and their tokens
+    #[command(subcommand)]
+    Permit(Permit),
+    /// Creates a CA, and certificates for servers and clients
+    #[command(subcommand)]
+    Cert(Cert),
     /// Holds a lock or leads an election, and writes to the guarded resource of the demo
     #[command(hide = true)]
     DemoHolder(DemoHolder),
@@ -211,6 +224,8 @@ pub(crate) struct Cluster {
     /// Longest wait for the cluster
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) timeout: Duration,
+    #[command(flatten)]
+    pub(crate) identity: Identity,
     /// End when standard input closes
     #[arg(long, hide = true)]
     pub(crate) exit_with_stdin: bool,
@@ -219,7 +234,12 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Settings of the demo's clients.
     pub(crate) fn at(servers: Vec<String>) -> Self {
-        Cluster { cluster: servers, timeout: Duration::from_secs(10), exit_with_stdin: false }
+        Cluster {
+            cluster: servers,
+            timeout: Duration::from_secs(10),
+            identity: Identity::default(),
+            exit_with_stdin: false,
+        }
     }
 }
 

@@ -1,22 +1,26 @@
-//! `atomix serve`.
+//! `atomix serve`, `atomix config` and `atomix dev`.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use atomix::MemberKind;
-use clap::{ArgGroup, Args};
+use atomix::{Limit, MemberKind};
+use clap::builder::BoolishValueParser;
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand};
 
-use super::values::{address, addresses, duration, kind, range};
+use super::values::{address, addresses, duration, kind, limit, range, size};
 
 /// Kinds of members that a server can join as.
 const KINDS: [MemberKind; 3] = [MemberKind::Voter, MemberKind::Learner, MemberKind::Reserve];
 
-/// Settings of one server.
+/// The command line of one server.
 #[derive(Debug, Args)]
-#[command(group = ArgGroup::new("entry").args(["bootstrap", "join"]).required(true), after_help = "\
+#[command(after_help = "\
 Examples, the first of three servers, and a fourth that joins later:
   atomix serve --listen 127.0.0.1:8701 --bootstrap 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --data-dir data/1
   atomix serve --listen 127.0.0.1:8704 --join 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --data-dir data/4
+
+Each setting can also be in the file of --config, such as data-dir = \"data/1\", or in a variable, such as ATOMIX_DATA_DIR. Flags override
+variables, and variables override the file. A server needs --listen, --data-dir, and --bootstrap or --join.
 
 The servers in --bootstrap form the cluster the first time: all must be up. After that a majority is enough. To restart a server, use the
 same arguments.
@@ -33,9 +37,19 @@ that it has acknowledged. A server that has lost its data directory returns with
 The log goes to standard error. ATOMIX_LOG=debug adds details. SIGTERM and SIGINT end the server cleanly: a leader first hands over to
 another server.")]
 pub(crate) struct Serve {
+    /// TOML file with settings [env: ATOMIX_CONFIG]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) flags: Flags,
+}
+
+/// All settings of a server. Each flag is also a key of the file, a variable, and a row in `docs/configuration.md`.
+#[derive(Debug, Args)]
+pub(crate) struct Settings {
     /// Address to listen at, as the other servers and clients reach it
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
-    pub(crate) listen: String,
+    pub(crate) listen: Option<String>,
     /// Address at which others reach this server, if not --listen: in a container, or with --listen 0.0.0.0:PORT
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     pub(crate) advertise: Option<String>,
@@ -45,28 +59,27 @@ pub(crate) struct Serve {
         value_name = "HOST:PORT,...",
         value_delimiter = ',',
         num_args = 1..,
-        conflicts_with = "join",
         value_parser = addresses
     )]
     pub(crate) bootstrap: Vec<String>,
     /// Servers of an existing cluster, to join it
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', num_args = 1.., value_parser = addresses)]
     pub(crate) join: Vec<String>,
-    /// Kind of member that this server becomes [default: voter]
-    #[arg(long = "as", value_name = "KIND", conflicts_with = "bootstrap", value_parser = kind(&KINDS))]
+    /// Kind of member that this server becomes when it joins: voter, learner or reserve [default: voter]
+    #[arg(long = "as", value_name = "KIND", value_parser = kind(&KINDS), hide_possible_values = true)]
     pub(crate) wanted: Option<MemberKind>,
     /// Voters with a greater priority are preferred as leaders [default: 0]
-    #[arg(long, value_name = "NUMBER", conflicts_with = "bootstrap")]
+    #[arg(long, value_name = "NUMBER")]
     pub(crate) priority: Option<u8>,
     /// Directory for the log and the snapshots of this server
     #[arg(long, value_name = "DIRECTORY")]
-    pub(crate) data_dir: PathBuf,
-    /// Time between two heartbeats of a leader [default: 50ms]
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
-    pub(crate) heartbeat: Option<Duration>,
-    /// Shortest and longest election timeout [default: 300ms..600ms]
-    #[arg(long, value_name = "SHORTEST..LONGEST", value_parser = range)]
-    pub(crate) election_timeout: Option<(Duration, Duration)>,
+    pub(crate) data_dir: Option<PathBuf>,
+    /// Time between two heartbeats of a leader
+    #[arg(long, value_name = "DURATION", default_value = "50ms", value_parser = duration)]
+    pub(crate) heartbeat: Duration,
+    /// Shortest and longest election timeout
+    #[arg(long, value_name = "SHORTEST..LONGEST", default_value = "300ms..600ms", value_parser = range)]
+    pub(crate) election_timeout: (Duration, Duration),
     /// Length of a leader's lease, in which it answers linearizable reads without a round to a majority. Safe only while no clock is more
     /// than 5 % fast or slow, and no host pauses this virtual machine. At most the shortest election timeout [default: no lease]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
@@ -75,13 +88,147 @@ pub(crate) struct Serve {
     /// restore the longest timeout in the copy, at least 5s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) longest_session_timeout: Option<Duration>,
-    /// Take a snapshot when the log since the last snapshot is longer than this, and longer than that snapshot [default: 64 MiB]
-    #[arg(long, value_name = "BYTES")]
+    /// Take a snapshot when the log since the last snapshot is longer than this, and longer than that snapshot [default: 64MiB]
+    #[arg(long, value_name = "BYTES", value_parser = size)]
     pub(crate) snapshot_log_bytes: Option<u64>,
+    /// Address for /metrics, /live and /ready, over HTTP without authentication
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    pub(crate) admin: Option<String>,
+    /// Use TLS for all connections, and trust the CA certificates in this file
+    #[arg(long, value_name = "FILE", help_heading = "Security")]
+    pub(crate) tls_ca: Option<PathBuf>,
+    /// Certificate of this server, which names its advertised address or its id. A changed file needs no restart
+    #[arg(long, value_name = "FILE", help_heading = "Security")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// Key of that certificate
+    #[arg(long, value_name = "FILE", help_heading = "Security")]
+    pub(crate) tls_key: Option<PathBuf>,
+    /// File with a manager's token, to join a cluster with rules and without TLS. Without it, ATOMIX_TOKEN may contain the token
+    #[arg(long, value_name = "FILE", help_heading = "Security")]
+    pub(crate) token_file: Option<PathBuf>,
+    /// Refuse to listen beyond loopback without TLS. Otherwise the server only warns
+    #[arg(long, value_name = "BOOL", help_heading = "Security", value_parser = BoolishValueParser::new(), action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, default_value = "false", default_missing_value = "true")]
+    pub(crate) require_auth: bool,
+    /// Clients that may do everything, regardless of the rules. Use it on all servers after the last manager has lost access
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', help_heading = "Security")]
+    pub(crate) superuser: Vec<String>,
+    #[command(flatten)]
+    pub(crate) limits: Limits,
     /// Length of a segment of the log
     #[arg(long, value_name = "BYTES", hide = true)]
     pub(crate) segment_bytes: Option<u64>,
     /// End when standard input closes
     #[arg(long, hide = true)]
     pub(crate) exit_with_stdin: bool,
+}
+
+/// Makes a type a part of a command line, from a function that adds its flags and a function that reads them.
+macro_rules! flags {
+    ($type:ty, $add:expr, $read:expr) => {
+        impl Args for $type {
+            fn augment_args(command: Command) -> Command {
+                $add(command)
+            }
+
+            fn augment_args_for_update(command: Command) -> Command {
+                $add(command)
+            }
+        }
+
+        impl FromArgMatches for $type {
+            fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+                Ok(Self($read(matches)))
+            }
+
+            fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+                Self::from_arg_matches(matches).map(|read| *self = read)
+            }
+        }
+    };
+}
+
+/// The flags of [`Settings`] as they were typed.
+#[derive(Debug)]
+pub(crate) struct Flags(pub(crate) ArgMatches);
+flags!(Flags, Settings::augment_args, ArgMatches::clone);
+
+/// The limits that are given. A given limit applies in every cluster, unlike most defaults.
+#[derive(Debug)]
+pub(crate) struct Limits(pub(crate) Vec<(Limit, u64)>);
+flags!(Limits, add_limits, read_limits);
+
+fn add_limits(command: Command) -> Command {
+    command.args(Limit::ALL.iter().map(|each| {
+        let meaning = match each {
+            Limit::AllConnections => "Most connections of this server, from all clients and servers together",
+            Limit::Connections => "Most connections of one client to this server",
+            Limit::Sessions => "Most open sessions of one client",
+            Limit::Resources => "Most resources below the prefix of the rule by which a client creates them",
+            Limit::Handles => "Most resources that one session has open",
+            Limit::BytesInFlight => {
+                "Most bytes of one client's requests that wait for their answers at this server"
+            }
+            Limit::LogRate => "Most bytes per second that one client adds to the log",
+            _ => "A limit of clients",
+        };
+        let (is_size, most) = (each.name().contains("bytes"), each.default_value());
+        let default = if is_size && most.is_multiple_of(1 << 20) {
+            format!("{}MiB", most >> 20)
+        } else {
+            most.to_string()
+        };
+        let condition = if *each == Limit::AllConnections { "" } else { " with TLS or rules" };
+        Arg::new(each.name())
+            .long(each.name())
+            .value_name(if is_size { "BYTES" } else { "NUMBER" })
+            .value_parser(move |text: &str| limit(text, is_size))
+            .help(format!("{meaning} [default: {default}{condition}]"))
+            .help_heading("Limits")
+    }))
+}
+
+fn read_limits(matches: &ArgMatches) -> Vec<(Limit, u64)> {
+    Limit::ALL.iter().filter_map(|limit| Some((*limit, *matches.get_one(limit.name())?))).collect()
+}
+
+/// Commands for settings.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Config {
+    /// Checks file, variables and flags as `atomix serve` does, and prints each value with its source
+    #[command(after_help = "\
+Example:
+  atomix config check /etc/atomix/atomix.toml
+
+Exits with 2 if a setting is wrong, and names file, line and remedy. Reads certificates, but not the data directory, and opens no port.")]
+    Check {
+        /// The same as --config
+        #[arg(conflicts_with = "config")]
+        file: Option<PathBuf>,
+        #[command(flatten)]
+        serve: Serve,
+    },
+}
+
+/// Settings of a cluster in one process.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  atomix dev
+  atomix dev --data-dir data/dev --port 8701 --admin 127.0.0.1:9701
+
+When the cluster is ready, prints one line: export ATOMIX_CLUSTER=... The servers listen on loopback without TLS, until SIGINT or SIGTERM.")]
+pub(crate) struct Dev {
+    /// Number of servers, from 1 to 7
+    #[arg(long, value_name = "NUMBER", default_value = "3")]
+    pub(crate) servers: usize,
+    /// Directory that keeps data and ports for the next start [default: in memory]
+    #[arg(long, value_name = "DIRECTORY")]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// Port of the first server. The others take the next ports [default: free ports]
+    #[arg(long)]
+    pub(crate) port: Option<u16>,
+    /// Address for /metrics, /live and /ready
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    pub(crate) admin: Option<String>,
 }

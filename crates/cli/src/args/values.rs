@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atomix::{Address, MemberKind, parse_addresses};
+use atomix::{Address, MemberKind, Right, parse_addresses};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
 use crate::status::kind_in_words;
@@ -55,6 +55,52 @@ pub(super) fn range(text: &str) -> Result<(Duration, Duration), String> {
     if shortest < longest { Ok((shortest, longest)) } else { Err(format!("`{text}` is an empty range")) }
 }
 
+/// Parses `4096`, `16MiB` or `1 GB`.
+pub(super) fn size(text: &str) -> Result<u64, String> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let units = [
+        ("", 1),
+        ("B", 1),
+        ("KiB", 1 << 10),
+        ("MiB", 1 << 20),
+        ("GiB", 1 << 30),
+        ("kB", 1_000),
+        ("MB", 1_000_000),
+        ("GB", 1_000_000_000),
+    ];
+    let unit = units.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(unit));
+    let bytes = unit.and_then(|(_, bytes)| number.trim().parse::<u64>().ok()?.checked_mul(bytes));
+    bytes.ok_or_else(|| {
+        format!("`{text}` is not a size: write a whole number of bytes, KiB, MiB or GiB, such as 16MiB")
+    })
+}
+
+/// Parses a limit, which is a size or a plain number.
+pub(super) fn limit(text: &str, is_size: bool) -> Result<u64, String> {
+    let most = if is_size {
+        size(text)?
+    } else {
+        text.parse().map_err(|_| format!("`{text}` is not a whole number such as 1000"))?
+    };
+    if most == 0 { Err("a limit of zero allows nothing: raise it".into()) } else { Ok(most) }
+}
+
+/// Parses `write,own`.
+pub(super) fn rights(text: &str) -> Result<Box<[Right]>, String> {
+    let right = |name: &str| {
+        let right = Right::ALL.into_iter().find(|right| right.name().eq_ignore_ascii_case(name.trim()));
+        right.ok_or_else(|| {
+            format!("`{name}` is not a right: choose from {}", Right::ALL.map(Right::name).join(", "))
+        })
+    };
+    text.split(',').map(right).collect()
+}
+
+/// Parses the id or the address of a server.
+pub(super) fn server_name(text: &str) -> Result<String, String> {
+    text.parse().map(|id: u64| id.to_string()).or_else(|_| address(text))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -67,6 +113,17 @@ mod tests {
         assert_eq!([duration("24h"), duration("1d")], [duration("1440m"), duration("86400s")]);
         for wrong in ["", "5", "ms", "-5s", "5y", "99999999999999999999s"] {
             assert!(duration(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn sizes_may_have_a_unit() {
+        assert_eq!(
+            ["4096", "16MiB", "2 kib", "1GB"].map(size),
+            [4096, 16 << 20, 2048, 1_000_000_000].map(Ok)
+        );
+        for wrong in ["", "MiB", "16M", "1.5GiB", "-1", "99999999999GiB"] {
+            assert!(size(wrong).is_err(), "{wrong}");
         }
     }
 

@@ -8,7 +8,7 @@ use rustix::process::{Signal, kill_process, set_parent_process_death_signal};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::sync::mpsc;
 
 use super::stage::{Stage, WAIT};
@@ -28,7 +28,7 @@ pub(super) struct Process<E> {
 impl<E: Clone + DeserializeOwned + Send + 'static> Process<E> {
     /// Starts a hidden command of this program as a client of the demo's cluster.
     pub(super) fn start(stage: &Stage, name: &'static str, arguments: &[&str]) -> Result<Self> {
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = crate::config::unconfigured(std::env::current_exe()?);
         command.args(arguments).args(["--cluster", &stage.cluster.addresses().join(",")]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
         let mut child = command.kill_on_drop(true).spawn().map_err(|error| failure!("{name}: {error}"))?;

@@ -3,12 +3,12 @@
 use atomix::admin::{Change, ChangeRefused, Configuration, NewMember};
 use atomix::{Index, Member, MemberKind, ServerId, Status};
 
-use super::operator::{LOOK, Operator, refusal};
+use super::named;
+use super::operator::{Operator, refusal};
 use super::view::View;
-use super::{named, step};
 use crate::args::MemberAdd;
-use crate::exit::{Failure, Result, bail, ensure, failure};
-use crate::status::{self, kind_in_words};
+use crate::exit::{Exit, Failure, Result, bail, ensure, failure, note};
+use crate::status::kind_in_words;
 
 /// What a server becomes by `atomix member add`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,11 +40,11 @@ pub(super) async fn run(mut operator: Operator, args: &MemberAdd) -> Result<Conf
     let is_outdated = known.is_some() && expected != configuration.index;
     if known.is_none() {
         let change = goal.first(expected, &configuration.members, &new);
-        change.remove.iter().for_each(|id| step(&format!("server {id} leaves for {}", args.server)));
+        change.remove.iter().for_each(|id| note(&format!("server {id} leaves for {}", args.server)));
         configuration = enter(&mut operator, &change, &new).await?;
     }
     let member = configuration.member_by_incarnation(new.incarnation).ok_or_else(|| removed(&new.address))?;
-    step(&format!("{} is server {}, {}", args.server, member.id, named(member.kind)));
+    note(&format!("{} is server {}, {}", args.server, member.id, named(member.kind)));
     if is_outdated {
         return Err(refusal(ChangeRefused::Changed(configuration.index)));
     }
@@ -54,8 +54,9 @@ pub(super) async fn run(mut operator: Operator, args: &MemberAdd) -> Result<Conf
 /// Returns the status of the new server. It may have been started a moment ago, so this waits for it.
 pub(super) async fn newcomer(address: &str, operator: &Operator) -> Result<Status> {
     loop {
-        match status::query_one(address, LOOK).await {
+        match operator.status_of_newcomer(address).await {
             Ok(status) => return Ok(status),
+            Err(denied) if denied.exit == Exit::Refused => return Err(denied),
             Err(_) if operator.may_retry().await => {}
             Err(error) => bail!(Unreachable, "{address} does not answer: {error}; start the server first"),
         }
@@ -99,7 +100,7 @@ async fn replaceable(
     ensure(has_existed, format!("there has been no server {other}; `atomix member list` shows the members"))?;
     let reason = format!("server {other} is not a member any more, so no member has to leave");
     ensure(known.is_some(), format!("{reason}: add {address} without --replace"))?;
-    step(&format!("server {other} has left already"));
+    note(&format!("server {other} has left already"));
     Ok(())
 }
 
@@ -148,7 +149,7 @@ async fn complete(
                 let advice = format!("use `atomix member promote {id}` when it has, or a longer --timeout");
                 ensure(operator.may_retry().await, format!("{refused}; server {id} stays {kind}: {advice}"))?;
                 if !is_reported {
-                    step(&format!("server {id} is {behind} entries behind: waiting until it has caught up"));
+                    note(&format!("server {id} is {behind} entries behind: waiting until it has caught up"));
                 }
                 is_reported = true;
             }
@@ -163,9 +164,9 @@ async fn complete(
 }
 
 fn report(Change { remove, set_kind, set_priority, .. }: &Change) {
-    remove.iter().for_each(|id| step(&format!("server {id} has left for it")));
-    set_kind.iter().for_each(|(id, kind)| step(&format!("server {id} is {}", named(*kind))));
-    set_priority.iter().for_each(|(id, priority)| step(&format!("server {id} has priority {priority}")));
+    remove.iter().for_each(|id| note(&format!("server {id} has left for it")));
+    set_kind.iter().for_each(|(id, kind)| note(&format!("server {id} is {}", named(*kind))));
+    set_priority.iter().for_each(|(id, priority)| note(&format!("server {id} has priority {priority}")));
 }
 
 fn removed(server: &impl std::fmt::Display) -> Failure {

@@ -6,8 +6,6 @@ mod operator;
 mod plan;
 mod view;
 
-use std::io;
-
 use atomix::admin::{Change, Configuration};
 use atomix::{Index, MemberKind, ServerId};
 use serde_json::json;
@@ -22,7 +20,7 @@ use crate::table::Table;
 /// Runs the command.
 pub(crate) async fn run(args: Member) -> Result {
     tokio::select! {
-        result = execute(&args, Operator::new(args.cluster())) => result,
+        result = execute(&args, Operator::new(args.cluster())?) => result,
         failure = signals::parent_ended(args.cluster().exit_with_stdin) => Err(failure),
     }
 }
@@ -97,9 +95,4 @@ fn table(members: &[atomix::Member]) -> Table {
         table.mixed_row(&[&member.id, &kind_in_words(member.kind), &member.priority, &member.client_address]);
     }
     table
-}
-
-/// Reports a step on standard error, since the result goes to standard output. A closed standard error is ignored.
-fn step(words: &str) {
-    let _ = io::Write::write_fmt(&mut io::stderr(), format_args!("atomix: {words}\n"));
 }

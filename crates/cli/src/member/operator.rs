@@ -1,28 +1,30 @@
 //! Requests of `atomix member` to the leader.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use atomix::admin::{
-    Change, ChangeRefused, Configuration, ManageAction, ManageOutcome, Plan, TransferRefused, manage,
+    Change, ChangeRefused, Configuration, ManageAction, ManageOutcome, Plan, TransferRefused, manage_over,
 };
-use atomix::{Error, Index, ServerId, Status, Term};
+use atomix::{Error, Index, ServerId, Status, Term, Transport};
 use tokio::time::sleep;
 
 use super::view::View;
 use crate::args::Cluster;
 use crate::exit::{Exit, Failure, Result, bail, failure};
-use crate::status;
+use crate::{credentials, status};
 
 /// Time before a request is repeated that was refused for a moment.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Shortest wait for the answer to a request, even if the time of the command is up.
 const LEAST: Duration = Duration::from_millis(200);
 /// Longest wait for the status of a server.
-pub(super) const LOOK: Duration = Duration::from_secs(2);
+const LOOK: Duration = Duration::from_secs(2);
 
 /// Sends the requests of one command.
-#[derive(Debug)]
 pub(super) struct Operator {
+    transport: Arc<dyn Transport>,
+    without_token: Arc<dyn Transport>,
     timeout: Duration,
     /// The servers in `--cluster`.
     listed: Vec<String>,
@@ -35,9 +37,27 @@ pub(super) struct Operator {
 
 impl Operator {
     /// Starts the time of the command.
-    pub(super) fn new(cluster: &Cluster) -> Self {
+    pub(super) fn new(cluster: &Cluster) -> Result<Self> {
         let (listed, until) = (cluster.cluster.clone(), Instant::now() + cluster.timeout);
-        Operator { addresses: listed.clone(), listed, term: Term::ZERO, until, timeout: cluster.timeout }
+        let (transport, without_token) =
+            (cluster.identity.transport()?, credentials::transport(cluster.identity.tls()?, None)?);
+        Ok(Operator {
+            transport,
+            without_token,
+            addresses: listed.clone(),
+            listed,
+            term: Term::ZERO,
+            until,
+            timeout: cluster.timeout,
+        })
+    }
+
+    /// Returns the status of a server that may not be a member. Such a server knows no tokens, and refuses each of them.
+    pub(super) async fn status_of_newcomer(&self, address: &str) -> Result<Status> {
+        match status::query_one(&self.transport, address, LOOK).await {
+            Err(failure) => status::query_one(&self.without_token, address, LOOK).await.or(Err(failure)),
+            status => status,
+        }
     }
 
     /// Returns whether there is time for another attempt.
@@ -59,7 +79,8 @@ impl Operator {
         loop {
             let view = self.look().await;
             let leader = view.as_ref().ok().and_then(View::leader);
-            if leader.is_some_and(|leader| !leader.joint) || !self.may_retry().await {
+            let is_denied = view.as_ref().is_err_and(|failure| failure.exit == Exit::Refused);
+            if is_denied || leader.is_some_and(|leader| !leader.joint) || !self.may_retry().await {
                 self.term = leader.map_or(self.term, |leader| leader.term.max(self.term));
                 return view;
             }
@@ -79,7 +100,7 @@ impl Operator {
     /// Returns the members as the servers know them now. Adds the members to the known addresses.
     /// Fails if the servers in `--cluster` belong to different clusters.
     pub(super) async fn look(&mut self) -> Result<View> {
-        let answers = status::query_all(&self.addresses, self.timeout.min(LOOK)).await?;
+        let answers = status::query_all(&self.transport, &self.addresses, self.timeout.min(LOOK)).await?;
         if let Some(different) = status::different_clusters(&self.listed, &answers) {
             return Err(Error::from(different).into());
         }
@@ -154,7 +175,8 @@ impl Operator {
 
     async fn request(&self, action: ManageAction) -> Result<ManageOutcome> {
         let left = self.until.saturating_duration_since(Instant::now()).max(LEAST);
-        Ok(manage(self.addresses.iter().map(String::as_str), action, left).await?)
+        Ok(manage_over(self.transport.clone(), self.addresses.iter().map(String::as_str), action, left)
+            .await?)
     }
 
     /// Finds out from the configuration whether a change was made whose answer was lost.

@@ -43,7 +43,7 @@ impl View {
     pub(super) fn silence_of(&self, member: &Member) -> &str {
         let answer = self.answers.iter().find(|answer| answer.address == member.client_address.as_str());
         match answer.map(|answer| &answer.status) {
-            Some(Err(error)) => error,
+            Some(Err(failure)) => &failure.message,
             Some(Ok(_)) => "another server is at its address",
             None => "not queried",
         }
@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn the_later_leader_is_right() {
-        let silent = Answer { address: "b:1".into(), status: Err("refused".into()) };
+        let silent =
+            Answer { address: "b:1".into(), status: Err(crate::exit::failure!(Unreachable, "refused")) };
         check(&[answer("leader", 3, 5), answer("leader", 4, 2), answer("candidate", 9, 9)], Some((2, true)));
         check(&[silent.clone(), answer("follower", 3, 5), answer("follower", 3, 7)], Some((7, false)));
         check(&[silent], None);

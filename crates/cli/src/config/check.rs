@@ -1,0 +1,152 @@
+//! Finds missing and contradictory settings, without a look at the network or the data directory.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use atomix::tls::{TlsError, TlsFiles, TlsTransport};
+use atomix::{Token, parse_addresses};
+
+use super::{Layers, variable};
+use crate::args::Settings;
+use crate::credentials;
+use crate::exit::{Failure, Result};
+
+/// Settings that contradict `bootstrap`.
+pub(super) const FOR_JOINING: [&str; 3] = ["join", "as", "priority"];
+const TLS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
+/// Most servers that form a cluster.
+const VOTERS: usize = 7;
+
+/// Settings with which a server can start.
+#[derive(Debug)]
+pub(crate) struct Checked {
+    pub(crate) listen: String,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) tls: Option<TlsFiles>,
+    pub(crate) token: Option<Token>,
+    pub(crate) settings: Settings,
+}
+
+impl Layers {
+    pub(super) fn check(&self) -> Result<Checked> {
+        let settings = self.parse()?;
+        let listen = settings.listen.clone().ok_or_else(|| self.missing("listen", &[]))?;
+        let data_dir = settings.data_dir.clone().ok_or_else(|| self.missing("data-dir", &[]))?;
+        let own = settings.advertise.as_ref().unwrap_or(&listen);
+        self.check_lists(&settings, own)?;
+        self.check_times(&settings)?;
+        let tls = self.tls(&settings, own)?;
+        // The server decides about a host name when it listens.
+        let is_exposed =
+            listen.parse().is_ok_and(|address: SocketAddr| !address.ip().to_canonical().is_loopback());
+        if settings.require_auth && is_exposed && tls.is_none() {
+            let problem = format!(
+                "authentication is required, but {listen} has no TLS: set {}, or listen on loopback",
+                TLS.join(", ")
+            );
+            return Err(self.refuse(&["require-auth", "listen"], &problem));
+        }
+        if settings.admin == settings.listen && !listen.ends_with(":0") {
+            return Err(
+                self.refuse(&["admin", "listen"], "the addresses are the same: give `admin` another port")
+            );
+        }
+        let token = credentials::token(settings.token_file.as_deref())
+            .map_err(|failure| self.refuse(&["token-file"], &failure.message))?;
+        Ok(Checked { listen, data_dir, tls, token, settings })
+    }
+
+    fn missing(&self, name: &str, needed_by: &[&str]) -> Failure {
+        self.refuse(
+            needed_by,
+            &format!(
+                "`{name}` is missing: give --{name} or {}, or set it in the file of --config",
+                variable(name)
+            ),
+        )
+    }
+
+    fn check_lists(&self, Settings { bootstrap, join, .. }: &Settings, own: &str) -> Result {
+        let listed = parse_addresses(bootstrap.iter().chain(join))?;
+        let others = listed.iter().filter(|address| address.as_str() != own).count();
+        let problem = match FOR_JOINING.into_iter().find(|name| self.given.contains_key(name)) {
+            _ if bootstrap.is_empty() && join.is_empty() => {
+                "no servers are listed: set --bootstrap to form a new cluster, or --join to enter an existing one".into()
+            }
+            _ if bootstrap.is_empty() && others > 0 => return Ok(()),
+            _ if bootstrap.is_empty() => "the list of servers to join names only this server, or none: name a member of the cluster".into(),
+            Some(name) => {
+                let problem = format!("`bootstrap` forms a new cluster, and `{name}` is for an existing one: remove one of them");
+                return Err(self.refuse(&["bootstrap", name], &problem));
+            }
+            None if others == listed.len() => {
+                format!("the list of servers that form the cluster lacks this one: add {own}, or set `advertise` to its address in the list")
+            }
+            None if listed.len() > VOTERS => format!("the list names {} servers: at most {VOTERS} can form a cluster", listed.len()),
+            None => return Ok(()),
+        };
+        Err(self.refuse(&["bootstrap", "join"], &problem))
+    }
+
+    fn check_times(
+        &self,
+        &Settings { heartbeat, election_timeout: (shortest, _), lease, .. }: &Settings,
+    ) -> Result {
+        let (name, rule, most) = match lease {
+            _ if heartbeat.is_zero() => {
+                return Err(self.refuse(&["heartbeat"], "the heartbeat is zero: choose at least 1ms"));
+            }
+            _ if heartbeat > shortest / 2 => ("heartbeat", "at most half of", shortest / 2),
+            Some(lease) if lease > shortest => ("lease", "at most", shortest),
+            _ => return Ok(()),
+        };
+        let advice = format!("choose at most {}ms, or a longer `election-timeout`", most.as_millis());
+        Err(self.refuse(
+            &[name, "election-timeout"],
+            &format!("the {name} must be {rule} the shortest election timeout: {advice}"),
+        ))
+    }
+
+    fn tls(&self, settings: &Settings, own: &str) -> Result<Option<TlsFiles>> {
+        let paths = [&settings.tls_ca, &settings.tls_cert, &settings.tls_key];
+        let files = match paths {
+            [Some(ca), Some(certificate), Some(key)] => TlsFiles::new(ca).identity(certificate, key),
+            [None, None, None] => return Ok(None),
+            _ => return Err(self.missing(TLS[paths.iter().take_while(|path| path.is_some()).count()], &TLS)),
+        };
+        let tls = TlsTransport::new(credentials::transport(None, None)?, files.clone()).map_err(|error| {
+            let is_meant = |path: &PathBuf| !matches!(&error, TlsError::File { file, .. } if !file.ends_with(&*path.to_string_lossy()));
+            let meant = TLS.into_iter().zip(paths).filter(|(_, path)| path.as_ref().is_some_and(is_meant));
+            self.refuse(&Vec::from_iter(meant.map(|(name, _)| name)), &error.to_string())
+        })?;
+        let problem = match &tls.server_names()[..] {
+            [] => "the certificate is a client's, not a server's".into(),
+            names
+                if names.iter().any(|name| name.eq_ignore_ascii_case(own) || name.parse::<u64>().is_ok()) =>
+            {
+                return Ok(Some(files));
+            }
+            names => format!(
+                "the certificate is for {}, and names neither the advertised address nor a server id",
+                names.join(", ")
+            ),
+        };
+        Err(self.refuse(&["tls-cert"], &format!("{problem}: issue one with `atomix cert server {own}`")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix_protocol::limits;
+
+    use super::*;
+
+    #[test]
+    fn the_checks_use_the_numbers_of_the_server() {
+        let Settings { heartbeat, election_timeout, .. } = Layers::default().parse().expect("defaults");
+        assert_eq!(
+            (heartbeat, election_timeout, VOTERS),
+            (limits::HEARTBEAT, limits::ELECTION_TIMEOUT, limits::VOTERS)
+        );
+    }
+}

@@ -1,0 +1,13 @@
+# From the root of the repository: docker build -f docs/deploy/Dockerfile -t atomix:0.1.0 .
+FROM rust:1.95-bookworm AS build
+WORKDIR /src
+COPY . .
+RUN cargo build --release --locked -p atomix-cli
+
+FROM debian:bookworm-slim
+RUN install -d -o 10001 -g 10001 -m 0700 /var/lib/atomix
+COPY --from=build /src/target/release/atomix /usr/local/bin/atomix
+USER 10001:10001
+EXPOSE 8701 9701
+ENTRYPOINT ["atomix"]
+CMD ["serve"]

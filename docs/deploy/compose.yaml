@@ -1,0 +1,42 @@
+name: atomix
+
+x-server: &server
+  build: { context: ../.., dockerfile: docs/deploy/Dockerfile }
+  restart: unless-stopped
+  read_only: true
+  cap_drop: [ALL]
+
+x-settings: &settings
+  ATOMIX_LISTEN: "0.0.0.0:8701"
+  ATOMIX_BOOTSTRAP: "atomix-0:8701,atomix-1:8701,atomix-2:8701"
+  ATOMIX_DATA_DIR: "/var/lib/atomix"
+  ATOMIX_ADMIN: "0.0.0.0:9701"
+  ATOMIX_REQUIRE_AUTH: "true"
+  ATOMIX_TLS_CA: "/etc/atomix/tls/ca.pem"
+  ATOMIX_TLS_CERT: "/etc/atomix/tls/server.pem"
+  ATOMIX_TLS_KEY: "/etc/atomix/tls/server.key"
+
+services:
+  atomix-0:
+    <<: *server
+    environment:
+      <<: *settings
+      ATOMIX_ADVERTISE: "atomix-0:8701"
+    volumes: ["data-0:/var/lib/atomix", "./tls/0:/etc/atomix/tls:ro"]
+  atomix-1:
+    <<: *server
+    environment:
+      <<: *settings
+      ATOMIX_ADVERTISE: "atomix-1:8701"
+    volumes: ["data-1:/var/lib/atomix", "./tls/1:/etc/atomix/tls:ro"]
+  atomix-2:
+    <<: *server
+    environment:
+      <<: *settings
+      ATOMIX_ADVERTISE: "atomix-2:8701"
+    volumes: ["data-2:/var/lib/atomix", "./tls/2:/etc/atomix/tls:ro"]
+
+volumes:
+  data-0:
+  data-1:
+  data-2:

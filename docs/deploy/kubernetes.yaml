@@ -1,0 +1,98 @@
+apiVersion: v1
+kind: Service
+metadata:
+  name: atomix
+spec:
+  clusterIP: None
+  # Servers must find each other before any of them is ready.
+  publishNotReadyAddresses: true
+  selector: { app.kubernetes.io/name: atomix }
+  ports:
+    - { name: atomix, port: 8701 }
+    - { name: admin, port: 9701 }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: atomix
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app.kubernetes.io/name: atomix }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: atomix
+spec:
+  serviceName: atomix
+  replicas: 3
+  # A new cluster needs all servers at once.
+  podManagementPolicy: Parallel
+  # Time for a restarted server to catch up before the next one stops.
+  minReadySeconds: 10
+  selector:
+    matchLabels: { app.kubernetes.io/name: atomix }
+  template:
+    metadata:
+      labels: { app.kubernetes.io/name: atomix }
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels: { app.kubernetes.io/name: atomix }
+      containers:
+        - name: atomix
+          image: atomix:0.1.0
+          args: [serve]
+          env:
+            - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            - { name: NS, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+            - { name: ATOMIX_LISTEN, value: "0.0.0.0:8701" }
+            - { name: ATOMIX_ADVERTISE, value: "$(POD).atomix.$(NS).svc:8701" }
+            - { name: ATOMIX_BOOTSTRAP, value: "atomix-0.atomix.$(NS).svc:8701,atomix-1.atomix.$(NS).svc:8701,atomix-2.atomix.$(NS).svc:8701" }
+            - { name: ATOMIX_DATA_DIR, value: "/var/lib/atomix/data" }
+            - { name: ATOMIX_ADMIN, value: "0.0.0.0:9701" }
+            - { name: ATOMIX_REQUIRE_AUTH, value: "true" }
+            - { name: ATOMIX_TLS_CA, value: "/etc/atomix/tls/ca.pem" }
+            - { name: ATOMIX_TLS_CERT, value: "/etc/atomix/tls/$(POD).pem" }
+            - { name: ATOMIX_TLS_KEY, value: "/etc/atomix/tls/$(POD).key" }
+          ports:
+            - { name: atomix, containerPort: 8701 }
+            - { name: admin, containerPort: 9701 }
+          livenessProbe:
+            httpGet: { path: /live, port: admin }
+            timeoutSeconds: 5
+          readinessProbe:
+            httpGet: { path: /ready, port: admin }
+            periodSeconds: 2
+          resources:
+            requests: { cpu: 500m, memory: 512Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/atomix }
+            # Without subPath, so that renewed certificates arrive.
+            - { name: tls, mountPath: /etc/atomix/tls, readOnly: true }
+      volumes:
+        - name: tls
+          secret: { secretName: atomix-tls, defaultMode: 0440 }
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 10Gi }
