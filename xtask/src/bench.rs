@@ -13,6 +13,7 @@ mod memory;
 mod proxy;
 mod recovery;
 mod rounds;
+mod tls;
 mod write;
 
 use std::path::Path;
@@ -47,6 +48,8 @@ pub(crate) enum Bench {
     Memory,
     /// Writes while the leader has idle connections and slow writers
     Crowd,
+    /// Durable writes with TLS, beside those without
+    Tls,
     /// The process that the recovery benchmark starts
     #[value(hide = true)]
     Recover,
@@ -87,6 +90,7 @@ async fn with_servers(bench: Bench) -> Result<End> {
         Bench::Members => members::run(&mut cluster, &executable).await,
         Bench::Memory => memory::run(&cluster).await,
         Bench::Crowd => crowd::run(&cluster).await,
+        Bench::Tls => tls::run(&cluster, &executable).await,
         Bench::CatchUp => catch_up::run(&mut cluster, &executable).await,
         _ => write::run(&cluster).await,
     };
