@@ -34,6 +34,7 @@ async fn a_server_is_ready_while_it_knows_a_leader() {
     shell.run(&format!("dev --admin {admin}")).await.check(1, &["another --admin"]);
     let second = shell.start(&format!("serve --listen {b} --data-dir b"));
     answers(admin, "GET /ready", 200, "ready").await;
+    answers(admin, "GET /metrics", 200, "_seconds_bucket{").await;
     drop(second);
     answers(admin, "GET /ready", 503, "no leader").await;
 }

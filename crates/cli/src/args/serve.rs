@@ -217,7 +217,7 @@ Examples:
   atomix dev
   atomix dev --data-dir data/dev --port 8701 --admin 127.0.0.1:9701
 
-When the cluster is ready, prints one line: export ATOMIX_CLUSTER=... The servers listen on loopback without TLS, until SIGINT or SIGTERM.")]
+When the cluster is ready, prints: export ATOMIX_CLUSTER=... The servers listen on loopback without TLS, until SIGINT or SIGTERM.")]
 pub(crate) struct Dev {
     /// Number of servers, from 1 to 7
     #[arg(long, value_name = "NUMBER", default_value = "3")]

@@ -80,7 +80,7 @@ impl Layers {
                 return Err(self.refuse(&["bootstrap", name], &problem));
             }
             None if others == listed.len() => {
-                format!("the list of servers that form the cluster lacks this one: add {own}, or set `advertise` to its address in the list")
+                format!("the list of servers that form the cluster lacks this one: add {own}, or set `advertise` to its listed address")
             }
             None if listed.len() > VOTERS => format!("the list names {} servers: at most {VOTERS} can form a cluster", listed.len()),
             None => return Ok(()),
