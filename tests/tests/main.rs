@@ -21,6 +21,8 @@ mod outcomes;
 mod own_resource;
 mod own_storage;
 mod own_transport;
+#[expect(unreachable_pub, reason = "the handle of a resource is public, and needs a public state")]
+mod permissions;
 mod recovery;
 #[cfg(unix)]
 mod requests;

@@ -71,7 +71,15 @@ impl Credentials {
     /// # Errors
     /// [`Error::Settings`] if a certificate or a key can't be used.
     pub fn transport(self) -> Result<Arc<dyn Transport>, Error> {
-        let mut transport = self.inner.map_or_else(default_transport, |inner| Ok(inner.0))?;
+        let inner = self.inner;
+        // TLS sends short frames. So a stranger's handshake can't take the memory of a long one.
+        #[cfg(all(feature = "tls", feature = "tcp"))]
+        let inner = inner.or_else(|| {
+            let mut options = atomix_transport_tcp::TcpOptions::default();
+            options.frame_bytes = 128 << 10;
+            self.tls.is_some().then(|| Inner(Arc::new(atomix_transport_tcp::TcpTransport::new(options))))
+        });
+        let mut transport = inner.map_or_else(default_transport, |inner| Ok(inner.0))?;
         #[cfg(feature = "tls")]
         if let Some(files) = self.tls {
             let tls =

@@ -456,7 +456,8 @@ impl fmt::Debug for ReplicaBuilder {
 
 /// Describes what the server waits for.
 fn what_is_missing(status: &Status) -> &str {
-    match &status.notice[..] {
+    // A warning alone keeps no server from being ready.
+    match if status.notice.starts_with("warning: ") { "" } else { &status.notice[..] } {
         "" if status.leader.is_none() => "no leader is known",
         "" => "the cluster has not opened a session yet",
         notice => notice,

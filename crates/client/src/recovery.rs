@@ -94,7 +94,9 @@ impl Supervisor {
         loop {
             let end = self.ended().await;
             let Some(recovery) = &mut self.recovery else { return };
-            let Some(end @ (SessionEnd::Expired | SessionEnd::Restored)) = end else { return };
+            let Some(end @ (SessionEnd::Expired | SessionEnd::Restored | SessionEnd::Denied)) = end else {
+                return;
+            };
             *self.shared.last_end.lock() = Some(end);
             info!(%end, "the session has ended, and the client opens another one");
             if !recovery.recover(&self.shared).await {

@@ -69,10 +69,22 @@ impl Engine {
         Err(denial)
     }
 
-    /// Decides whether a link may use or replace the session of a client id. A session that was opened under a name belongs to that name.
-    pub(crate) fn authorize_owner(&mut self, id: LinkId, client: ClientId) -> Result<(), Denial> {
-        let owner = self.table.principal(client).filter(|owner| !owner.is_empty() && !owner.starts_with('@'));
-        let is_own = owner.is_none() || owner == self.links.link(id).and_then(|link| link.origin.name());
+    /// Decides whether a link may use or replace the session of a client id. A session belongs to the name under which it was opened.
+    /// For one without a name, its key is enough: the client may have got its name since.
+    pub(crate) fn authorize_owner(
+        &mut self,
+        id: LinkId,
+        client: ClientId,
+        has_key: bool,
+    ) -> Result<(), Denial> {
+        let name = self.links.link(id).and_then(|link| link.origin.name());
+        let is_own = self.table.principal(client).is_none_or(|owner| {
+            if owner.is_empty() || owner.starts_with('@') {
+                has_key || name.is_none()
+            } else {
+                name == Some(owner)
+            }
+        });
         self.authorize(id, if is_own { Action::Connect } else { Action::Manage })
     }
 
@@ -96,7 +108,7 @@ impl Engine {
         }
         Some(match (&origin.proof, server) {
             (Proof::Server(_), Some(server)) => format!(
-                "the certificate is not that of server {server}: it must name that id, or the server's address in the configuration"
+                "the certificate is not that of server {server}: it must name that id, or the address in the configuration; after a move, the new address too"
             ),
             _ => "a server needs the certificate of a server".into(),
         })
@@ -170,19 +182,12 @@ impl Engine {
     }
 
     /// Returns whether this server has applied what the present leader had committed a moment ago.
-    fn is_current(&self, now: LocalTime) -> bool {
+    pub(crate) fn is_current(&self, now: LocalTime) -> bool {
         self.is_established()
             || self.raft.as_ref().is_some_and(|raft| {
                 raft.is_fresh(now, self.options.raft.election_timeout.0)
                     && raft.entry_term(raft.applied_index()) == Some(raft.term())
             })
-    }
-
-    /// Returns whether this server has not applied the log yet that it found at its start. That log may contain rules.
-    pub(crate) fn is_replaying(&self) -> bool {
-        self.raft
-            .as_ref()
-            .is_some_and(|raft| raft.applied_index() < self.marks.recovered_index.min(raft.last().index))
     }
 
     /// Closes the links of clients that have lost their token, or the right to read what their session has open.

@@ -44,7 +44,7 @@ impl Amounts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rate {
     Commands,
-    /// Skips, and openings of sessions.
+    /// Skips, openings of sessions, and small commands that give something back.
     Overhead,
 }
 
@@ -107,7 +107,8 @@ impl Accounts {
         let paid_at = &mut account.paid_at[rate as usize];
         let has_room = *paid_at < now + BURST;
         if has_room {
-            *paid_at = now.max(*paid_at) + Duration::from_nanos(bytes * 1_000_000_000 / per_second.max(1));
+            *paid_at =
+                now.max(*paid_at) + Duration::from_micros((bytes * 1_000_000).div_ceil(per_second.max(1)));
         }
         has_room
     }

@@ -25,7 +25,7 @@ impl Engine {
         if !self.leads_or_parks(id, || ClientRequest::Open(open.clone())) {
             return;
         }
-        if let Err(denial) = self.authorize_owner(id, open.client) {
+        if let Err(denial) = self.authorize_owner(id, open.client, false) {
             return self.deny(now, id, denial);
         }
         if let Some(session) = self.table.opened_by(open.client, open.attempt) {
@@ -35,6 +35,12 @@ impl Engine {
         let (client, attempt, key) = (open.client, open.attempt, open.key);
         let is_logged =
             self.leader.as_ref().is_some_and(|leader| leader.opening.contains_key(&(client, attempt)));
+        // The owner of the client id is not known while another opening with it is in the log.
+        let mut openings =
+            self.leader.iter().flat_map(|leader| leader.opening.range((client, 0)..=(client, u64::MAX)));
+        if !is_logged && self.rules().is_some() && openings.next().is_some() {
+            return self.park(id, ClientRequest::Open(open));
+        }
         if !is_logged && !self.has_room_for_reader(0) {
             self.marks.full_refused += 1;
             return self.turn_away(now, id, "the disks of the servers are full");
@@ -136,8 +142,9 @@ impl Engine {
 
     /// Returns whether the client at a link may use a session and get its events. Otherwise the link is closed.
     fn may_attach(&mut self, now: LocalTime, id: LinkId, session: SessionId, info: &SessionInfo) -> bool {
-        let allowed =
-            self.authorize_owner(id, info.client).and_then(|()| self.authorize(id, Action::Events(session)));
+        let allowed = self
+            .authorize_owner(id, info.client, true)
+            .and_then(|()| self.authorize(id, Action::Events(session)));
         allowed.map_err(|denial| self.deny(now, id, denial)).is_ok()
     }
 

@@ -18,7 +18,11 @@ impl Engine {
         if self.raft.is_none() {
             return self.turn_away(now, link, "this server has no state: name another member");
         }
-        if self.is_replaying() {
+        // A server that is cut off, or has just started, may not know the rule that forbids this backup.
+        let is_current = self.is_current(now);
+        let Some(client) = self.links.client_mut(link) else { return };
+        client.backs_up |= is_current;
+        if !client.backs_up {
             return self.respond(link, ClientResponse::Backup(BackupAnswer::NotYet, Bytes::new()));
         }
         match asked {

@@ -73,6 +73,15 @@ impl Engine {
         if hello.role == Role::Client
             && let Err(denial) = self.authorize(id, Action::Connect)
         {
+            // The client of another cluster must not give up.
+            if hello.cluster.zip(self.configuration()).is_some_and(|(theirs, ours)| theirs != ours.cluster) {
+                return self.refuse(
+                    now,
+                    id,
+                    RefusalReason::ForeignCluster,
+                    "this server belongs to another cluster",
+                );
+            }
             return self.deny(now, id, denial);
         }
         if let Some(detail) = self.misfit(id, hello.role, hello.server, hello.incarnation) {

@@ -9,12 +9,14 @@ use bytes::Bytes;
 
 use crate::accounts::{Amounts, Rate};
 use crate::engine::Engine;
-use crate::origin::Origin;
+use crate::origin::{Origin, Proof};
 
 /// Links kept free for servers. Many clients must not separate the servers from each other.
 const LINKS_OF_SERVERS: u64 = 64;
 /// Bytes that an entry takes in the log beside the body of its command, roughly.
 const ENTRY_BYTES: usize = 64;
+/// Longest command that gives something back.
+const RELEASE_BYTES: usize = 32;
 
 impl Engine {
     fn most_links(&self) -> u64 {
@@ -59,8 +61,12 @@ impl Engine {
     /// Notes the other end of a link. Until its handshake, it may be a server on the host of a client that has reached its limit.
     pub(crate) fn on_identified(&mut self, now: LocalTime, id: LinkId, origin: Origin) {
         let Some(link) = self.links.link_mut(id) else { return };
+        let is_client = matches!(origin.proof, Proof::Client(_) | Proof::Missing);
+        let is_accepted = link.dialed.is_none();
         link.origin = origin;
-        if link.dialed.is_none() && self.count_connection(now, id, LINKS_OF_SERVERS).is_err() {
+        if is_client && self.is_crowded() {
+            self.refuse(now, id, RefusalReason::Busy, "too many clients");
+        } else if is_accepted && self.count_connection(now, id, LINKS_OF_SERVERS).is_err() {
             self.refuse(now, id, RefusalReason::Busy, "too many connections from this client");
         }
     }
@@ -134,6 +140,12 @@ impl Engine {
             return self.limit_rate(now, id, Rate::Overhead, ENTRY_BYTES).map(|()| None);
         };
         let bytes = ENTRY_BYTES + body.len();
+        // Heavy writes of a client must not delay its release of a lock.
+        if body.len() <= RELEASE_BYTES
+            && self.machine.access().is_some_and(|access| access.is_for_readers(session, body))
+        {
+            return self.limit_rate(now, id, Rate::Overhead, bytes).map(|()| None);
+        }
         let mut amounts = Amounts::bytes(bytes);
         let name = self.links.link(id).and_then(|link| link.origin.name()).unwrap_or(ANONYMOUS);
         if let Some(usage) = self.machine.access().and_then(|access| access.usage(name, session, body)) {

@@ -77,6 +77,8 @@ pub(crate) struct ClientLink {
     pub(crate) reads: usize,
     /// Memory that these reads take.
     pub(crate) read_bytes: usize,
+    /// Whether a backup was allowed under rules that were up to date.
+    pub(crate) backs_up: bool,
     /// The latest state that the client had seen when it connected. `None` if its version does not send that.
     pub(crate) seen: Option<Seen>,
 }

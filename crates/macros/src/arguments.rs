@@ -2,7 +2,7 @@
 
 use proc_macro2::{Span, TokenStream};
 use syn::parse::{Parse, ParseStream, Parser};
-use syn::{Error, Ident, LitInt, LitStr, Result, Token, Type, Visibility};
+use syn::{Error, ExprArray, Ident, LitInt, LitStr, Result, Token, Type, Visibility};
 
 /// The arguments of the attribute.
 pub(crate) struct Arguments {
@@ -11,6 +11,8 @@ pub(crate) struct Arguments {
     pub(crate) handle: Ident,
     pub(crate) event: Option<Type>,
     pub(crate) revision: Option<LitInt>,
+    pub(crate) right: Option<Ident>,
+    pub(crate) readers: Option<ExprArray>,
 }
 
 const EXAMPLE: &str = "`#[resource(kind = \"theatre/hall\", handle = DistributedHall)]`";
@@ -23,10 +25,12 @@ impl Arguments {
 
 fn parse(input: ParseStream<'_>) -> Result<Arguments> {
     let (mut kind, mut handle, mut event, mut revision) = (None, None, None, None);
+    let (mut right, mut readers) = (None, None);
     while !input.is_empty() {
         let name: Ident = input.parse()?;
-        if !["kind", "handle", "event", "revision"].iter().any(|known| name == known) {
-            let known = "unknown argument; there are `kind`, `handle`, `event` and `revision`";
+        if !["kind", "handle", "event", "revision", "right", "readers"].iter().any(|known| name == known) {
+            let known =
+                "unknown argument; there are `kind`, `handle`, `event`, `revision`, `right` and `readers`";
             return Err(Error::new(name.span(), known));
         }
         input
@@ -36,6 +40,8 @@ fn parse(input: ParseStream<'_>) -> Result<Arguments> {
             "kind" => kind.replace(parse_kind(input)?).is_none(),
             "handle" => handle.replace((input.parse::<Visibility>()?, input.parse::<Ident>()?)).is_none(),
             "event" => event.replace(Type::parse(input)?).is_none(),
+            "right" => right.replace(input.parse::<Ident>()?).is_none(),
+            "readers" => readers.replace(input.parse::<ExprArray>()?).is_none(),
             _ => revision.replace(input.parse::<LitInt>()?).is_none(),
         };
         if !is_new {
@@ -53,7 +59,15 @@ fn parse(input: ParseStream<'_>) -> Result<Arguments> {
         Visibility::Inherited => Visibility::Public(Token![pub](handle.span())),
         written => written,
     };
-    Ok(Arguments { kind: kind.ok_or_else(|| missing("kind"))?, visibility, handle, event, revision })
+    Ok(Arguments {
+        kind: kind.ok_or_else(|| missing("kind"))?,
+        visibility,
+        handle,
+        event,
+        revision,
+        right,
+        readers,
+    })
 }
 
 fn parse_kind(input: ParseStream<'_>) -> Result<LitStr> {

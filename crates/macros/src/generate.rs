@@ -128,6 +128,12 @@ impl Writer<'_> {
         let event =
             arguments.event.as_ref().map_or_else(|| quote!(#atomix::NoEvent), ToTokens::to_token_stream);
         let configuration = self.configuration().map_or_else(|| quote!(()), ToTokens::to_token_stream);
+        let right = arguments
+            .right
+            .as_ref()
+            .map(|right| quote!(const RIGHT: #atomix::Right = #atomix::Right::#right;));
+        let readers =
+            arguments.readers.as_ref().map(|all| quote!(const COMMANDS_OF_READERS: &'static [u16] = &#all;));
         let revision = arguments.revision.as_ref().map(|revision| quote!(const REVISION: u16 = #revision;));
         let new = match create {
             None => quote_spanned!(at(state)=> Ok(<#state as ::core::default::Default>::default())),
@@ -160,7 +166,7 @@ impl Writer<'_> {
         quote! {
             impl #atomix::Resource for #state {
                 const KIND: &'static str = #kind;
-                #revision
+                #revision #right #readers
                 type Operations = #list;
                 type Configuration = #configuration;
                 type Event = #event;

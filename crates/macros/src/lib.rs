@@ -34,6 +34,8 @@ use crate::definition::Definition;
 /// | `handle = DistributedHall` | name of the client's type; a visibility such as `pub(crate)` may stand before it |
 /// | `event = Expired` | type of the events; without it, there are none |
 /// | `revision = 2` | revision of the code, 1 by default: raise it when you have mended the cause of a panic |
+/// | `right = Own` | the right that creates the resource and sends its commands, `Write` by default |
+/// | `readers = [3, 4]` | numbers of the commands that need only the right to read, such as those that begin a watch |
 ///
 /// | method | called |
 /// |---|---|

@@ -21,10 +21,17 @@ impl Registry {
         machine.downcast_ref()
     }
 
+    /// Returns the resource that a command will find. One of another kind does not count if it can go before the command is applied.
+    fn existing(&self, open: &OpenResource) -> Option<ResourceId> {
+        let resource = *self.state.paths.get(open.path.as_str())?;
+        let kind = self.kinds.get(self.state.resources.get(&resource)?.kind)?;
+        (kind.name == open.kind || !kind.is_removed_unused).then_some(resource)
+    }
+
     /// Returns the right that opens a resource, or creates it.
     fn right_to_open(&self, open: &OpenResource) -> Right {
         match self.kinds.get(open.kind.as_str()) {
-            _ if self.state.paths.contains_key(open.path.as_str()) => Right::Read,
+            _ if self.existing(open).is_some() => Right::Read,
             // A subscriber may come before the first publisher. It chooses no settings, and the resource goes with it.
             Some(kind) if kind.is_removed_unused && open.configuration.is_empty() => Right::Read,
             Some(kind) => kind.right,
@@ -53,9 +60,7 @@ impl Registry {
                 // The reply only reports the deletion.
                 let Some(slot) = self.state.resources.get(&resource) else { return true };
                 let Some(kind) = self.kinds.get(slot.kind) else { return false };
-                let reads = is_query
-                    || kind.close == Some(operation.number)
-                    || kind.for_readers.contains(&operation.number);
+                let reads = is_query || kind.is_for_readers(operation.number);
                 may(if reads { Right::Read } else { kind.right }, &slot.path)
             }
             Err(_) => {
@@ -104,18 +109,30 @@ impl Access for Registry {
         }
     }
 
+    fn is_for_readers(&self, session: SessionId, command: &Bytes) -> bool {
+        let Ok(Envelope::Operation(operation, _)) = Envelope::decode(command) else { return false };
+        let slot = self
+            .state
+            .instance_of(session, operation.instance)
+            .and_then(|resource| self.state.resources.get(&resource));
+        slot.and_then(|slot| self.kinds.get(slot.kind))
+            .is_some_and(|kind| kind.is_for_readers(operation.number))
+    }
+
     fn usage(&self, client: &str, session: SessionId, command: &Bytes) -> Option<Usage> {
         let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return None };
         let state = &self.state;
-        let found = state.paths.get(open.path.as_str());
+        let found = self.existing(&open);
         let is_open = found.is_some_and(|found| {
-            open.sharing == Sharing::Shared && state.shared.contains_key(&(session, *found))
+            open.sharing == Sharing::Shared && state.shared.contains_key(&(session, found))
         });
         let handles = (!is_open).then(|| state.handles.get(&session).copied().unwrap_or(0));
         let resources = found.is_none().then(|| {
-            let prefix = self
-                .permissions()
-                .and_then(|all| all.prefix_for(client, self.right_to_open(&open), &open.path));
+            let rights =
+                [self.kinds.get(open.kind.as_str()).map_or(Right::Write, |kind| kind.right), Right::Read];
+            let prefix = rights
+                .into_iter()
+                .find_map(|right| self.permissions()?.prefix_for(client, right, &open.path));
             let Some(prefix) = prefix.filter(|prefix| *prefix != "/") else {
                 return state.resources.len() as u64;
             };

@@ -123,6 +123,15 @@ impl ResourceError {
         )
     }
 
+    /// Returns whether a rule or a limit of resources has refused the operation. A retry does not help until that has changed.
+    #[must_use]
+    pub fn is_denied(&self) -> bool {
+        matches!(
+            self,
+            ResourceError::NotDone(NotDone::Forbidden | NotDone::TooManyResources | NotDone::TooManyHandles)
+        )
+    }
+
     /// Returns whether it is unknown if the operation was done, or may yet be.
     #[must_use]
     pub fn is_unknown(&self) -> bool {

@@ -25,7 +25,7 @@ use crate::encoding::Encoding;
 use crate::error::ResourceError;
 use crate::opening::Opening;
 use crate::operation::{Answer, Apply, Operation};
-use crate::place::{Checking, Opened, Place};
+use crate::place::{Checking, Missing, Opened, Place};
 use crate::resource::{Resource, encoding_of};
 
 /// Pause before a query is sent again that was refused.
@@ -309,10 +309,10 @@ impl<R: Resource> Handle<R> {
         send: impl FnOnce(&dyn Session, Bytes) -> Completion,
     ) -> Call<O::Reply> {
         let place = self.opened.place();
-        let completion = if place.is_deleted {
-            Some(Completion::ready(Ok(deleted())))
-        } else {
-            encode::<R, O>(place.instance, operation).map(|encoded| send(&*place.session, encoded))
+        let completion = match place.missing {
+            Some(Missing::Deleted) => Some(Completion::ready(Ok(deleted()))),
+            Some(Missing::Denied(why)) => Some(Completion::ready(Err(SessionError::NotDone(why)))),
+            None => encode::<R, O>(place.instance, operation).map(|encoded| send(&*place.session, encoded)),
         };
         Call {
             completion: completion.map(|completion| completion.of(self.client.clone())),

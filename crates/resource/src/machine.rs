@@ -93,13 +93,18 @@ pub(crate) struct Kind {
     /// Number of the operation that closes an instance.
     pub(crate) close: Option<u16>,
     pub(crate) right: Right,
-    pub(crate) for_readers: &'static [u16],
+    for_readers: &'static [u16],
     pub(crate) is_removed_unused: bool,
     pub(crate) create: fn(&Bytes) -> Result<AnyMachine, BadConfiguration>,
     pub(crate) restore: fn(u16, &Bytes) -> Result<AnyMachine, RestoreError>,
 }
 
 impl Kind {
+    /// Returns whether a command needs only the right to read.
+    pub(crate) fn is_for_readers(&self, number: u16) -> bool {
+        self.close == Some(number) || self.for_readers.contains(&number)
+    }
+
     pub(crate) fn of<R: Resource>() -> Self {
         // A kind without operations has level 1, because kinds of level 0 can't be opened.
         let level = R::Operations::LEVEL.max(1);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use atomix_protocol::envelope::{self, Envelope, OpenReply};
 use atomix_protocol::{InstanceId, ResourceId, codec};
-use atomix_session::{Renewal, Renewing, Session, Sessions};
+use atomix_session::{NotDone, Renewal, Renewing, Session, Sessions};
 use bytes::Bytes;
 
 use crate::error::ResourceError;
@@ -17,9 +17,16 @@ pub(crate) struct Place {
     pub(crate) session: Arc<dyn Session>,
     pub(crate) instance: InstanceId,
     pub(crate) resource: ResourceId,
-    /// The resource was deleted before this session could open it. Then `instance` is that of an earlier session.
-    pub(crate) is_deleted: bool,
+    /// Why this session could not open the resource. Then `instance` is that of an earlier session.
+    pub(crate) missing: Option<Missing>,
     close: Option<Bytes>,
+}
+
+/// Why a resource is not open in a later session.
+#[derive(Clone, Copy)]
+pub(crate) enum Missing {
+    Deleted,
+    Denied(NotDone),
 }
 
 impl Place {
@@ -31,7 +38,13 @@ impl Place {
     ) -> Arc<Self> {
         let close = close
             .and_then(|number| Envelope::encode_operation(&envelope::Operation { instance, number }, &()));
-        Arc::new(Place { session, instance, resource, is_deleted: false, close })
+        Arc::new(Place { session, instance, resource, missing: None, close })
+    }
+
+    /// Returns the place in a later session that could not open the resource.
+    fn missing_in(&self, session: &Arc<dyn Session>, why: Missing) -> Arc<Self> {
+        let Place { instance, resource, .. } = *self;
+        Arc::new(Place { session: session.clone(), instance, resource, missing: Some(why), close: None })
     }
 
     pub(crate) fn can_be_closed(&self) -> bool {
@@ -105,8 +118,7 @@ impl Again {
                 }
             }
         }
-        let Place { instance, resource, .. } = *last;
-        Ok(Arc::new(Place { session: session.clone(), instance, resource, is_deleted: true, close: None }))
+        Ok(last.missing_in(session, Missing::Deleted))
     }
 
     async fn accepts(&self, place: &Arc<Place>) -> Result<bool, ResourceError> {
@@ -148,7 +160,12 @@ impl Renewal for Reopened {
         let reopened = Arc::downgrade(&self);
         Box::pin(async move {
             while !session.state().is_final() {
-                let opened = again.open(&session, &last).await;
+                let opened = match again.open(&session, &last).await {
+                    Err(ref error @ ResourceError::NotDone(why)) if error.is_denied() => {
+                        Ok(last.missing_in(&session, Missing::Denied(why)))
+                    }
+                    opened => opened,
+                };
                 let Some(reopened) = reopened.upgrade() else { return };
                 if let Ok(place) = opened {
                     let last = std::mem::replace(&mut *reopened.place(), place);

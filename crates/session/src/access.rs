@@ -18,6 +18,9 @@ pub trait Access {
     /// Returns whether a rule allows an action to a client.
     fn allows(&self, client: &str, action: Action<'_>) -> bool;
 
+    /// Returns whether a command only begins or ends a watch, closes a handle, or gives back what its session holds.
+    fn is_for_readers(&self, session: SessionId, command: &Bytes) -> bool;
+
     /// Returns what a client uses already, if the command opens a resource.
     fn usage(&self, client: &str, session: SessionId, command: &Bytes) -> Option<Usage>;
 }

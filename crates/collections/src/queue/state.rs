@@ -53,7 +53,8 @@ pub struct Queue {
 impl Resource for Queue {
     const KIND: &'static str = "std/queue";
     const IS_REMOVED_UNUSED: bool = true;
-    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER];
+    const COMMANDS_OF_READERS: &'static [u16] =
+        &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER, Done::NUMBER];
     type Operations = QueueOperations;
     type Configuration = Option<QueueSettings>;
     type Event = QueueEvent;

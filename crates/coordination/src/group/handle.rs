@@ -228,8 +228,9 @@ assert_eq!(joined.next().await?.id(), member.id());
             loop {
                 let end = server.run().await;
                 let goes_on = matches!(
-                    end,
-                    GroupError::Resource(ResourceError::NotDone(_) | ResourceError::Unknown(_))
+                    &end,
+                    GroupError::Resource(error @ (ResourceError::NotDone(_) | ResourceError::Unknown(_)))
+                        if !error.is_denied()
                 );
                 if !goes_on || !handle.recovered().await {
                     return Err(end);

@@ -256,6 +256,9 @@ impl Renewal for Opened {
                         Err(GroupError::NotJoined(_) | GroupError::Resource(ResourceError::Deleted)) => {
                             return opened.membership.send_modify(|membership| membership.joined = None);
                         }
+                        Err(GroupError::Resource(error)) if error.is_denied() => {
+                            return opened.membership.send_modify(|membership| membership.joined = None);
+                        }
                         Ok(_) => return,
                         Err(_) => {}
                     }

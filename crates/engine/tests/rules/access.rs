@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use atomix_protocol::access::{Denial, Right, Token};
-use atomix_protocol::client::{ClientRequest, ClientResponse, Consistency, NotAnswered, QueryHeader};
+use atomix_protocol::client::{
+    BackupAnswer, BackupRequest, ClientRequest, ClientResponse, Consistency, NotAnswered, QueryHeader,
+};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::envelope::{DeleteResource, Envelope};
-use atomix_protocol::handshake::Hello;
+use atomix_protocol::handshake::{Hello, RefusalReason};
 use atomix_protocol::question::{Delivered, List};
 use atomix_protocol::{ClientId, DecodeError, Index, InstanceId, Sequence};
 use atomix_resource::Resource;
@@ -17,7 +19,7 @@ use atomix_variables::long::op::{Add, Get, Watch};
 use bytes::Bytes;
 
 use crate::guarded::{FORBIDDEN, Open, certificate, opening, rule};
-use crate::solo::{client, open};
+use crate::solo::{CLUSTER, Solo, client, open};
 use crate::world::{CLIENTS, World};
 
 fn denied(denial: Denial) -> Frame {
@@ -159,16 +161,25 @@ fn a1_a_follower_applies_the_rules_to_reads() {
 
 #[test]
 fn a1_a_client_does_not_take_over_the_session_of_another_name() {
-    let (mut world, permissions) = World::with_rules(1, |_| ());
-    let [owner, other] = ["owner", "other"].map(|name| {
-        world.permit(permissions, name, Right::Own, "/");
-        world.certificates.insert(CLIENTS + world.clients.len(), certificate(name));
-        let client = world.client_with(|_, options| options.client = ClientId(7));
-        world.run(Duration::from_secs(1));
-        client
-    });
-    assert_eq!(world.denial(other), Some(Denial::Forbidden));
-    assert_eq!(world.clients[owner].core.end(), None);
+    // Without a pause, both openings are in flight together.
+    for (owner, pause) in [("owner", 1), ("anonymous", 1), ("owner", 0)] {
+        let (mut world, permissions) = World::with_rules(1, |_| ());
+        world.permit(permissions, owner, Right::Own, "/");
+        world.permit(permissions, "other", Right::Own, "/");
+        let leader = world.servers[world.leader().expect("a leader")].address.clone();
+        let [owner, other] = [owner, "other"].map(|name| {
+            world
+                .certificates
+                .extend((name != "anonymous").then(|| (CLIENTS + world.clients.len(), certificate(name))));
+            let client = world.client_with(|_, options| {
+                (options.client, options.servers) = (ClientId(7), vec![leader.clone()])
+            });
+            world.run(Duration::from_secs(pause));
+            client
+        });
+        assert_eq!(world.denial(other), Some(Denial::Forbidden));
+        assert_eq!(world.clients[owner].core.end(), None);
+    }
 }
 
 #[test]
@@ -260,4 +271,21 @@ fn a_server_that_others_reach_without_tls_warns_in_its_status() {
     assert!(world.status(leader).notice.starts_with("warning: no TLS and no rules"));
     world.permit(permissions, "operator", Right::Manage, "/");
     assert!(world.status(leader).notice.contains("tokens travel in the clear"));
+}
+
+#[test]
+fn a1_a_server_that_may_have_old_rules_sends_no_backup() {
+    let mut solo = Solo::member(3);
+    let link = solo.greeted_by(client(None));
+    solo.ask(link, ClientRequest::Backup(BackupRequest::Read(Default::default(), 0)));
+    assert_eq!(solo.told(link), [ClientResponse::Backup(BackupAnswer::NotYet, Bytes::new())]);
+}
+
+#[test]
+fn a2_the_client_of_another_cluster_is_not_told_to_give_up() {
+    let (mut world, _) = World::with_rules(1, |_| ());
+    let (_, heard) = world.exchange(None, &[Frame::Hello(client(Some(CLUSTER)))]);
+    assert!(
+        matches!(&heard[..], [Frame::Refusal(refusal)] if refusal.reason == RefusalReason::ForeignCluster)
+    );
 }

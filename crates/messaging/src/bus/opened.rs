@@ -77,7 +77,9 @@ impl Renewal for Opened {
                     let shown = opened.handle.command(&Show { place: opened.place() });
                     drop(in_order);
                     let shown = shown.await;
-                    if matches!(shown, Ok(_) | Err(ResourceError::Deleted)) {
+                    if matches!(shown, Ok(_) | Err(ResourceError::Deleted))
+                        || shown.is_err_and(|error| error.is_denied())
+                    {
                         return;
                     }
                 }

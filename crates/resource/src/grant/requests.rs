@@ -103,10 +103,15 @@ impl<S: Granting> Requests<S> {
     }
 
     /// Returns whether a request that has ended without a grant can be made again, in a later session of the client. Waits for that
-    /// session. An unknown request was withdrawn.
+    /// session. An unknown request was withdrawn. After a refusal for the client's rate, it only pauses.
     pub async fn recover_from(&self, denied: &Denied) -> bool {
         use NotDone::{Recovering, SessionEnded, TimedOut};
         let Denied::Resource(error) = denied else { return false };
+        if matches!(error, ResourceError::NotDone(NotDone::TooFast | NotDone::TooManyBytes)) {
+            let session = self.handle.session();
+            session.sleep_until(session.now() + std::time::Duration::from_millis(50)).await;
+            return true;
+        }
         let is_over = matches!(error, ResourceError::NotDone(SessionEnded | Recovering | TimedOut));
         let recovers = self.handle.session().client().is_some();
         recovers && (is_over || denied.is_unknown()) && self.handle.recovered().await

@@ -11,7 +11,6 @@ use super::op::{Add, AddToken, Clear, List, Listing, PermissionRefusal, Remove, 
 use super::state::{PATH, Permissions};
 use crate::error::{CallError, ResourceError};
 use crate::handle::{Handle, ResourceHandle, open};
-use crate::path::full_path;
 
 /// Shortest token in bytes. A shorter one could be guessed.
 const SHORTEST_TOKEN: usize = 16;
@@ -45,7 +44,18 @@ impl DistributedPermissions {
         rights: &[Right],
         prefix: &str,
     ) -> impl Future<Output = Result<bool, CallError<PermissionRefusal>>> + Send + use<> {
-        let call = self.handle.command(&Add { rules: rules(client, rights, prefix) });
+        self.add_all(rules(client, rights, prefix))
+    }
+
+    /// Adds rules of several clients at once. Use it for the first rules of a cluster whose clients must go on.
+    ///
+    /// # Errors
+    /// As [`DistributedPermissions::add`].
+    pub fn add_all(
+        &self,
+        rules: Vec<Rule>,
+    ) -> impl Future<Output = Result<bool, CallError<PermissionRefusal>>> + Send + use<> {
+        let call = self.handle.command(&Add { rules });
         async move { call.await?.1.map_err(CallError::Refused) }
     }
 
@@ -110,12 +120,8 @@ impl DistributedPermissions {
     }
 }
 
-/// Returns one rule for each right. The prefixes `jobs` and `/jobs/` mean `/jobs`.
 fn rules(client: &str, rights: &[Right], prefix: &str) -> Vec<Rule> {
-    let prefix = full_path(prefix);
-    // `//` stays malformed. A script with an empty variable must not give rights at `/`.
-    let prefix = prefix.strip_suffix('/').filter(|rest| rest.len() > 1).unwrap_or(&prefix);
-    rights.iter().map(|right| Rule { client: client.into(), prefix: prefix.into(), right: *right }).collect()
+    rights.iter().map(|right| Rule::new(client, *right, prefix)).collect()
 }
 
 impl ResourceHandle for DistributedPermissions {

@@ -4,13 +4,15 @@
 //! commands and linearizable reads that begin after it has completed. Followers learn of it as they learn of any write.
 //!
 //! ```
-//! use atomix_resource::permissions::{DistributedPermissions, Permissions, Right};
+//! use atomix_resource::permissions::{DistributedPermissions, Permissions, Right, Rule};
 //! use atomix_testkit::loopback::{Loopback, ready};
 //!
 //! let session = Loopback::new(atomix_resource::Registry::new().with::<Permissions>()).session();
 //! let permissions = ready(DistributedPermissions::open(&session))?;
-//! ready(permissions.add("operator", &[Right::Manage], "/"))?;
-//! ready(permissions.add("billing", &[Right::Write, Right::Own], "/billing"))?;
+//! let first = vec![Rule::new("operator", Right::Manage, "/"), Rule::new("billing", Right::Write, "/billing")];
+//! ready(permissions.add_all(first))?;
+//! // From here on, this must be a session of the client `operator`.
+//! ready(permissions.add("billing", &[Right::Own], "/billing"))?;
 //! assert_eq!(ready(permissions.list())?.rules.len(), 3);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
@@ -18,6 +20,8 @@
 mod handle;
 pub mod op;
 mod state;
+#[cfg(test)]
+mod tests;
 
 pub use atomix_protocol::access::{ANONYMOUS, Right, Token};
 

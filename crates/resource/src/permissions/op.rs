@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
 
+use crate::path::full_path;
+
 crate::operations! {
     /// The operations of the permissions.
     pub struct PermissionOperations;
@@ -36,6 +38,17 @@ pub struct Rule {
     pub prefix: String,
     /// The right.
     pub right: Right,
+}
+
+impl Rule {
+    /// Creates a rule. The prefixes `jobs` and `/jobs/` mean `/jobs`.
+    #[must_use]
+    pub fn new(client: &str, right: Right, prefix: &str) -> Self {
+        let prefix = full_path(prefix);
+        // `//` stays malformed. A script with an empty variable must not give rights at `/`.
+        let prefix = prefix.strip_suffix('/').filter(|rest| rest.len() > 1).unwrap_or(&prefix);
+        Rule { client: client.into(), prefix: prefix.into(), right }
+    }
 }
 
 /// A token, without its secret.

@@ -1,0 +1,78 @@
+use atomix_protocol::codec;
+use atomix_testkit::loopback::{Loopback, ready};
+
+use super::PermissionRefusal::{BadName, BadPrefix, BadToken, NoManager};
+use super::op::{Add, hash};
+use super::*;
+use crate::CallError::Refused;
+use crate::{Registry, ResourceError, management};
+
+fn open() -> (Loopback, DistributedPermissions) {
+    let cluster = Loopback::new(Registry::new().with::<Permissions>());
+    let permissions = ready(DistributedPermissions::open(&cluster.session())).expect("open");
+    (cluster, permissions)
+}
+
+#[test]
+fn rules_always_have_a_manager_and_go_only_on_purpose() {
+    let (cluster, permissions) = open();
+    assert_eq!(ready(permissions.add("team", &[Right::Manage], "/team")), Err(Refused(NoManager)));
+    assert_eq!(
+        [(); 2].map(|()| ready(permissions.add("operator", &[Right::Manage], "/"))),
+        [Ok(true), Ok(false)]
+    );
+    assert_eq!(ready(permissions.remove("operator", &Right::ALL, "/")), Err(Refused(NoManager)));
+    assert_eq!(
+        ready(management::delete(&cluster.session(), PATH, true)),
+        Err(ResourceError::InUse(PATH.into()))
+    );
+    ready(permissions.clear()).expect("done");
+    assert_eq!(ready(permissions.list()), Ok(Listing::default()));
+}
+
+#[test]
+fn names_and_prefixes_are_read_as_people_write_them() {
+    let (_cluster, permissions) = open();
+    ready(permissions.add("operator", &[Right::Manage], "/")).expect("done");
+    for (client, prefix, expected) in [
+        ("team", "/jobs", Ok(true)),
+        ("team", "jobs/", Ok(false)),
+        ("team", "/jobs/*", Err(BadPrefix)),
+        ("team", "", Err(BadPrefix)),
+        ("team", "//", Err(BadPrefix)),
+        ("", "/", Err(BadName)),
+        ("@host", "/", Err(BadName)),
+        ("server/1", "/", Err(BadName)),
+    ] {
+        assert_eq!(
+            ready(permissions.add(client, &[Right::Read], prefix)),
+            expected.map_err(Refused),
+            "{client} {prefix}"
+        );
+    }
+}
+
+#[test]
+fn a_token_has_one_client_and_is_never_printed() {
+    let ((_cluster, permissions), token) = (open(), Token::new("0123456789abcdef"));
+    let id = ready(permissions.add_token("team", &token)).expect("done");
+    assert_eq!(ready(permissions.add_token("team", &Token::new("\u{feff}0123456789abcdef\r\n"))), Ok(id));
+    assert_eq!(ready(permissions.add_token("other", &token)), Err(Refused(BadToken)));
+    assert_eq!(ready(permissions.add_token("other", &Token::new("short"))), Err(Refused(BadToken)));
+    assert!(!format!("{token:?} {:?}", ready(permissions.list())).contains(token.expose()));
+    assert_eq!([(); 2].map(|()| ready(permissions.remove_token(id))), [Ok(true), Ok(false)]);
+}
+
+#[test]
+fn golden_bytes() {
+    let rules = b"\x04\x01a\x01/\x00\x01a\x01/\x01\x01a\x01/\x02\x01a\x01/\x03";
+    assert_eq!(
+        codec::to_bytes(&Add { rules: Right::ALL.map(|right| Rule::new("a", right, "/")).into() })[..],
+        *rules
+    );
+    let token = Token::new("abc");
+    assert_eq!(hash(&token)[..4], [0xba, 0x78, 0x16, 0xbf]);
+    let state: Permissions =
+        codec::from_bytes(&[rules, &[1][..], &hash(&token), b"\x07\x01a\x09"].concat()).expect("a state");
+    assert_eq!((state.rules_of("a").len(), state.client_of(&token), state.changed.0), (4, Some("a"), 9));
+}

@@ -1,0 +1,161 @@
+//! Real handles over TLS, in a cluster with rules.
+
+use std::sync::Arc;
+
+use atomix::coordination::group::Tasks;
+use atomix::resource::prelude::*;
+use atomix::tls::{Authority, TlsFiles, Validity};
+use atomix::{
+    Atomix, AtomixBuilder, Denial, Error, GroupError, Limit, NotDone, Replica, Right, SessionEnd, new_token,
+};
+use atomix_storage::MemoryStorage;
+use atomix_transport::MemoryNetwork;
+use serde::{Deserialize, Serialize};
+
+type Test<T = ()> = Result<T, Box<dyn std::error::Error>>;
+
+const SERVER: &str = "server:1";
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Seat;
+
+#[resource(kind = "test/seat", handle = DistributedSeat, right = Own, readers = [2])]
+impl Seat {
+    #[command(1)]
+    fn take(&mut self) {}
+    #[command(2)]
+    fn leave(&mut self) {}
+}
+
+/// One server. Each right has a client of its name, with that right below `/a`.
+struct Secured {
+    replica: Replica,
+    authority: Authority,
+    network: Arc<MemoryNetwork>,
+}
+
+impl Secured {
+    async fn start(log_rate: u64) -> Test<Self> {
+        let (authority, network) =
+            (Authority::new("test", Validity::days(1))?, Arc::new(MemoryNetwork::new()));
+        let builder =
+            Replica::builder(SERVER).transport(network.clone()).storage(Box::new(MemoryStorage::new()));
+        let builder = builder
+            .tls(authority.server(&[SERVER], Validity::days(1))?.files())
+            .limit(Limit::LogRate, log_rate);
+        let replica = builder.registry(Registry::with::<Seat>).bootstrap([SERVER]).await?;
+        let permissions = replica.atomix().permissions().await?;
+        permissions.add("operator", &[Right::Manage], "/").await?;
+        for right in Right::ALL {
+            permissions.add(right.name(), &[right], "/a").await?;
+        }
+        Ok(Secured { replica, authority, network })
+    }
+
+    fn builder(&self, files: TlsFiles) -> AtomixBuilder {
+        Atomix::builder().transport(self.network.clone()).tls(files).recover()
+    }
+
+    async fn client(&self, name: &str) -> Test<Atomix> {
+        Ok(self.builder(self.authority.client(name, Validity::days(1))?.files()).connect([SERVER]).await?)
+    }
+}
+
+#[track_caller]
+fn forbidden<T, E: std::fmt::Display>(result: Result<T, E>) {
+    let message = result.err().map(|error| error.to_string());
+    assert_eq!(message, Some(ResourceError::NotDone(NotDone::Forbidden).to_string()));
+}
+
+#[tokio::test]
+async fn a_reader_follows_data_that_only_a_writer_changes() -> Test {
+    let cluster = Secured::start(1 << 30).await?;
+    let (reader, writer) = (cluster.client("read").await?, cluster.client("write").await?);
+    forbidden(reader.map::<String, u32>("/a/map").await);
+    forbidden(writer.map::<String, u32>("/ab").await);
+    let (written, read) =
+        (writer.map::<String, u32>("/a/map").await?, reader.map::<String, u32>("/a/map").await?);
+    let mut changes = read.watch().await?;
+    written.put("key", &1).await?;
+    changes.next().await?;
+    forbidden(read.put("key", &2).await);
+    forbidden(read.clear().await);
+    forbidden(writer.delete("/a/map").await);
+    assert_eq!(read.get("key").await?, Some(1));
+
+    let topic = reader.topic::<String>("/a/topic").await?;
+    let mut messages = topic.on_message().await?;
+    forbidden(topic.publish("forged").await);
+    writer.topic::<String>("/a/topic").await?.publish("real").await?;
+    assert_eq!(messages.next().await?, "real");
+    // The topic goes with its last handle, so a reader could create a map in its place.
+    forbidden(reader.map::<String, u32>("/a/topic").await);
+
+    let (bus, other) = (writer.bus("/a/bus").await?, cluster.client("write").await?.bus("/a/bus").await?);
+    forbidden(reader.bus("/a/bus").await?.open("reader:1").await);
+    bus.open("writer:1").await?;
+    other.open("writer:2").await?;
+    let mut consumer = bus.consumer::<String, String>("echo").await?;
+    tokio::spawn(async move { consumer.next().await.expect("a request").reply(&"world".into()) });
+    let answer: String = other.producer("echo").send("hello").await?;
+    assert_eq!(answer, "world");
+    Ok(())
+}
+
+#[tokio::test]
+async fn only_an_owner_holds_something() -> Test {
+    let cluster = Secured::start(1 << 30).await?;
+    let (owner, writer) = (cluster.client("own").await?, cluster.client("write").await?);
+    let guard = owner.lock("/a/lock").await?.lock().await?;
+    forbidden(writer.lock("/a/lock").await?.try_lock().await);
+    let _leadership = owner.election("/a/election").await?.on_election().await?.next().await?;
+    forbidden(writer.election("/a/election").await?.on_election().await);
+    let _permit = owner.semaphore("/a/permits", 2).await?.acquire(1).await?;
+    forbidden(writer.semaphore("/a/permits", 2).await?.acquire(1).await);
+    owner.group::<()>("/a/group").await?.join().await?;
+    let group = writer.group::<()>("/a/group").await?;
+    forbidden(group.join().await);
+    assert!(matches!(group.serve(Tasks::new()).await, Err(GroupError::Resource(error)) if error.is_denied()));
+    owner.get::<DistributedSeat>("/a/seat").await?.take().await?;
+    let seat: DistributedSeat = writer.get("/a/seat").await?;
+    forbidden(seat.take().await);
+    seat.leave().await?;
+
+    let permissions = cluster.replica.atomix().permissions().await?;
+    permissions.add("own", &[Right::Read], "/a").await?;
+    permissions.remove("own", &[Right::Own], "/a").await?;
+    guard.unlock().await?;
+    forbidden(owner.lock("/a/lock").await?.try_lock().await);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_client_that_loses_one_right_recovers_with_the_others() -> Test {
+    let cluster = Secured::start(1 << 30).await?;
+    let (permissions, token) = (cluster.replica.atomix().permissions().await?, new_token()?);
+    let without_certificate = || cluster.builder(TlsFiles::from_pem(cluster.authority.certificate_pem()));
+    assert_eq!(without_certificate().connect([SERVER]).await.err(), Some(Error::Denied(Denial::Anonymous)));
+    permissions.add_token("write", &token).await?;
+    permissions.add("write", &[Right::Write], "/b").await?;
+    let client = without_certificate().token(token).connect([SERVER]).await?;
+    let (kept, lost) = (client.long("/a/long").await?, client.long("/b/long").await?);
+    permissions.remove("write", &[Right::Write], "/b").await?;
+    client.states().wait_for(|_| client.session_end() == Some(SessionEnd::Denied)).await.map(drop)?;
+    client.session().await?;
+    assert_eq!(kept.increment_and_get().await?, 1);
+    forbidden(lost.get().await);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_client_above_its_rate_still_releases_its_lock() -> Test {
+    let cluster = Secured::start(2_000).await?;
+    let client = cluster.client("manage").await?;
+    let (guard, map) =
+        (client.lock("/a/lock").await?.lock().await?, client.map::<String, String>("/a/map").await?);
+    map.put("key", &"x".repeat(900_000)).await?;
+    let refused = map.put("key", &String::new()).await.expect_err("too fast");
+    assert!(refused.is_not_done() && refused.to_string().contains(Limit::LogRate.name()), "{refused}");
+    guard.unlock().await?;
+    Ok(())
+}
