@@ -9,6 +9,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use atomix_client::{Backup, ClientError};
+use atomix_protocol::envelope::Envelope;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{EntryId, codec};
 use atomix_resource::Registry;
@@ -18,7 +19,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use crate::families::families;
-use crate::{Atomix, Error, Index};
+use crate::{Atomix, Consistency, Error, Index, ResourceError};
 
 /// The first bytes of a backup.
 const FORMAT: &[u8; 16] = b"atomix backup 1\n";
@@ -35,8 +36,10 @@ impl Atomix {
     /// # Errors
     /// If no server sends its state, or the file can't be written.
     pub async fn back_up(&self, file: impl AsRef<Path>) -> Result<Index, Error> {
-        // A session's id is the index of the entry that opened it.
-        let through = Index(self.session().await?.id().0);
+        // The answer to any linearizable query names an index that includes all acknowledged writes.
+        let query =
+            self.session().await?.query(Envelope::Exists("/".into()).encode(), Consistency::Linearizable);
+        let through = query.await.map_err(ResourceError::from)?.index;
         let (servers, transport, patience) = self.reach();
         let mut refused = ClientError::Settings("no server address was given".into());
         for server in servers {
