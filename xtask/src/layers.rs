@@ -39,10 +39,11 @@ const DECIDERS: [&str; 4] = ["protocol", "raft", "session", "engine"];
 const WITHOUT_STD: [&str; 2] = ["protocol", "raft"];
 
 const SESSION: &str = "async-trait bytes imbl postcard rand serde thiserror tokio";
-const RESOURCE: &str = "bytes crc32c imbl parking_lot postcard rand serde thiserror tokio";
+const RESOURCE: &str = "bytes crc32c imbl parking_lot postcard rand serde sha2 thiserror tokio";
 const FAMILY: &str = "bytes futures-core imbl parking_lot postcard serde thiserror tokio";
-const DRIVER: &str = "async-trait bytes crc32c crossbeam-channel getrandom parking_lot postcard rand rustix \
+const DRIVER: &str = "async-trait bytes crc32c crossbeam-channel getrandom metrics parking_lot postcard rand rustix \
     serde thiserror tokio tokio-util tracing";
+const TLS: &str = "async-trait bytes metrics parking_lot rcgen rustls thiserror time tokio tracing yasna";
 const XTASK: &str = "atomix cli macros protocol server storage storage-file testkit transport transport-tcp";
 
 /// The crate table, bottom up. Blanks separate names. Names of our crates lack the prefix `atomix-`.
@@ -54,6 +55,7 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ("session", Only("protocol"), Small(SESSION)),
     ("storage", Only("protocol"), Small("bytes crc32c parking_lot thiserror")),
     ("transport-tcp", Only("transport"), Full(DRIVER)),
+    ("transport-tls", Only("protocol transport"), Full(TLS)),
     ("engine", Only("protocol raft session"), Small("bytes rand thiserror")),
     ("storage-file", Only("protocol storage"), Full(DRIVER)),
     ("storage-redb", Only("protocol storage"), Full("bytes crc32c parking_lot redb rustix serde")),

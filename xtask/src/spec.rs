@@ -23,6 +23,8 @@ const LEDGERS: [(&str, &str); 2] =
     [("docs/spec/dissertation.txt", "the dissertation"), ("docs/spec/protocol.txt", "docs/protocol.md")];
 const RULES: &str = "docs/protocol.md";
 const CHECKERS: &str = "docs/testing.md";
+/// Has a table of threats with their tests.
+const THREATS: &str = "docs/security.md";
 
 /// Checks all rules, or prints some in full.
 pub(crate) fn run(rules: &[String]) -> Result<End> {
@@ -41,6 +43,8 @@ struct Spec {
     checkers: Vec<String>,
     mutants: Vec<String>,
     bugs: Vec<bugs::Bug>,
+    /// Tests in the table of threats.
+    threats: Vec<String>,
 }
 
 impl Spec {
@@ -55,6 +59,7 @@ impl Spec {
             checkers: ledger::first_cells(tree.text(CHECKERS)?),
             mutants: Mutant::all(root)?.into_iter().map(|mutant| mutant.name).collect(),
             bugs: bugs::parse(tree.text(bugs::PAGE)?),
+            threats: bugs::tests_in(tree.text(THREATS)?),
             rows,
             tree,
         })
@@ -77,6 +82,9 @@ impl Spec {
         let named: Vec<&String> = self.rows().flat_map(|row| &row.mutant.references).collect();
         for mutant in self.mutants.iter().filter(|mutant| !named.contains(mutant)) {
             problems.push(format!("{mutant}: no rule names this mutant"));
+        }
+        for test in self.threats.iter().filter(|test| !self.tree.has_test(test)) {
+            problems.push(format!("{THREATS}: there is no {test}"));
         }
         bugs::check(&self.bugs, &self.tree, &[&self.checkers[..], &self.mutants].concat(), &mut problems);
         problems
@@ -148,6 +156,7 @@ mod tests {
             checkers: Vec::new(),
             mutants: vec!["B01".into()],
             bugs: Vec::new(),
+            threats: Vec::new(),
         }
     }
 

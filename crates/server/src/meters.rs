@@ -64,6 +64,10 @@ const NAMED: &[(&str, &str)] = &[
     ("commands_refused_total", "Commands refused before they were logged."),
     ("limit_refusals_total", "Refusals because of a limit."),
     ("links_closed_not_reading_total", "Connections closed because the other end did not read."),
+    (
+        "links_closed_incomplete_total",
+        "Connections closed because their client had too many bytes in incomplete frames.",
+    ),
     ("connections_dropped_total", "Connections dropped at once for lack of room."),
     ("sent_bytes_total", "Bytes of frames sent."),
     ("received_bytes_total", "Bytes of frames received."),

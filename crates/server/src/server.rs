@@ -27,6 +27,9 @@ use crate::spans::Spans;
 use crate::storage_thread::{Done, Opened, Worker, panic_message};
 use crate::{ServerError, ServerOptions, program, storage_thread};
 
+/// Most bytes in incomplete frames of one client, unless it may have more bytes in flight.
+const INCOMPLETE_BYTES: usize = 32 << 20;
+
 /// One server in this process. Dropping it stops the server without waiting for its end; use [`Server::shutdown`] to
 /// wait.
 pub struct Server {
@@ -84,6 +87,11 @@ impl Server {
         };
         let mut links = Links::new(transport, limits);
         links.limit_waiting(options.waiting_bytes);
+        let in_flight = options
+            .limits
+            .get(&Limit::BytesInFlight)
+            .map_or(0, |bytes| usize::try_from(*bytes).unwrap_or(usize::MAX));
+        links.limit_incomplete(in_flight.max(INCOMPLETE_BYTES));
         links.serve(listener);
         info!(address = %address, "listening");
         let status = watch::Sender::new(engine.status(now()));

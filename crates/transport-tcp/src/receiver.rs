@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use atomix_transport::{FrameReceiver, TransportError};
+use atomix_transport::{Allowance, FrameReceiver, TransportError};
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::tcp::OwnedReadHalf;
@@ -36,11 +36,12 @@ pub(crate) struct TcpReceiver {
     buffer: BytesMut,
     /// Number and timer of the current step, after a wait within a frame.
     step: Option<(u32, Pin<Box<Sleep>>)>,
+    allowance: Option<Allowance>,
 }
 
 impl TcpReceiver {
     pub(crate) fn new(socket: OwnedReadHalf, limit: usize, frame_timeout: Option<Duration>) -> Self {
-        TcpReceiver { socket, limit, frame_timeout, buffer: BytesMut::new(), step: None }
+        TcpReceiver { socket, limit, frame_timeout, buffer: BytesMut::new(), step: None, allowance: None }
     }
 
     /// Removes all complete frames from the buffer. A bad frame behind good ones is reported by the next call.
@@ -101,8 +102,15 @@ impl TcpReceiver {
 
 #[async_trait]
 impl FrameReceiver for TcpReceiver {
+    fn limit(&mut self, allowance: Allowance) {
+        self.allowance = Some(allowance);
+    }
+
     async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
         while !self.take_complete(frames)? {
+            if let Some(allowance) = &mut self.allowance {
+                allowance.hold(self.buffer.len())?;
+            }
             let open = poll_fn(|context| match self.poll_read(context) {
                 Poll::Pending => self.poll_overdue(context).map(Err),
                 read => read.map_err(|error| TransportError::Lost(error.to_string())),

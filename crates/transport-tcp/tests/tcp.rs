@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_testkit::conformance::transport;
-use atomix_transport::{Connection, Transport, TransportError};
+use atomix_transport::{Connection, LinkEvent, LinkLimits, Links, Transport, TransportError};
 use atomix_transport_tcp::{TcpOptions, TcpTransport};
 use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -144,4 +144,33 @@ async fn many_connect_at_once_before_one_is_accepted() {
     for _ in &near {
         listener.accept().await.expect("connected");
     }
+}
+
+#[tokio::test]
+async fn incomplete_frames_of_one_host_share_a_limit() {
+    let tcp = Arc::new(TcpTransport::default());
+    let mut listener = tcp.listen("127.0.0.1:0").await.expect("a free port");
+    let mut links = Links::new(tcp, LinkLimits::default());
+    links.limit_incomplete(50_000);
+    let payload = [7; 30_000];
+    let frame =
+        [b"AtxF", &30_000u32.to_le_bytes(), &crc32c::crc32c(&payload).to_le_bytes(), &payload[..]].concat();
+    let mut sockets = Vec::new();
+    for (link, host) in (0..).zip(["a", "a", "a", "b"]) {
+        let mut socket = TcpStream::connect(listener.address()).await.expect("listening");
+        links.adopt(
+            link,
+            Connection { remote: format!("{host}:{link}"), ..listener.accept().await.expect("connected") },
+        );
+        links.prefer(0);
+        socket.write_all(&frame[..frame.len() - 1]).await.expect("sent");
+        sockets.push(socket);
+    }
+    let LinkEvent::Closed(closed @ (1 | 2), error) = links.next().await else { panic!("another event") };
+    assert!(error.to_string().contains("more than 50000 bytes"), "{error}");
+    for link in [0, 3 - closed, 3] {
+        sockets[link as usize].write_all(&[7]).await.expect("sent");
+        assert!(matches!(links.next().await, LinkEvent::Frames(from, _) if from == link));
+    }
+    assert!(links.counters().any(|counter| counter == ("links_closed_incomplete_total", 1)));
 }

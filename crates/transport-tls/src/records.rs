@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
-use atomix_transport::{Connection, FrameReceiver, FrameSender, TransportError};
+use atomix_transport::{Allowance, Connection, FrameReceiver, FrameSender, TransportError};
 use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep};
@@ -55,6 +55,7 @@ pub(crate) fn wrap(
         deadline: None,
         alarm: Box::pin(sleep(Duration::ZERO)),
         failed: None,
+        allowance: None,
     });
     Connection { peer: inner.peer, remote: inner.remote, sender, receiver }
 }
@@ -152,6 +153,7 @@ struct TlsReceiver {
     /// Rings at least once per [`FRAME_TIME`], so a new deadline is never before it. A frame therefore sets no timer.
     alarm: Pin<Box<Sleep>>,
     failed: Option<TransportError>,
+    allowance: Option<Allowance>,
 }
 
 impl TlsReceiver {
@@ -214,6 +216,10 @@ impl TlsReceiver {
 
 #[async_trait]
 impl FrameReceiver for TlsReceiver {
+    fn limit(&mut self, allowance: Allowance) {
+        self.allowance = Some(allowance);
+    }
+
     async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
         let before = frames.len();
         loop {
@@ -227,6 +233,9 @@ impl FrameReceiver for TlsReceiver {
             }
             if let Some(error) = &self.failed {
                 return Err(error.clone());
+            }
+            if let Some(allowance) = &mut self.allowance {
+                allowance.hold(self.plain.len())?;
             }
             let wait = self.patience()?.min(valid_for);
             if self.alarm.is_elapsed() {

@@ -13,12 +13,14 @@
 
 #![forbid(unsafe_code)]
 
+mod allowance;
 mod error;
 mod inbox;
 mod links;
 mod memory;
 mod transport;
 
+pub use allowance::Allowance;
 pub use error::TransportError;
 pub use links::{LinkEvent, LinkLimits, Links};
 pub use memory::MemoryNetwork;

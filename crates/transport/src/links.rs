@@ -17,6 +17,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use crate::allowance::Allowances;
 use crate::inbox::{Inbox, Notice, Queue, Report};
 use crate::{Connection, FrameReceiver, FrameSender, Listener, Transport, TransportError};
 
@@ -98,6 +99,7 @@ pub struct Links {
     unflushed: Vec<u64>,
     listening: Option<Task>,
     waiting: Waiting,
+    allowances: Allowances,
     counters: Counters,
 }
 
@@ -236,6 +238,7 @@ impl Links {
             unflushed: Vec::new(),
             listening: None,
             waiting: Waiting::default(),
+            allowances: Allowances::default(),
             counters: Counters::default(),
         }
     }
@@ -248,10 +251,17 @@ impl Links {
         self.waiting.limit = Some(bytes);
     }
 
+    /// Limits the bytes of incomplete frames on all accepted connections with one name and host. The link that exceeds the limit is closed.
+    /// Preferred links don't count.
+    pub fn limit_incomplete(&mut self, bytes: usize) {
+        self.allowances.limit = Some(bytes);
+    }
+
     /// Returns the names and values of counters. Bytes are the lengths of frames, without the transport's overhead.
     pub fn counters(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         [
             ("links_closed_not_reading_total", self.counters.not_reading),
+            ("links_closed_incomplete_total", self.allowances.refusals()),
             ("connections_dropped_total", self.counters.dropped),
             ("sent_bytes_total", self.counters.sent),
             ("received_bytes_total", self.counters.received),
@@ -289,8 +299,9 @@ impl Links {
     }
 
     /// Gives an accepted connection its number. The number must be new.
-    pub fn adopt(&mut self, link: u64, connection: Connection) {
+    pub fn adopt(&mut self, link: u64, mut connection: Connection) {
         let inbox = Inbox::new(link, &self.ordinary);
+        self.allowances.give(&mut connection, &inbox);
         let task = Task::spawn(read(connection.receiver, inbox.clone()));
         self.remove(link);
         self.links.insert(link, Link::new(connection.peer, inbox, Outgoing::Idle(connection.sender), task));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use crate::TransportError;
+use crate::{Allowance, TransportError};
 
 /// Connects and listens. All tasks of a process share one instance.
 #[async_trait]
@@ -105,4 +105,8 @@ pub trait FrameReceiver: Send {
     /// If the connection is lost, or carries bytes that are not a frame. Complete frames that arrived earlier are
     /// returned first.
     async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError>;
+
+    /// Bounds the memory for incomplete frames. From now on, the receiver calls [`Allowance::hold`] before it waits for more bytes. The
+    /// default ignores the bound.
+    fn limit(&mut self, _allowance: Allowance) {}
 }

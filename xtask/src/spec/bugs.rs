@@ -27,6 +27,11 @@ pub(super) fn parse(page: &str) -> Vec<Bug> {
     bugs.collect()
 }
 
+/// Returns the tests in the last column of another page's tables.
+pub(super) fn tests_in(page: &str) -> Vec<String> {
+    parse(page).into_iter().flat_map(|row| row.caught_by).filter(|name| name.contains("::")).collect()
+}
+
 impl Bug {
     /// Whether anything catches it.
     pub(super) fn is_shown(&self) -> bool {

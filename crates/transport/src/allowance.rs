@@ -1,0 +1,84 @@
+//! Bounds the memory that incomplete frames of one client take.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+
+use crate::inbox::Inbox;
+use crate::{Connection, TransportError};
+
+/// Bytes that each connection may hold in any case. So large frames of a client don't end its other connections.
+const FREE: usize = 16 << 10;
+
+/// The share of one connection in the memory for its client's incomplete frames. See [`FrameReceiver::limit`](crate::FrameReceiver::limit).
+pub struct Allowance {
+    /// Bytes that all connections of the client hold.
+    total: Arc<AtomicUsize>,
+    own: usize,
+    limit: usize,
+    inbox: Arc<Inbox>,
+    refusals: Arc<AtomicU64>,
+}
+
+impl Allowance {
+    /// Reports how many bytes of an incomplete frame the receiver holds now.
+    ///
+    /// # Errors
+    /// If the client has exceeded its limit. The receiver returns the error, which ends the connection.
+    pub fn hold(&mut self, bytes: usize) -> Result<(), TransportError> {
+        let own = if bytes <= FREE || self.inbox.is_preferred() { 0 } else { bytes };
+        let before = std::mem::replace(&mut self.own, own);
+        if own < before {
+            self.total.fetch_sub(before - own, Relaxed);
+        } else if own > before && self.total.fetch_add(own - before, Relaxed) + own - before > self.limit {
+            self.refusals.fetch_add(1, Relaxed);
+            return Err(TransportError::Lost(format!(
+                "the other end has more than {} bytes in incomplete frames",
+                self.limit
+            )));
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Allowance {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.own, Relaxed);
+    }
+}
+
+impl std::fmt::Debug for Allowance {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Allowance").field("own", &self.own).finish_non_exhaustive()
+    }
+}
+
+/// The totals of all clients, by authenticated name and host.
+#[derive(Default)]
+pub(crate) struct Allowances {
+    pub(crate) limit: Option<usize>,
+    totals: BTreeMap<(Option<String>, String), Arc<AtomicUsize>>,
+    /// Number of totals after unused ones were last removed.
+    kept: usize,
+    refusals: Arc<AtomicU64>,
+}
+
+impl Allowances {
+    /// Gives an accepted connection its allowance, if there is a limit.
+    pub(crate) fn give(&mut self, connection: &mut Connection, inbox: &Arc<Inbox>) {
+        let Some(limit) = self.limit else { return };
+        if self.totals.len() > 2 * self.kept {
+            self.totals.retain(|_, total| Arc::strong_count(total) > 1);
+            self.kept = self.totals.len();
+        }
+        let host = connection.remote.rsplit_once(':').map_or(&*connection.remote, |(host, _)| host);
+        let total = self.totals.entry((connection.peer.clone(), host.into())).or_default().clone();
+        let (inbox, refusals) = (inbox.clone(), self.refusals.clone());
+        connection.receiver.limit(Allowance { total, own: 0, limit, inbox, refusals });
+    }
+
+    pub(crate) fn refusals(&self) -> u64 {
+        self.refusals.load(Relaxed)
+    }
+}
