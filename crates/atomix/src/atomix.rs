@@ -13,7 +13,7 @@ use atomix_transport::Transport;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::{Credentials, DistributedPermissions, Error, Token};
+use crate::{AccessToken, Credentials, DistributedPermissions, Error};
 
 /// A client of a cluster. It opens the resources of the cluster. Clones share its session.
 ///
@@ -292,7 +292,7 @@ impl AtomixBuilder {
     }
 
     /// Sets the token by which the cluster knows this client. Without TLS, it travels in the clear.
-    pub fn token(mut self, token: Token) -> Self {
+    pub fn token(mut self, token: AccessToken) -> Self {
         self.credentials = self.credentials.token(token);
         self
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 #[cfg(feature = "tcp")]
 use std::sync::LazyLock;
 
-use atomix_client::{Token, with_token};
+use atomix_client::{AccessToken, with_token};
 use atomix_transport::Transport;
 #[cfg(feature = "tls")]
 use atomix_transport_tls::{TlsFiles, TlsTransport};
@@ -15,9 +15,9 @@ use crate::Error;
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// use atomix::{Credentials, Token, cluster_status_over};
+/// use atomix::{Credentials, AccessToken, cluster_status_over};
 ///
-/// let token = Token::new(&std::fs::read_to_string("operator.token")?);
+/// let token = AccessToken::new(&std::fs::read_to_string("operator.token")?);
 /// let status = cluster_status_over(Credentials::new().token(token).transport()?, "127.0.0.1:8701").await?;
 /// # Ok(())
 /// # }
@@ -27,7 +27,7 @@ use crate::Error;
 pub struct Credentials {
     #[cfg(feature = "tls")]
     tls: Option<TlsFiles>,
-    token: Option<Token>,
+    token: Option<AccessToken>,
     inner: Option<Inner>,
 }
 
@@ -55,7 +55,7 @@ impl Credentials {
     }
 
     /// Shows a token to servers.
-    pub fn token(mut self, token: Token) -> Self {
+    pub fn token(mut self, token: AccessToken) -> Self {
         self.token = Some(token);
         self
     }
@@ -97,7 +97,7 @@ impl Credentials {
 ///
 /// # Errors
 /// If the operating system provides no random numbers.
-pub fn new_token() -> Result<Token, Error> {
+pub fn new_token() -> Result<AccessToken, Error> {
     Ok(atomix_client::new_token()?)
 }
 

@@ -73,7 +73,7 @@ pub use crate::replica::{Replica, ReplicaBuilder};
 #[cfg(feature = "tcp")]
 pub use crate::status::cluster_status;
 pub use crate::status::{cluster_counters_over, cluster_status_over};
-pub use atomix_client::{Denial, DifferentClusters, Limit, Token};
+pub use atomix_client::{AccessToken, Denial, DifferentClusters, Limit};
 #[cfg(feature = "collections")]
 pub use atomix_collections::{
     self as collections, DistributedMap, DistributedMultiMap, DistributedQueue, DistributedSet,

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use crate::families::families;
-use crate::{Atomix, Credentials, Error, Limit, Token};
+use crate::{AccessToken, Atomix, Credentials, Error, Limit};
 
 /// Longest wait of [`Replica::shutdown`] for the end of the session. A cluster without a majority can't end
 /// it. The session then ends by its timeout.
@@ -317,7 +317,7 @@ impl ReplicaBuilder {
     }
 
     /// Sets the token with which the server joins, and its own client connects. Only a cluster with rules and without TLS needs it.
-    pub fn token(mut self, token: Token) -> Self {
+    pub fn token(mut self, token: AccessToken) -> Self {
         self.credentials = self.credentials.token(token);
         self
     }

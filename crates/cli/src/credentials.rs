@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use atomix::tls::TlsFiles;
-use atomix::{Credentials, Token, Transport};
+use atomix::{AccessToken, Credentials, Transport};
 
 use crate::args::Identity;
 use crate::config::{from_environment, read_text};
@@ -39,7 +39,7 @@ impl Identity {
 }
 
 /// Returns TCP, with TLS and a token if they are given.
-pub(crate) fn transport(tls: Option<TlsFiles>, token: Option<Token>) -> Result<Arc<dyn Transport>> {
+pub(crate) fn transport(tls: Option<TlsFiles>, token: Option<AccessToken>) -> Result<Arc<dyn Transport>> {
     let credentials = tls.into_iter().fold(Credentials::new(), Credentials::tls);
     token
         .into_iter()
@@ -49,7 +49,7 @@ pub(crate) fn transport(tls: Option<TlsFiles>, token: Option<Token>) -> Result<A
 }
 
 /// Reads the token in a file. Without a file, returns the token in `ATOMIX_TOKEN`.
-pub(crate) fn token(file: Option<&Path>) -> Result<Option<Token>> {
+pub(crate) fn token(file: Option<&Path>) -> Result<Option<AccessToken>> {
     let (place, text) = match (file, from_environment("token")) {
         (Some(file), _) => {
             // A user may have given the secret instead of a path.
@@ -62,10 +62,12 @@ pub(crate) fn token(file: Option<&Path>) -> Result<Option<Token>> {
         (None, Some(text)) => ("ATOMIX_TOKEN".into(), text.to_string_lossy().into_owned()),
         (None, None) => return Ok(None),
     };
-    let token = Token::new(&text);
+    let token = AccessToken::new(&text);
     let problem = match token.expose() {
         "" => "is empty",
-        secret if secret.len() > Token::LONGEST || secret.contains('\n') => "contains more than a token",
+        secret if secret.len() > AccessToken::LONGEST || secret.contains('\n') => {
+            "contains more than a token"
+        }
         _ => return Ok(Some(token)),
     };
     bail!(Usage, "{place} {problem}: put the standard output of `atomix permit token add` into it")

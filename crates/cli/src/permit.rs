@@ -5,16 +5,22 @@ use atomix::resource::CallError;
 use atomix::{Atomix, DistributedPermissions, Error, ResourceError, Right, SessionEnd, new_token};
 use serde_json::{Value, json};
 
-use crate::args::{Cluster, ClusterLook, Guarded, Permit, PermitToken, Rules};
-use crate::exit::{Result, bail, ensure, note, print_report, say};
+use crate::args::{Cluster, ClusterLook, Guarded, Permit, PermitToken, Rules, rights};
+use crate::exit::{Exit, Failure, Result, bail, ensure, note, print_report, say};
 use crate::session;
 use crate::table::Table;
 
 /// Runs the command.
 pub(crate) async fn run(args: Permit) -> Result {
     match args {
-        Permit::Add(rules) => {
-            with(&rules.guarded.cluster, async |atomix, all| add(atomix, &all, &rules).await).await
+        Permit::Add { rules, and } => {
+            let mut added = rules.each();
+            for [client, written, prefix] in and.as_chunks().0 {
+                let rights = rights(written)
+                    .map_err(|why| Failure::new(Exit::Usage, format!("--and {client} {written}: {why}")))?;
+                added.extend(rights.iter().map(|right| Rule::new(client, *right, prefix)));
+            }
+            with(&rules.guarded.cluster, async |atomix, all| add(atomix, &all, &rules, added).await).await
         }
         Permit::Remove(rules) => {
             with(&rules.guarded.cluster, async |_, all| remove(&all, &rules).await).await
@@ -62,11 +68,11 @@ async fn with<T>(
     .await
 }
 
-async fn add(atomix: &Atomix, all: &DistributedPermissions, rules: &Rules) -> Result {
+async fn add(atomix: &Atomix, all: &DistributedPermissions, rules: &Rules, added: Vec<Rule>) -> Result {
     let before = all.list().await?;
     let is_first = before.rules.is_empty();
-    rules.guarded.check(before, |after| after.rules.extend(rules.each()))?;
-    match all.add(&rules.client, &rules.rights, &rules.prefix).await {
+    rules.guarded.check(before, |after| after.rules.extend(added.clone()))?;
+    match all.add_all(added).await {
         // The denial shows that the cluster has a rule now.
         Err(CallError::Resource(error))
             if is_first && error.is_unknown() && atomix.session_end() == Some(SessionEnd::Denied) => {}
@@ -93,10 +99,7 @@ async fn remove(all: &DistributedPermissions, rules: &Rules) -> Result {
 
 impl Rules {
     fn each(&self) -> Vec<Rule> {
-        self.rights
-            .iter()
-            .map(|right| Rule { client: self.client.clone(), prefix: self.prefix.clone(), right: *right })
-            .collect()
+        self.rights.iter().map(|right| Rule::new(&self.client, *right, &self.prefix)).collect()
     }
 }
 

@@ -23,7 +23,7 @@ async fn managed(options: &str) -> (Shell, String, Running) {
     let mistaken = shell.run(&format!("status --token-file={token}")).await;
     assert!(mistaken.code == Some(2) && !mistaken.err.contains(token.trim()), "{mistaken:?}");
     shell.write("app", shell.out("permit token add app").await);
-    shell.out("permit add app write,own /app").await;
+    shell.out("permit add app write /app --and app own app/").await;
     (shell, address, server)
 }
 

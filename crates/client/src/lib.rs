@@ -38,7 +38,7 @@ mod spans;
 mod status;
 mod token;
 
-pub use atomix_protocol::access::{Denial, Limit, Token};
+pub use atomix_protocol::access::{AccessToken, Denial, Limit};
 pub use backup::Backup;
 pub use client::Client;
 pub use error::{ClientError, DifferentClusters};

@@ -14,7 +14,7 @@ use tracing::info;
 
 use crate::attempt::{Attempt, draw_client, draw_u64};
 use crate::spans::SpannedSession;
-use crate::{ClientError, ClientOptions};
+use crate::{ClientError, ClientOptions, Denial};
 
 /// Longest pause before a session is opened. A network fault ends many clients' sessions at the same time, so pauses
 /// are random.
@@ -209,6 +209,10 @@ impl Recovery {
             if let Some(opened) = attempt.opened().await {
                 self.opened = Instant::now();
                 return Ok(opened);
+            }
+            // A limit passes by itself. Only an operator can give back a right.
+            if let Some(denial) = attempt.denial().filter(|denial| !matches!(denial, Denial::Limit(_))) {
+                return Err(ClientError::Denied(denial));
             }
             self.pause *= 2;
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use atomix_protocol::GroupId;
-use atomix_protocol::access::Token;
+use atomix_protocol::access::AccessToken;
 use atomix_protocol::codec::Frame;
 use atomix_transport::{Connection, Listener, Transport, TransportError};
 
@@ -15,8 +15,8 @@ use crate::attempt::draw_u128;
 ///
 /// # Errors
 /// If the operating system provides no random numbers.
-pub fn new_token() -> Result<Token, ClientError> {
-    Ok(Token::new(&format!("atx_{:032x}{:032x}", draw_u128()?, draw_u128()?)))
+pub fn new_token() -> Result<AccessToken, ClientError> {
+    Ok(AccessToken::new(&format!("atx_{:032x}{:032x}", draw_u128()?, draw_u128()?)))
 }
 
 /// Returns a transport that shows a token to each server. Other clients on a message bus never get the token.
@@ -28,13 +28,13 @@ pub fn new_token() -> Result<Token, ClientError> {
 /// let transport = with_token(Arc::new(atomix_transport::MemoryNetwork::new()), new_token()?);
 /// # Ok::<(), atomix_client::ClientError>(())
 /// ```
-pub fn with_token(transport: Arc<dyn Transport>, token: Token) -> Arc<dyn Transport> {
+pub fn with_token(transport: Arc<dyn Transport>, token: AccessToken) -> Arc<dyn Transport> {
     Arc::new(WithToken { inner: transport, token })
 }
 
 struct WithToken {
     inner: Arc<dyn Transport>,
-    token: Token,
+    token: AccessToken,
 }
 
 #[async_trait]

@@ -1,6 +1,6 @@
 //! Permissions. [`Engine::authorize`] makes every decision: about handshakes, requests, events and joining servers.
 
-use atomix_protocol::access::{ANONYMOUS, Denial, Token};
+use atomix_protocol::access::{ANONYMOUS, AccessToken, Denial};
 use atomix_protocol::change::NewMember;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::handshake::{RefusalReason, Role};
@@ -150,9 +150,9 @@ impl Engine {
     }
 
     /// Takes the token that precedes a handshake.
-    pub(crate) fn on_token(&mut self, now: LocalTime, id: LinkId, token: Token) {
+    pub(crate) fn on_token(&mut self, now: LocalTime, id: LinkId, token: AccessToken) {
         let Some(link) = self.links.link_mut(id) else { return };
-        if link.origin.token.is_some() || token.expose().len() > Token::LONGEST {
+        if link.origin.token.is_some() || token.expose().len() > AccessToken::LONGEST {
             return self.refuse(now, id, RefusalReason::WrongRole, "the token is too long, or there are two");
         }
         let name = self.machine.access().and_then(|access| access.client_of(&token)).map(Into::into);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use atomix_protocol::access::Token;
+use atomix_protocol::access::AccessToken;
 use atomix_protocol::{Address, ClusterId, ServerId};
 
 /// The other end of a link.
@@ -14,7 +14,7 @@ pub struct Origin {
     /// `@` and the host. No name of a client begins with `@`.
     pub(crate) host: Arc<str>,
     /// The token, and the name of its client while the cluster knows the token.
-    pub(crate) token: Option<(Token, Option<Arc<str>>)>,
+    pub(crate) token: Option<(AccessToken, Option<Arc<str>>)>,
 }
 
 /// What the transport has verified.

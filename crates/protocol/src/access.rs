@@ -52,16 +52,16 @@ impl fmt::Display for Right {
 
 /// The secret by which a cluster knows a client. `Debug` does not print it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Token(String);
+pub struct AccessToken(String);
 
-impl Token {
+impl AccessToken {
     /// Longest token in bytes.
     pub const LONGEST: usize = 256;
 
     /// Reads a token from a text, such as the content of a file. Ignores blanks, line ends and a byte order mark around it.
     #[must_use]
     pub fn new(text: &str) -> Self {
-        Token(text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}').into())
+        AccessToken(text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}').into())
     }
 
     /// Returns the secret.
@@ -71,9 +71,9 @@ impl Token {
     }
 }
 
-impl fmt::Debug for Token {
+impl fmt::Debug for AccessToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Token(..)")
+        f.write_str("AccessToken(..)")
     }
 }
 

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::access::Token;
+use crate::access::AccessToken;
 use crate::bootstrap::BootstrapMessage;
 use crate::client::{
     AnswerHeader, Attach, Attached, BackupAnswer, BackupRequest, ClientRequest, ClientResponse, EndReason,
@@ -124,7 +124,7 @@ pub enum Frame {
     /// From a leader: the receiver's state differs from that of most servers, and a snapshot will replace it. Repeated until that is done.
     Replace,
     /// Names the sender. It precedes the [`Hello`] of the end that has dialled.
-    Token(Token),
+    Token(AccessToken),
     /// A message between servers.
     Peer(PeerMessage),
     /// A frame from a client.

@@ -8,7 +8,7 @@ mod membership;
 
 use std::fmt::Write as _;
 
-use atomix_protocol::access::{Denial, Limit, Token};
+use atomix_protocol::access::{AccessToken, Denial, Limit};
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::client::{
     AnswerHeader, Attach, Attached, BackupAnswer, BackupRequest, ClientRequest, ClientResponse, Consistency,
@@ -343,7 +343,7 @@ fn access_frames() -> Vec<(&'static str, Frame)> {
         ClientResponse::NotAnswered { ticket: 4, reason: NotAnswered::Forbidden },
     ];
     let responses = responses.into_iter().chain(denials.map(ClientResponse::Denied)).map(Frame::Response);
-    let requests = [Frame::Token(Token::new("secret")), Frame::Request(ClientRequest::Counters)];
+    let requests = [Frame::Token(AccessToken::new("secret")), Frame::Request(ClientRequest::Counters)];
     requests.into_iter().chain(responses).map(|frame| ("access", frame)).collect()
 }
 

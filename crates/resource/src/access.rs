@@ -2,7 +2,7 @@
 
 use std::any::Any;
 
-use atomix_protocol::access::{Right, Token};
+use atomix_protocol::access::{AccessToken, Right};
 use atomix_protocol::envelope::{Envelope, OpenResource, Sharing};
 use atomix_protocol::question::{Delivered, List};
 use atomix_protocol::stop::Resume;
@@ -81,7 +81,7 @@ impl Access for Registry {
         self.permissions().is_some_and(Permissions::has_rules)
     }
 
-    fn client_of(&self, token: &Token) -> Option<&str> {
+    fn client_of(&self, token: &AccessToken) -> Option<&str> {
         self.permissions()?.client_of(token)
     }
 

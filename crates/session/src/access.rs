@@ -1,6 +1,6 @@
 //! The part of a state machine that knows what clients may do.
 
-use atomix_protocol::access::Token;
+use atomix_protocol::access::AccessToken;
 use atomix_protocol::{Index, SessionId};
 use bytes::Bytes;
 
@@ -13,7 +13,7 @@ pub trait Access {
     fn has_rules(&self) -> bool;
 
     /// Returns the name of the client that has this token.
-    fn client_of(&self, token: &Token) -> Option<&str>;
+    fn client_of(&self, token: &AccessToken) -> Option<&str>;
 
     /// Returns whether a rule allows an action to a client.
     fn allows(&self, client: &str, action: Action<'_>) -> bool;

@@ -6,7 +6,8 @@ use atomix::Right;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, value_parser};
 
-use super::values::{rights, server_name};
+pub(crate) use super::values::rights;
+use super::values::server_name;
 use super::{Cluster, ClusterLook};
 
 /// How a client proves its name. The module `credentials` reads the variables, because an empty one counts as unset.
@@ -43,8 +44,17 @@ Without rules, every client may do everything. The first rule must give `manage`
 allows. If all managers have lost access, start the servers with --superuser.")]
 pub(crate) enum Permit {
     /// Gives a client rights at a path and below it
-    #[command(after_help = "Example:\n  atomix permit add billing write,own /billing")]
-    Add(Rules),
+    #[command(after_help = "\
+Examples:
+  atomix permit add billing write,own /billing
+  atomix permit add operator manage / --and billing write /billing --and reports read /")]
+    Add {
+        #[command(flatten)]
+        rules: Rules,
+        /// Add these rights in the same step. With the first rules, name all clients that must go on
+        #[arg(long, num_args = 3, value_names = ["CLIENT", "RIGHTS", "PREFIX"])]
+        and: Vec<String>,
+    },
     /// Removes rights that a client has at exactly this prefix; exits with 1 if it has none of them
     #[command(after_help = "Example:\n  atomix permit remove billing own /billing")]
     Remove(Rules),

@@ -86,7 +86,7 @@ pub(super) fn limit(text: &str, is_size: bool) -> Result<u64, String> {
 }
 
 /// Parses `write,own`.
-pub(super) fn rights(text: &str) -> Result<Box<[Right]>, String> {
+pub(crate) fn rights(text: &str) -> Result<Box<[Right]>, String> {
     let right = |name: &str| {
         let right = Right::ALL.into_iter().find(|right| right.name().eq_ignore_ascii_case(name.trim()));
         right.ok_or_else(|| {

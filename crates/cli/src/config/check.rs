@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use atomix::tls::{TlsError, TlsFiles, TlsTransport};
-use atomix::{Token, parse_addresses};
+use atomix::{AccessToken, parse_addresses};
 
 use super::{Layers, variable};
 use crate::args::Settings;
@@ -23,7 +23,7 @@ pub(crate) struct Checked {
     pub(crate) listen: String,
     pub(crate) data_dir: PathBuf,
     pub(crate) tls: Option<TlsFiles>,
-    pub(crate) token: Option<Token>,
+    pub(crate) token: Option<AccessToken>,
     pub(crate) settings: Settings,
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atomix_protocol::access::{Denial, Right, Token};
+use atomix_protocol::access::{AccessToken, Denial, Right};
 use atomix_protocol::client::{
     BackupAnswer, BackupRequest, ClientRequest, ClientResponse, Consistency, NotAnswered, QueryHeader,
 };
@@ -48,7 +48,7 @@ fn a1_a_client_without_rights_is_refused_for_every_kind_of_request() {
             (Some("atomix://test/client/stranger"), None, Denial::Forbidden),
             (Some("atomix://test/anonymous"), None, Denial::Anonymous),
             (None, None, Denial::Anonymous),
-            (None, Some(Frame::Token(Token::new("guessed"))), Denial::UnknownToken),
+            (None, Some(Frame::Token(AccessToken::new("guessed"))), Denial::UnknownToken),
         ] {
             let frames: Vec<Frame> = token.into_iter().chain([hello.clone(), frame.clone()]).collect();
             assert_eq!(world.exchange(peer, &frames).1, [denied(denial)], "a stranger was served: {frame:?}");

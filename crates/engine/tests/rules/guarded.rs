@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use atomix_engine::{Input, Options, Origin};
-use atomix_protocol::access::{Denial, Right, Token};
+use atomix_protocol::access::{AccessToken, Denial, Right};
 use atomix_protocol::client::Consistency;
 use atomix_protocol::codec::{self, Frame};
 use atomix_protocol::envelope::{self, Envelope, OpenReply, OpenResource, OperationStatus, Sharing};
@@ -79,7 +79,7 @@ impl World {
 
     /// Adds a token, which the next client shows. Returns its id.
     pub(crate) fn add_token(&mut self, permissions: Open, client: &str) -> u64 {
-        let token = Token::new(&self.draw().to_string());
+        let token = AccessToken::new(&self.draw().to_string());
         let added = self.call(permissions, &AddToken { client: client.into(), hash: hash(&token) });
         self.tokens.insert(CLIENTS + self.clients.len(), token);
         added.expect("a token")

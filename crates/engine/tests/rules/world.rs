@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use atomix_engine::{Engine, Input, Notice, Options, Origin, Output, Recovered, StopReason};
 use atomix_protocol::GroupId;
-use atomix_protocol::access::Token;
+use atomix_protocol::access::AccessToken;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::status::Status;
 use atomix_protocol::{Address, BootNonce, ClientId, ClusterId, Incarnation, LinkId, LocalTime, SessionKey};
@@ -66,7 +66,7 @@ pub(crate) struct World {
     pub(crate) machine: Option<fn() -> Box<dyn StateMachine>>,
     /// The name that the transport reports of a node, and the token that a node shows.
     pub(crate) certificates: BTreeMap<usize, String>,
-    pub(crate) tokens: BTreeMap<usize, Token>,
+    pub(crate) tokens: BTreeMap<usize, AccessToken>,
     events: BTreeMap<(LocalTime, u64), Event>,
     sequence: u64,
     /// Both ends of every open link.

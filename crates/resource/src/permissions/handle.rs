@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use atomix_protocol::access::{Right, Token};
+use atomix_protocol::access::{AccessToken, Right};
 use atomix_protocol::client::Consistency;
 use atomix_protocol::envelope::Sharing;
 use atomix_session::Session;
@@ -91,9 +91,9 @@ impl DistributedPermissions {
     pub fn add_token(
         &self,
         client: &str,
-        token: &Token,
+        token: &AccessToken,
     ) -> impl Future<Output = Result<u64, CallError<PermissionRefusal>>> + Send + use<> {
-        let fits = (SHORTEST_TOKEN..=Token::LONGEST).contains(&token.expose().len());
+        let fits = (SHORTEST_TOKEN..=AccessToken::LONGEST).contains(&token.expose().len());
         let call = fits.then(|| self.handle.command(&AddToken { client: client.into(), hash: hash(token) }));
         async move {
             let call = call.ok_or(CallError::Refused(PermissionRefusal::BadToken))?;

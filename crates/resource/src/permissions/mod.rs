@@ -23,7 +23,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub use atomix_protocol::access::{ANONYMOUS, Right, Token};
+pub use atomix_protocol::access::{ANONYMOUS, AccessToken, Right};
 
 pub use self::handle::DistributedPermissions;
 pub use self::op::{Listing, PermissionRefusal, Rule, TokenInfo};

@@ -1,6 +1,6 @@
 //! The operations of the permissions. Wire format: a released operation never changes, and a new one gets the next number.
 
-use atomix_protocol::access::{Right, Token};
+use atomix_protocol::access::{AccessToken, Right};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
@@ -94,6 +94,6 @@ pub enum PermissionRefusal {
 
 /// Returns the SHA-256 hash of a token. Log and snapshots contain only this hash.
 #[must_use]
-pub fn hash(token: &Token) -> [u8; 32] {
+pub fn hash(token: &AccessToken) -> [u8; 32] {
     Sha256::digest(token.expose()).into()
 }

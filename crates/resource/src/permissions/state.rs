@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use atomix_protocol::Index;
-use atomix_protocol::access::{ANONYMOUS, Right, Token};
+use atomix_protocol::access::{ANONYMOUS, AccessToken, Right};
 use serde::{Deserialize, Serialize};
 
 use super::op::{
@@ -61,7 +61,7 @@ impl Permissions {
         !self.rules.is_empty()
     }
 
-    pub(crate) fn client_of(&self, token: &Token) -> Option<&str> {
+    pub(crate) fn client_of(&self, token: &AccessToken) -> Option<&str> {
         self.tokens.get(&hash(token)).map(|token| token.client.as_str())
     }
 

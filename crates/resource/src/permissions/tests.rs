@@ -54,11 +54,14 @@ fn names_and_prefixes_are_read_as_people_write_them() {
 
 #[test]
 fn a_token_has_one_client_and_is_never_printed() {
-    let ((_cluster, permissions), token) = (open(), Token::new("0123456789abcdef"));
+    let ((_cluster, permissions), token) = (open(), AccessToken::new("0123456789abcdef"));
     let id = ready(permissions.add_token("team", &token)).expect("done");
-    assert_eq!(ready(permissions.add_token("team", &Token::new("\u{feff}0123456789abcdef\r\n"))), Ok(id));
+    assert_eq!(
+        ready(permissions.add_token("team", &AccessToken::new("\u{feff}0123456789abcdef\r\n"))),
+        Ok(id)
+    );
     assert_eq!(ready(permissions.add_token("other", &token)), Err(Refused(BadToken)));
-    assert_eq!(ready(permissions.add_token("other", &Token::new("short"))), Err(Refused(BadToken)));
+    assert_eq!(ready(permissions.add_token("other", &AccessToken::new("short"))), Err(Refused(BadToken)));
     assert!(!format!("{token:?} {:?}", ready(permissions.list())).contains(token.expose()));
     assert_eq!([(); 2].map(|()| ready(permissions.remove_token(id))), [Ok(true), Ok(false)]);
 }
@@ -70,7 +73,7 @@ fn golden_bytes() {
         codec::to_bytes(&Add { rules: Right::ALL.map(|right| Rule::new("a", right, "/")).into() })[..],
         *rules
     );
-    let token = Token::new("abc");
+    let token = AccessToken::new("abc");
     assert_eq!(hash(&token)[..4], [0xba, 0x78, 0x16, 0xbf]);
     let state: Permissions =
         codec::from_bytes(&[rules, &[1][..], &hash(&token), b"\x07\x01a\x09"].concat()).expect("a state");
