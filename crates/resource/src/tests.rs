@@ -774,10 +774,14 @@ impl Registry {
             ending,
             stopped: _,
             tracer: _,
+            handles,
+            below: _,
+            permissions: _,
         } = &self.state;
         instances.is_empty()
             && openings.is_empty()
             && users.is_empty()
+            && handles.is_empty()
             && opened.is_empty()
             && shared.is_empty()
             && timers.is_empty()

@@ -50,15 +50,14 @@ fn set_up(seed: u64) -> (World, Open, [Open; 2]) {
     (world, permissions, opened)
 }
 
-/// Returns how many commands were done, forbidden, and above a limit, and whether the watcher lost its session.
-fn run(seed: u64) -> [u64; 4] {
+/// Writes and changes the rules under faults. Returns the sequences of the changes, and the writes.
+fn play(seed: u64, world: &mut World, permissions: Open, writer: Open) -> (Vec<u64>, Vec<Write>) {
     let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
-    let (mut world, permissions, [writer, watcher]) = set_up(seed);
     let (operator, mut changes, mut writes) = (permissions.client, Vec::new(), Vec::<Write>::new());
     for _ in 0..60 {
-        disturb(&mut world, &mut random);
+        disturb(world, &mut random);
         if random.next_u64() % 4 == 0 {
-            mend(&mut world);
+            mend(world);
         }
         let completed =
             changes.iter().filter(|change| world.clients[operator].endings.contains_key(change)).count();
@@ -89,6 +88,13 @@ fn run(seed: u64) -> [u64; 4] {
             write.begun.get_or_insert(changes.len());
         }
     }
+    (changes, writes)
+}
+
+/// Returns how many commands were done, forbidden, and above a limit, and whether the watcher lost its session.
+fn run(seed: u64) -> [u64; 4] {
+    let (mut world, permissions, [writer, watcher]) = set_up(seed);
+    let (operator, (changes, writes)) = (permissions.client, play(seed, &mut world, permissions, writer));
     mend(&mut world);
     let changed: Vec<_> =
         changes.iter().map(|change| world.ending(operator, *change).expect("changed").index).collect();
