@@ -322,7 +322,8 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Refuses to start if the server listens beyond loopback without TLS. By default it only warns.
+    /// Refuses to start if the server listens beyond loopback without TLS. By default it only warns. A transport of your own must
+    /// implement `Listener::is_exposed` to pass.
     pub fn require_auth(mut self) -> Self {
         self.server.require_auth = true;
         self

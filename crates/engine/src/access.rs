@@ -102,6 +102,12 @@ impl Engine {
         }
         let record =
             server.and_then(|server| self.record(server)).filter(|record| record.incarnation == directory);
+        // Only a server that is behind accepts an id that it does not know. It needs that server to catch up.
+        let is_unassigned =
+            server.zip(self.configuration()).is_some_and(|(server, ours)| server.0 >= ours.next_server_id);
+        if is_unassigned && origin.has_role() && self.is_current(self.now) {
+            return Some("the configuration has given that server id to no server yet".into());
+        }
         let address = record.map(|record| &record.peer_address);
         if role == Role::Client || origin.fits(server, address) {
             return None;

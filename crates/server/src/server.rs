@@ -67,7 +67,7 @@ impl Server {
                 return Err(error);
             }
         };
-        engine_options.exposed = listener.is_exposed();
+        engine_options.exposed = listener.is_exposed() == Some(true);
         let address = match options.listen {
             Some(_) => options.address.clone(),
             None => settle_address(&mut engine_options, &*listener),
@@ -298,7 +298,7 @@ async fn listen(
 ) -> Result<Box<dyn Listener>, ServerError> {
     let address = options.listen.as_ref().unwrap_or(&options.address);
     let listener = transport.listen(address.as_str()).await.map_err(|error| cannot_listen(address, error))?;
-    if listener.is_exposed() {
+    if listener.is_exposed().unwrap_or(options.require_auth) {
         let problem = format!(
             "this server listens at {address} without TLS, so every process that reaches it can read, change and remove everything: set up TLS, or listen on loopback"
         );

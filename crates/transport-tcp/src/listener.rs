@@ -45,8 +45,8 @@ impl Listener for TcpFrameListener {
         self.address.clone()
     }
 
-    fn is_exposed(&self) -> bool {
-        !self.socket.local_addr().is_ok_and(is_loopback)
+    fn is_exposed(&self) -> Option<bool> {
+        Some(!self.socket.local_addr().is_ok_and(is_loopback))
     }
 }
 
@@ -74,6 +74,6 @@ mod tests {
         for address in ["0.0.0.0:1", "192.0.2.1:1", "[::]:1", "[::ffff:192.0.2.1]:1"] {
             assert!(!is_loopback(address.parse().unwrap()), "{address}");
         }
-        assert!(!TcpTransport::default().listen("127.0.0.1:0").await.unwrap().is_exposed());
+        assert_eq!(TcpTransport::default().listen("127.0.0.1:0").await.unwrap().is_exposed(), Some(false));
     }
 }

@@ -20,6 +20,8 @@ use crate::frame::{Front, take};
 const READ_BYTES: usize = 128 << 10;
 /// Approximate limit of one call, so that a busy connection can't fill the memory of its reader.
 const CALL_BYTES: usize = 1 << 20;
+/// Longest wait for the rest of a frame.
+const FRAME_TIME: Duration = Duration::from_secs(30);
 /// The time limit of a frame runs in this many steps. A freeze of this process uses up only one of them.
 const STEPS: u32 = 10;
 
@@ -31,6 +33,7 @@ thread_local! {
 pub(crate) struct TcpReceiver {
     socket: OwnedReadHalf,
     limit: usize,
+    /// Set only with an allowance. Other users may have a runtime without timers.
     frame_timeout: Option<Duration>,
     /// Received bytes that were not returned yet. Between two calls this is less than one frame.
     buffer: BytesMut,
@@ -40,8 +43,15 @@ pub(crate) struct TcpReceiver {
 }
 
 impl TcpReceiver {
-    pub(crate) fn new(socket: OwnedReadHalf, limit: usize, frame_timeout: Option<Duration>) -> Self {
-        TcpReceiver { socket, limit, frame_timeout, buffer: BytesMut::new(), step: None, allowance: None }
+    pub(crate) fn new(socket: OwnedReadHalf, limit: usize) -> Self {
+        TcpReceiver {
+            socket,
+            limit,
+            frame_timeout: None,
+            buffer: BytesMut::new(),
+            step: None,
+            allowance: None,
+        }
     }
 
     /// Removes all complete frames from the buffer. A bad frame behind good ones is reported by the next call.
@@ -95,7 +105,7 @@ impl TcpReceiver {
             *step += 1;
         }
         Poll::Ready(TransportError::Lost(format!(
-            "the other end did not complete a frame within {limit:?}; check the network, or raise `TcpOptions::frame_timeout`"
+            "the other end did not complete a frame within {limit:?}; check the network"
         )))
     }
 }
@@ -104,6 +114,7 @@ impl TcpReceiver {
 impl FrameReceiver for TcpReceiver {
     fn limit(&mut self, allowance: Allowance) {
         self.allowance = Some(allowance);
+        self.frame_timeout = Some(FRAME_TIME);
     }
 
     async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
@@ -143,7 +154,13 @@ mod tests {
         let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         near.set_nodelay(true).unwrap();
         let (far, options) = (listener.accept().await.unwrap().0, TcpOptions::default());
-        (near, TcpReceiver::new(far.into_split().0, options.frame_bytes, options.frame_timeout))
+        (
+            near,
+            TcpReceiver {
+                frame_timeout: Some(FRAME_TIME),
+                ..TcpReceiver::new(far.into_split().0, options.frame_bytes)
+            },
+        )
     }
 
     async fn poll(far: &mut TcpReceiver) -> Received {

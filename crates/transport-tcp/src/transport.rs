@@ -28,18 +28,11 @@ pub struct TcpOptions {
     /// Silence after which the system probes whether the other end is still there; 15 s by default. After the same
     /// time again and three unanswered probes, the connection is closed. `None` disables the probes.
     pub keepalive: Option<Duration>,
-    /// Longest wait for the rest of a frame that has begun; 30 s by default. After it, the connection is lost. `None`
-    /// disables the limit.
-    pub frame_timeout: Option<Duration>,
 }
 
 impl Default for TcpOptions {
     fn default() -> Self {
-        TcpOptions {
-            frame_bytes: 4 << 20,
-            keepalive: Some(Duration::from_secs(15)),
-            frame_timeout: Some(Duration::from_secs(30)),
-        }
+        TcpOptions { frame_bytes: 4 << 20, keepalive: Some(Duration::from_secs(15)) }
     }
 }
 
@@ -140,6 +133,6 @@ pub(crate) fn connection(stream: TcpStream, remote: String, options: &TcpOptions
         peer: None,
         remote,
         sender: Box::new(TcpSender::new(sender, limit)),
-        receiver: Box::new(TcpReceiver::new(receiver, limit, options.frame_timeout)),
+        receiver: Box::new(TcpReceiver::new(receiver, limit)),
     })
 }

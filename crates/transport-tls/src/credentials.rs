@@ -197,6 +197,11 @@ impl Store {
             );
             return Err(TlsError::Invalid(problem));
         }
+        if let Some(cluster) =
+            old.verifier.cluster.as_ref().filter(|_| old.verifier.cluster != new.verifier.cluster)
+        {
+            return Err(TlsError::Invalid(format!("new TLS files must name the cluster `{cluster}` too")));
+        }
         *self.current.lock() = Arc::new(new);
         origin.in_use = contents;
         info!("new connections use the changed TLS certificates");

@@ -80,6 +80,10 @@ impl Listener for TlsListener {
             .unwrap_or_else(|| Err(TransportError::Lost("the listener has stopped".into())))
     }
 
+    fn is_exposed(&self) -> Option<bool> {
+        Some(false)
+    }
+
     fn address(&self) -> String {
         self.address.clone()
     }

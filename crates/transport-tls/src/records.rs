@@ -2,6 +2,7 @@
 //!
 //! The plain text is a stream of outer frames, each a length (u32 LE) and a payload. An inner frame contains whole TLS records.
 
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufRead, BufWriter, Write};
 use std::mem;
 use std::pin::Pin;
@@ -33,8 +34,21 @@ impl Session {
     fn time_left(&self) -> Result<Duration, TransportError> {
         let left = self.expires_at.map_or(Ok(Duration::MAX), |end| end.duration_since(SystemTime::now()));
         left.map_err(|_| {
-            TransportError::Lost("the certificate with which the other end connected has expired".into())
+            TransportError::Lost(
+                "the certificate with which the other end connected has expired, or is about to".into(),
+            )
         })
+    }
+}
+
+/// Returns a random time in the last minute of a certificate, unless its end is near. So the links that began with one certificate don't
+/// all end at once, which followers would take for the loss of their leader.
+fn spread(end: SystemTime) -> SystemTime {
+    let left = end.duration_since(SystemTime::now()).unwrap_or_default();
+    if left < Duration::from_mins(2) {
+        end
+    } else {
+        end - Duration::from_millis(RandomState::new().hash_one(left) % 60_000)
     }
 }
 
@@ -45,6 +59,7 @@ pub(crate) fn wrap(
     sealed: Vec<Bytes>,
     expires_at: Option<SystemTime>,
 ) -> Connection {
+    let expires_at = expires_at.map(spread);
     let session = Arc::new(Session { tls: Mutex::new(tls), expires_at });
     let sender = Box::new(TlsSender { inner: inner.sender, session: session.clone() });
     let receiver = Box::new(TlsReceiver {
@@ -192,9 +207,9 @@ impl TlsReceiver {
             frames.push(self.plain.split_to(length).freeze());
             self.deadline = None;
         }
-        if self.plain.is_empty() {
-            // An idle connection keeps no buffer.
-            self.plain = BytesMut::new();
+        if self.deadline.is_none() {
+            // The beginning of the next frame must not keep the memory of earlier ones.
+            self.plain = BytesMut::from(&self.plain[..]);
         }
         Ok(())
     }
@@ -217,6 +232,7 @@ impl TlsReceiver {
 #[async_trait]
 impl FrameReceiver for TlsReceiver {
     fn limit(&mut self, allowance: Allowance) {
+        self.inner.limit(allowance.share());
         self.allowance = Some(allowance);
     }
 

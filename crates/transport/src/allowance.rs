@@ -22,6 +22,13 @@ pub struct Allowance {
 }
 
 impl Allowance {
+    /// Returns a second share of the same total, for a receiver that wraps another one.
+    #[must_use]
+    pub fn share(&self) -> Self {
+        let (total, inbox, refusals) = (self.total.clone(), self.inbox.clone(), self.refusals.clone());
+        Allowance { total, own: 0, limit: self.limit, inbox, refusals }
+    }
+
     /// Reports how many bytes of an incomplete frame the receiver holds now.
     ///
     /// # Errors

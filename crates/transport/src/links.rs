@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::allowance::Allowances;
 use crate::inbox::{Inbox, Notice, Queue, Report};
@@ -27,6 +27,8 @@ const ACCEPTED: usize = 128;
 const EVENT_FRAMES: usize = 256;
 /// Most frames for which a link keeps room after a write.
 const SPARE_FRAMES: usize = 128;
+/// By which factor, and for how long, waiting bytes may exceed their limit.
+const BURST: (usize, Duration) = (4, Duration::from_secs(5));
 /// Longest write under [`Links::limit_waiting`].
 const STALL: Duration = Duration::from_secs(60);
 
@@ -111,9 +113,20 @@ struct Waiting {
     total: usize,
     /// Bytes and number of each link with waiting bytes.
     links: BTreeSet<(usize, u64)>,
+    /// Since when the total is above the limit.
+    above_since: Option<Instant>,
 }
 
 impl Waiting {
+    /// Returns whether links must be closed. One large event for many clients exceeds the limit for a moment, although all of them read.
+    fn is_excessive(&mut self) -> bool {
+        let Some(limit) = self.limit.filter(|limit| self.total > *limit) else {
+            self.above_since = None;
+            return false;
+        };
+        self.total / BURST.0 > limit || self.above_since.get_or_insert_with(Instant::now).elapsed() >= BURST.1
+    }
+
     fn set(&mut self, link: u64, entry: &mut Link, bytes: usize) {
         self.links.remove(&(entry.waiting, link));
         self.total -= mem::take(&mut entry.waiting);
@@ -245,7 +258,8 @@ impl Links {
 
     /// Limits the total of bytes that wait because other ends do not read. A write under way counts in full.
     ///
-    /// Above the limit, the links with most waiting bytes are closed. A link is also closed if one write takes 60 s.
+    /// After 5 s above the limit, or at four times the limit, the links with most waiting bytes are closed.
+    /// A link is also closed if one write takes 60 s.
     /// Preferred links are neither counted nor closed; only [`LinkLimits::queued_bytes`] applies to them.
     pub fn limit_waiting(&mut self, bytes: usize) {
         self.waiting.limit = Some(bytes);
@@ -335,12 +349,14 @@ impl Links {
 
     /// Writes all queued frames, with one flush per connection. Preferred links come first.
     pub fn flush(&mut self) {
-        let unflushed = mem::take(&mut self.unflushed);
-        for &link in &unflushed {
-            if self.links.get(&link).is_some_and(|entry| entry.preferred) {
-                self.flush_one(link);
+        let mut unflushed = mem::take(&mut self.unflushed);
+        unflushed.retain(|link| {
+            let is_preferred = self.links.get(link).is_some_and(|entry| entry.preferred);
+            if is_preferred {
+                self.flush_one(*link);
             }
-        }
+            !is_preferred
+        });
         for link in unflushed {
             self.flush_one(link);
         }
@@ -458,7 +474,7 @@ impl Links {
             return self.not_reading(link);
         }
         self.waiting.set(link, entry, entry.queued + entry.writing);
-        while self.waiting.limit.is_some_and(|limit| self.waiting.total > limit) {
+        while self.waiting.is_excessive() {
             let Some(&(_, largest)) = self.waiting.links.last() else { return };
             self.not_reading(largest);
         }

@@ -77,6 +77,10 @@ impl Listener for MemoryListener {
         self.receiver.recv().await.ok_or_else(|| TransportError::Lost("the network was dropped".into()))
     }
 
+    fn is_exposed(&self) -> Option<bool> {
+        Some(false)
+    }
+
     fn address(&self) -> String {
         self.address.clone()
     }

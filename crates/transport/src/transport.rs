@@ -49,9 +49,9 @@ pub trait Listener: Send {
     /// Address at which it listens. If port zero was requested, this is the port that the system chose.
     fn address(&self) -> String;
 
-    /// Returns whether other machines can connect without authentication. The default is `false`.
-    fn is_exposed(&self) -> bool {
-        false
+    /// Whether other machines can connect without authentication. `None`, the default, if that is unknown.
+    fn is_exposed(&self) -> Option<bool> {
+        None
     }
 }
 

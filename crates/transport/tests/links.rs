@@ -272,6 +272,9 @@ async fn above_the_budget_the_link_with_most_waiting_bytes_is_closed() {
     write(&mut links, &[(0, 5_000), (1, 300), (2, 500), (3, 200)]);
     assert!(closed(&mut links).is_empty());
     write(&mut links, &[(3, 1)]);
+    assert!(closed(&mut links).is_empty(), "a short burst passes");
+    pass(5).await;
+    write(&mut links, &[(3, 1)]);
     assert_eq!(closed(&mut links), [2]);
     // A closed link and a finished write give their bytes back.
     links.close(3);
@@ -279,6 +282,8 @@ async fn above_the_budget_the_link_with_most_waiting_bytes_is_closed() {
     assert!(closed(&mut links).is_empty());
     write(&mut links, &[(1, 1_000)]);
     assert_eq!(counter(&links, "links_closed_not_reading_total"), 1);
+    write(&mut links, &[(1, 3_100)]);
+    assert_eq!(closed(&mut links), [1]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -80,3 +80,11 @@ fn a1_without_tls_a_server_joins_only_with_the_token_of_a_manager() {
     world.permit(permissions, "fourth", Right::Manage, "/");
     assert_eq!(join(&mut world), Ok(()));
 }
+
+#[test]
+fn a3_a_certificate_does_not_pass_for_an_id_that_no_server_has() {
+    let (mut world, _) = World::without_rules(1, |_| ());
+    let hello = Frame::Hello(Hello { cluster: world.status(0).cluster, ..peer(9) });
+    let (_, heard) = world.exchange(Some("atomix://test/server/server-2"), &[hello]);
+    assert!(matches!(heard[..], [Frame::Refusal(_)]), "{heard:?}");
+}
