@@ -153,6 +153,9 @@ impl From<Error> for Failure {
             Error::CannotListen { .. } => {
                 (Refused, "does another process listen there? choose another --listen")
             }
+            Error::Unreachable { reason, .. } if reason.contains("TLS") => {
+                (Unreachable, "check --tls-ca, --tls-cert and --tls-key")
+            }
             Error::Unreachable { .. } => (
                 Unreachable,
                 "is a majority of the servers running? check --cluster, and see `atomix status`",

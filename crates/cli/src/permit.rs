@@ -1,6 +1,6 @@
 //! `atomix permit`.
 
-use atomix::permissions::{ANONYMOUS, Listing, Rule};
+use atomix::permissions::{ANONYMOUS, Listing, PATH, Rule};
 use atomix::resource::CallError;
 use atomix::{Atomix, DistributedPermissions, Error, ResourceError, Right, SessionEnd, new_token};
 use serde_json::{Value, json};
@@ -26,7 +26,12 @@ pub(crate) async fn run(args: Permit) -> Result {
             with(&rules.guarded.cluster, async |_, all| remove(&all, &rules).await).await
         }
         Permit::List(ClusterLook { cluster, json }) => {
-            let listing = with(&cluster, async |_, all| Ok(all.list().await?)).await?;
+            // Opening would create the resource, and earlier versions can't read a log with it.
+            let listing = session::with(&cluster, async |atomix| match atomix.exists(PATH).await? {
+                Some(_) => Ok(atomix.permissions().await?.list().await?),
+                None => Ok(Listing::default()),
+            });
+            let listing = listing.await?;
             print_report(json, as_json(&listing), as_text(&listing));
             Ok(())
         }

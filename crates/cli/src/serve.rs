@@ -23,7 +23,7 @@ const SHUTDOWN: Duration = Duration::from_secs(5);
 
 /// Runs a server until a signal ends it, or until it can't continue.
 pub(crate) async fn run(
-    Checked { listen, data_dir, tls, token, settings: args }: Checked,
+    Checked { listen, data_dir, tls, token, settings: args, .. }: Checked,
     register: impl FnOnce(Registry) -> Registry,
     store: impl FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>,
 ) -> Result {

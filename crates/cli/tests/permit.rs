@@ -32,6 +32,12 @@ async fn denials_exit_with_1() {
     let (mut shell, _, _server) = managed("--superuser rescue").await;
     shell.out("map put /app/m k v --token-file app").await;
     shell.out("backup b").await;
+    let (backup, token) = (std::fs::read(shell.path("b")).expect("a backup"), shell.read("app"));
+    let backup = String::from_utf8_lossy(&backup);
+    assert!(
+        backup.contains("operator") && !backup.contains(token.trim()),
+        "the state has names, but no secrets"
+    );
     for line in ["map put /m k v", "map watch /m", "backup b", "member transfer", "permit list"] {
         shell.run(&format!("{line} --token-file app")).await.check(1, &["no rule allows"]);
     }

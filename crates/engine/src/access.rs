@@ -66,7 +66,15 @@ impl Engine {
             (_, None) => Denial::Anonymous,
         };
         self.marks.denied += 1;
+        self.report_denial(id, denial);
         Err(denial)
+    }
+
+    pub(crate) fn report_denial(&mut self, id: LinkId, denial: Denial) {
+        let Some(origin) = self.links.link(id).map(|link| &link.origin) else { return };
+        let (client, host) =
+            (origin.name().unwrap_or(ANONYMOUS).into(), origin.host.trim_start_matches('@').into());
+        self.notice(Notice::Denied { client, host, denial });
     }
 
     /// Decides whether a link may use or replace the session of a client id. A session belongs to the name under which it was opened.
@@ -172,10 +180,7 @@ impl Engine {
         let Some(link) = self.links.link(id) else { return };
         let is_greeting = matches!(link.stage, Stage::Greeting);
         let is_sure = matches!(denial, Denial::Limit(_)) || self.is_current(now);
-        let (is_typed, host) =
-            (is_sure && link.knows_access, link.origin.host.trim_start_matches('@').into());
-        let client = link.origin.name().unwrap_or(ANONYMOUS).into();
-        self.notice(Notice::Denied { client, host, denial });
+        let is_typed = is_sure && link.knows_access;
         let detail = format!("{denial}{}", if is_sure { "" } else { "; this server may have old rules" });
         if is_typed {
             self.respond(id, ClientResponse::Denied(denial));

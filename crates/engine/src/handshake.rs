@@ -433,8 +433,10 @@ impl Engine {
         let dialed = self.links.link(id).and_then(|link| link.dialed.clone());
         if let Some(address) = &dialed {
             self.peers.slow_down(address);
-            if refusal.reason == RefusalReason::NotAMember {
-                self.peers.refused(address, &detail);
+            if matches!(refusal.reason, RefusalReason::NotAMember | RefusalReason::Version)
+                && self.peers.refused(address, &detail)
+            {
+                self.notice(Notice::Rejected { address: address.clone(), detail: detail.clone() });
             }
         }
         self.close(now, id);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use atomix_protocol::access::{ANONYMOUS, Limit};
+use atomix_protocol::access::{ANONYMOUS, Denial, Limit};
 use atomix_protocol::handshake::RefusalReason;
 use atomix_protocol::{ClientId, LinkId, LocalTime, SessionId};
 use bytes::Bytes;
@@ -40,7 +40,8 @@ impl Engine {
 
     /// Refuses an amount above a limit.
     fn within(&mut self, id: LinkId, limit: Limit, amount: u64) -> Result<(), Limit> {
-        self.accounts.check(limit, self.most(id, limit).is_some_and(|most| amount > most))
+        let checked = self.accounts.check(limit, self.most(id, limit).is_some_and(|most| amount > most));
+        checked.inspect_err(|limit| self.report_denial(id, Denial::Limit(*limit)))
     }
 
     pub(crate) fn account_of(&self, id: LinkId) -> Arc<str> {
@@ -102,7 +103,9 @@ impl Engine {
     fn limit_rate(&mut self, now: LocalTime, id: LinkId, rate: Rate, bytes: usize) -> Result<(), Limit> {
         let Some(per_second) = self.most(id, Limit::LogRate) else { return Ok(()) };
         let is_paid = self.accounts.pay(now, &self.account_of(id), rate, bytes as u64, per_second);
-        self.accounts.check(Limit::LogRate, !is_paid)
+        self.accounts
+            .check(Limit::LogRate, !is_paid)
+            .inspect_err(|limit| self.report_denial(id, Denial::Limit(*limit)))
     }
 
     /// Checks the opening of a session. Returns the name for its entry.

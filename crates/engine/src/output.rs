@@ -136,7 +136,14 @@ impl Output {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Notice {
-    /// The link of a client was closed for a missing right or for a limit.
+    /// Another server refuses this one, for a new reason.
+    Rejected {
+        /// Address of that server.
+        address: Address,
+        /// Its reason.
+        detail: String,
+    },
+    /// A request or the link of a client was refused for a missing right or for a limit.
     Denied {
         /// Name of the client.
         client: String,

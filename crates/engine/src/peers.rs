@@ -144,11 +144,11 @@ impl Peers {
         self.targets.iter().filter(|(_, target)| target.foreign).map(|(address, _)| address)
     }
 
-    /// Notes that the server at an address refuses this one as a member.
-    pub(crate) fn refused(&mut self, address: &Address, detail: &str) {
-        if let Some(target) = self.targets.get_mut(address) {
-            target.refused = Some(detail.into());
-        }
+    /// Notes that the server at an address refuses this one as a member. Returns whether its reason is new.
+    pub(crate) fn refused(&mut self, address: &Address, detail: &str) -> bool {
+        self.targets
+            .get_mut(address)
+            .is_some_and(|target| target.refused.replace(detail.into()).as_deref() != Some(detail))
     }
 
     /// Returns the addresses whose servers refuse this one as a member, with their reasons.

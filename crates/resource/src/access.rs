@@ -127,7 +127,8 @@ impl Access for Registry {
             open.sharing == Sharing::Shared && state.shared.contains_key(&(session, found))
         });
         let handles = (!is_open).then(|| state.handles.get(&session).copied().unwrap_or(0));
-        let resources = found.is_none().then(|| {
+        // An operator must be able to add rules to a cluster that a client has filled.
+        let resources = (found.is_none() && open.path != PATH).then(|| {
             let rights =
                 [self.kinds.get(open.kind.as_str()).map_or(Right::Write, |kind| kind.right), Right::Read];
             let prefix = rights

@@ -86,6 +86,9 @@ fn log(server: u64, term: u64, notice: &Notice) {
             )
         }
         Notice::Refused { link, detail } => debug!(server, term, %link, detail, "a connection was refused"),
+        Notice::Rejected { address, detail } => {
+            warn!(server, term, %address, detail, "another server refuses this one")
+        }
         Notice::Expired(session) => info!(server, term, session = session.0, "session expired"),
         Notice::SnapshotInstalled(index) => info!(server, term, index = index.0, "snapshot installed"),
         Notice::SnapshotTaken(index) => info!(server, term, index = index.0, "snapshot taken"),

@@ -95,6 +95,9 @@ async fn refresh(transport: &TlsTransport) {
         sleep(REFRESH).await;
         let store = transport.store.clone();
         let _ = transport.workers.run(move || Ok(store.refresh())).await;
+        if transport.expires_at().is_some_and(|end| end < std::time::SystemTime::now()) {
+            tracing::error!("the own TLS certificate has expired, so all connections fail: replace it");
+        }
     }
 }
 

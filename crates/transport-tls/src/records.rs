@@ -41,15 +41,12 @@ impl Session {
     }
 }
 
-/// Returns a random time in the last minute of a certificate, unless its end is near. So the links that began with one certificate don't
+/// Returns a random time shortly before the end of a certificate, a minute at most. So the links that began with one certificate don't
 /// all end at once, which followers would take for the loss of their leader.
 fn spread(end: SystemTime) -> SystemTime {
     let left = end.duration_since(SystemTime::now()).unwrap_or_default();
-    if left < Duration::from_mins(2) {
-        end
-    } else {
-        end - Duration::from_millis(RandomState::new().hash_one(left) % 60_000)
-    }
+    let window = (left.as_secs() / 4).min(60) * 1_000;
+    end - Duration::from_millis(RandomState::new().hash_one(left) % (window + 1))
 }
 
 /// Encrypts `inner`. `sealed` contains the inner frames that arrived behind the handshake.

@@ -25,6 +25,8 @@ pub(crate) struct Checked {
     pub(crate) tls: Option<TlsFiles>,
     pub(crate) token: Option<AccessToken>,
     pub(crate) settings: Settings,
+    /// Whether other machines can connect without TLS.
+    pub(super) is_open: bool,
 }
 
 impl Layers {
@@ -53,7 +55,7 @@ impl Layers {
         }
         let token = credentials::token(settings.token_file.as_deref())
             .map_err(|failure| self.refuse(&["token-file"], &failure.message))?;
-        Ok(Checked { listen, data_dir, tls, token, settings })
+        Ok(Checked { is_open: is_exposed && tls.is_none(), listen, data_dir, tls, token, settings })
     }
 
     fn missing(&self, name: &str, needed_by: &[&str]) -> Failure {

@@ -19,7 +19,7 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 pub(crate) use self::check::Checked;
 pub(crate) use self::file::read_text;
 use crate::args::{Config, Serve, Settings};
-use crate::exit::{Failure, Result, failure, print};
+use crate::exit::{Failure, Result, failure, note, print};
 use crate::table::Table;
 
 static FLAGS: LazyLock<Command> =
@@ -171,7 +171,11 @@ pub(crate) fn load(args: &Serve) -> Result<Checked> {
 /// Runs `atomix config check`.
 pub(crate) fn run(Config::Check { file, serve }: &Config) -> Result {
     let layers = Layers::read(file.as_deref().or(serve.config.as_deref()), &serve.flags.0)?;
-    layers.check()?;
+    if layers.check()?.is_open {
+        note(
+            "warning: without TLS, every process that reaches this server can read, change and remove everything",
+        );
+    }
     let mut table = Table::new(["setting", "source", "value"]);
     for setting in Setting::all() {
         match layers.given.get(setting.name()) {
