@@ -24,6 +24,7 @@ use crate::client::{
 use crate::entry::{Entry, EntryId, EntryKind};
 use crate::handshake::{Hello, Refusal};
 use crate::ids::{Address, GroupId, Index, Round, Sequence, SessionId, Term};
+use crate::kinds::*;
 use crate::peer::{
     AppendEntries, AppendEntriesReply, Configure, InstallSnapshot, InstallSnapshotReply, PeerMessage,
     PreVote, PreVoteReply, RequestVote, RequestVoteReply, SnapshotMeta, TimeoutNow,
@@ -132,58 +133,6 @@ pub enum Frame {
     /// A frame to a client.
     Response(ClientResponse),
 }
-
-// Kind numbers are part of the wire format and never reused.
-const HELLO: u8 = 1;
-const REFUSAL: u8 = 2;
-const PING: u8 = 3;
-const PONG: u8 = 4;
-const BOOTSTRAP: u8 = 5;
-const KINDS: u8 = 6;
-const TRACES: u8 = 7;
-const REPLACE: u8 = 8;
-const TOKEN: u8 = 9;
-const PRE_VOTE: u8 = 16;
-const PRE_VOTE_REPLY: u8 = 17;
-const REQUEST_VOTE: u8 = 18;
-const REQUEST_VOTE_REPLY: u8 = 19;
-const APPEND_ENTRIES: u8 = 20;
-const APPEND_ENTRIES_REPLY: u8 = 21;
-const INSTALL_SNAPSHOT: u8 = 22;
-const INSTALL_SNAPSHOT_REPLY: u8 = 23;
-const TIMEOUT_NOW: u8 = 24;
-const CONFIGURE: u8 = 25;
-const OPEN: u8 = 32;
-const ATTACH: u8 = 33;
-const COMMAND: u8 = 34;
-const QUERY: u8 = 35;
-const KEEP_ALIVE: u8 = 36;
-const ACKNOWLEDGE: u8 = 37;
-const CLOSE: u8 = 38;
-const STATUS_REQUEST: u8 = 39;
-const MANAGE: u8 = 40;
-const SEEN: u8 = 41;
-const BACKUP_REQUEST: u8 = 42;
-const COUNTERS_REQUEST: u8 = 43;
-const OPENED: u8 = 48;
-const ATTACHED: u8 = 49;
-const REPLY: u8 = 50;
-const NOT_LOGGED: u8 = 51;
-const GAP: u8 = 52;
-const ANSWER: u8 = 53;
-const NOT_ANSWERED: u8 = 54;
-const CONFIRMED: u8 = 55;
-const EVENT: u8 = 56;
-const NOT_LEADER: u8 = 57;
-const ENDED: u8 = 58;
-const STATUS: u8 = 59;
-const REFUSED: u8 = 60;
-const MANAGED: u8 = 61;
-const SERVERS: u8 = 62;
-const HISTORY: u8 = 63;
-const BACKUP: u8 = 64;
-const COUNTERS: u8 = 65;
-const DENIED: u8 = 66;
 
 const FIXED: usize = 9;
 

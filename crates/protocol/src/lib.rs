@@ -43,6 +43,7 @@ pub mod entry;
 pub mod envelope;
 pub mod handshake;
 pub mod ids;
+mod kinds;
 pub mod limits;
 pub mod member;
 mod parts;

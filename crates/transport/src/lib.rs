@@ -16,6 +16,7 @@
 mod allowance;
 mod error;
 mod inbox;
+mod link;
 mod links;
 mod memory;
 mod transport;
