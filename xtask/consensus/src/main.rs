@@ -1,0 +1,107 @@
+//! Measures consensus alone: three members in one process, logs in memory, empty payloads.
+//!
+//! Every system gets the same runtimes, clients and log container. Every measurement starts a fresh cluster.
+//! The feature `openraft` adds openraft, set up like its own `benchmarks/minimal`.
+
+mod atomix;
+mod load;
+#[cfg(feature = "openraft")]
+mod open;
+
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use clap::Parser;
+
+use load::measure;
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// Returns the writes per second of one system with a number of outstanding writes.
+type Measure = fn(&Options, usize) -> Result<f64>;
+
+/// Columns of the table. Atomix is first.
+const SYSTEMS: &[(&str, Measure)] = &[
+    ("Atomix", |options, clients| measure(options, clients, atomix::start())),
+    #[cfg(feature = "openraft")]
+    ("openraft", |options, clients| measure(options, clients, open::start(open::Appends::Sequential))),
+    #[cfg(feature = "openraft")]
+    ("openraft pipelined", |options, clients| {
+        measure(options, clients, open::start(open::Appends::Pipelined))
+    }),
+];
+
+/// Measures consensus alone, with three members in memory, and prints a Markdown table.
+#[derive(Debug, Parser)]
+struct Options {
+    /// Measurements of each system at each load.
+    #[arg(long, default_value = "5")]
+    rounds: NonZeroUsize,
+    /// Length of one measurement. A warm-up of a quarter of it comes first.
+    #[arg(long, default_value = "2", value_parser = seconds)]
+    seconds: Duration,
+    /// Numbers of outstanding writes, one row each.
+    #[arg(long, default_value = "1,64,1024", value_delimiter = ',')]
+    outstanding: Vec<NonZeroUsize>,
+    /// Threads of the members' runtime.
+    #[arg(long, default_value = "2")]
+    member_threads: NonZeroUsize,
+    /// Threads of the clients' runtime. With 0, the clients run on the members' runtime.
+    #[arg(long, default_value = "1")]
+    client_threads: usize,
+}
+
+fn seconds(text: &str) -> Result<Duration> {
+    let duration = Duration::try_from_secs_f64(text.parse()?)?;
+    if duration.is_zero() { Err("must be above zero".into()) } else { Ok(duration) }
+}
+
+fn main() -> Result<()> {
+    let options = Options::parse();
+    let Options { rounds, seconds, member_threads, client_threads, .. } = options;
+    println!("Writes per second: median (min–max) of {rounds} rounds of {seconds:?}.");
+    println!("Threads: {member_threads} for the members, {client_threads} more for the clients.");
+    if cfg!(feature = "openraft") {
+        println!("The ratio is against the better median of openraft.");
+    } else {
+        println!("openraft is not measured: build with `--features openraft`.");
+    }
+    let names: Vec<_> = SYSTEMS.iter().map(|(name, _)| *name).collect();
+    println!("\n| outstanding | {} | ratio |", names.join(" | "));
+    println!("|{}", "--:|".repeat(names.len() + 2));
+    for clients in &options.outstanding {
+        println!("| {} | {} |", grouped(clients.get() as f64), row(&options, clients.get())?);
+    }
+    Ok(())
+}
+
+/// Measures all systems at one load, and returns their cells and the ratio. The first system rotates by round.
+fn row(options: &Options, clients: usize) -> Result<String> {
+    let mut rates = vec![Vec::new(); SYSTEMS.len()];
+    for round in 0..options.rounds.get() {
+        for (column, (name, measure)) in SYSTEMS.iter().enumerate().cycle().skip(round).take(SYSTEMS.len()) {
+            let rate = measure(options, clients);
+            rates[column].push(rate.map_err(|error| format!("{name}, {clients} outstanding: {error}"))?);
+        }
+    }
+    let (mut cells, mut medians) = (Vec::new(), Vec::new());
+    for mut rates in rates {
+        rates.sort_by(f64::total_cmp);
+        let last = rates.len() - 1;
+        let median = rates[last / 2].midpoint(rates[rates.len() / 2]);
+        cells.push(format!("{} ({}–{})", grouped(median), grouped(rates[0]), grouped(rates[last])));
+        medians.push(median);
+    }
+    let best = medians[1..].iter().copied().reduce(f64::max);
+    cells.push(best.map_or("–".into(), |best| format!("{:.2} ×", medians[0] / best)));
+    Ok(cells.join(" | "))
+}
+
+/// Formats a rounded number with commas between the thousands.
+fn grouped(number: f64) -> String {
+    let mut text = format!("{number:.0}");
+    for at in (1..text.len()).rev().skip(2).step_by(3) {
+        text.insert(at, ',');
+    }
+    text
+}
