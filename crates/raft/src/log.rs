@@ -124,19 +124,13 @@ impl Log {
 
     /// Returns entries in memory from `from` through `through`: as many as fit in `bytes`, but at least one.
     pub(crate) fn slice(&self, from: Index, through: Index, bytes: u64) -> Vec<Entry> {
-        let mut taken = Vec::new();
-        let mut weight = 0u64;
-        let mut index = from;
-        while index <= through {
-            let Some(entry) = self.get(index) else { break };
-            weight = weight.saturating_add(entry.weight());
-            if weight > bytes && !taken.is_empty() {
-                break;
-            }
-            taken.push(entry.clone());
-            index = index.next();
-        }
-        taken
+        let Some(first) = self.stored(from).filter(|_| from <= through) else { return Vec::new() };
+        let limit = (first.end - first.entry.weight()).saturating_add(bytes);
+        let fits = |stored: &&Stored| stored.entry.id.index <= through && stored.end <= limit;
+        let offset = from.since(self.first_in_memory()) as usize;
+        // Counting first lets the vector allocate once.
+        let count = self.entries.range(offset..).take_while(fits).count().max(1);
+        self.entries.range(offset..offset + count).map(|stored| stored.entry.clone()).collect()
     }
 
     /// Returns the cluster time of the last entry, if it is in memory.
