@@ -1,6 +1,6 @@
 //! Drives `atomix-raft`: one task and one channel per member.
 //!
-//! Limits are the defaults. With them the leader keeps a million empty entries, so this driver sends no snapshots.
+//! The leader compacts only entries that both followers have. So no snapshot is sent, and every member applies every entry.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use atomix_protocol::peer::PeerMessage;
+use atomix_protocol::peer::{PeerMessage, SnapshotMeta};
 use atomix_protocol::{
     Address, Configuration, Entry, EntryKind, HardState, Incarnation, Index, LocalTime, Member, MemberKind,
     ServerId,
@@ -22,7 +22,7 @@ use crate::load::{Applied, Cluster, Leader};
 
 /// Capacity of a member's channel, as in openraft.
 const CAPACITY: usize = 65_536;
-/// Limit on the events in one batch, as in openraft.
+/// Limit on the events in one batch, as in openraft, and on the entries in one fetch.
 const BATCH: usize = 4_096;
 /// Entries between two snapshots, as in openraft.
 const SNAPSHOT_EVERY: u64 = 5_000;
@@ -57,7 +57,9 @@ pub(crate) async fn start() -> Result<Cluster<Inbox>> {
     };
     // Long timeouts keep the leader in office on a busy machine.
     let election_timeout = (Duration::from_millis(1_000), Duration::from_millis(1_200));
-    let config = Config { election_timeout, ..Config::default() };
+    // The defaults keep a million empty entries, and openraft about 6,000. These limits keep 16,384, with openraft's tail of 1,000.
+    let config =
+        Config { election_timeout, log_memory_bytes: 1 << 20, log_tail_bytes: 64_000, ..Config::default() };
     let applied: [Applied; 3] = Default::default();
     let (inboxes, receivers): (Vec<_>, Vec<_>) = (0..3).map(|_| mpsc::channel(CAPACITY)).unzip();
     let (elected, mut leaders) = mpsc::unbounded_channel();
@@ -67,6 +69,8 @@ pub(crate) async fn start() -> Result<Cluster<Inbox>> {
             inboxes: inboxes.clone(),
             elected: elected.clone(),
             stored: VecDeque::new(),
+            snapshot: None,
+            answers: Vec::new(),
             waiting: VecDeque::new(),
             applied,
         };
@@ -95,6 +99,10 @@ struct Driver {
     elected: mpsc::UnboundedSender<Inbox>,
     /// Log that stands in for the disk. `raft` keeps its own copy of the entries.
     stored: VecDeque<Entry>,
+    /// Snapshot that is taken, but not yet published.
+    snapshot: Option<SnapshotMeta>,
+    /// Results of reads and writes of `stored` that `raft` has yet to get.
+    answers: Vec<Input>,
     /// Clients that wait for an entry, by ascending index.
     waiting: VecDeque<(Index, oneshot::Sender<()>)>,
     applied: Applied,
@@ -116,8 +124,10 @@ impl Driver {
             if self.raft.next_deadline().is_some_and(|deadline| deadline <= now) {
                 self.raft.step(now, Input::Tick);
             }
-            while let Some(token) = self.drain(now) {
-                self.raft.step(now, Input::Written { token });
+            self.drain(now);
+            while !self.answers.is_empty() {
+                self.answers.drain(..).for_each(|answer| self.raft.step(now, answer));
+                self.drain(now);
             }
             self.compact(now);
         }
@@ -138,9 +148,9 @@ impl Driver {
         }
     }
 
-    /// Carries out the outputs. Returns the token of the write among them.
-    fn drain(&mut self, now: LocalTime) -> Option<u64> {
-        let (id, mut written) = (self.raft.server(), None);
+    /// Carries out the outputs.
+    fn drain(&mut self, now: LocalTime) {
+        let id = self.raft.server();
         for output in self.raft.drain(now) {
             match output {
                 // Raft tolerates the loss of a message to a full or closed channel.
@@ -152,20 +162,24 @@ impl Driver {
                         self.stored.truncate(self.stored_through(last.index));
                     }
                     self.stored.extend(batch.entries);
-                    written = Some(token);
+                    self.answers.push(Input::Written { token });
                 }
                 Output::Committed { entries } => self.apply(&entries),
                 Output::RoleChanged { role: Role::Leader, .. } => {
                     _ = self.elected.send(self.inbox(id).clone())
                 }
                 Output::RoleChanged { .. } => self.waiting.clear(),
-                Output::Fetch { to, .. } | Output::ReadChunk { to, .. } => {
+                Output::Fetch { to, from, through, .. } => {
+                    let range = self.stored_through(from.previous())..self.stored_through(through);
+                    let entries = Some(self.stored.range(range).take(BATCH).cloned().collect());
+                    self.answers.push(Input::Fetched { to, from, entries });
+                }
+                Output::ReadChunk { to, .. } => {
                     panic!("server {id}: follower {to} is too far behind for a valid measurement")
                 }
                 _ => {}
             }
         }
-        written
     }
 
     fn apply(&mut self, entries: &[Entry]) {
@@ -181,7 +195,11 @@ impl Driver {
     /// Publishes a snapshot when one is due, and drops the stored entries that Raft no longer needs.
     fn compact(&mut self, now: LocalTime) {
         if self.raft.applied_index().since(self.raft.snapshot_index()) >= SNAPSHOT_EVERY {
-            self.raft.step(now, Input::SnapshotPublished { meta: self.raft.snapshot_point() });
+            self.snapshot.get_or_insert_with(|| self.raft.snapshot_point());
+        }
+        let replicated = |last| self.raft.matches().all(|(_, index)| index >= last);
+        if let Some(meta) = self.snapshot.take_if(|meta| replicated(meta.last.index)) {
+            self.raft.step(now, Input::SnapshotPublished { meta });
             self.stored.drain(..self.stored_through(self.raft.compactable_index()));
         }
     }
