@@ -10,22 +10,30 @@ mod log;
 mod machine;
 mod members;
 mod memory;
+mod programs;
 mod proxy;
 mod recovery;
 mod rounds;
 mod tls;
 mod write;
 
+use std::ffi::OsString;
 use std::path::Path;
 
 use atomix_cli::cluster::Cluster;
 
 use crate::command::{cargo, pass};
 use crate::server;
-use crate::task::{End, Result};
+use crate::task::{End, Result, usage};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Bench {
+    /// Atomix beside etcd, ZooKeeper, and three durable copies without consensus
+    Peers,
+    /// Cost per write against members, sessions, keys, watchers and value size
+    Scaling,
+    /// Consensus alone, in memory, beside openraft
+    Consensus,
     /// Pause of writes when the leader dies or freezes
     Failover,
     /// Durable writes, beside the disk alone
@@ -58,10 +66,20 @@ pub(crate) enum Bench {
     RecoverAndKeep,
 }
 
-pub(crate) fn run(bench: Bench, data: Option<&Path>) -> Result<End> {
-    if let Some(data) = data {
-        return recovery::child(data, bench == Bench::RecoverAndKeep);
+pub(crate) fn run(bench: Bench, arguments: &[OsString]) -> Result<End> {
+    match (bench, arguments) {
+        (Bench::Peers, _) => programs::peers("peers", arguments),
+        (Bench::Scaling, _) => programs::peers("scaling", arguments),
+        (Bench::Consensus, _) => programs::consensus(arguments),
+        (Bench::Recover | Bench::RecoverAndKeep, [data]) => {
+            recovery::child(Path::new(data), bench == Bench::RecoverAndKeep)
+        }
+        (_, []) => built_in(bench),
+        _ => Err(usage("only peers, scaling and consensus take arguments")),
     }
+}
+
+fn built_in(bench: Bench) -> Result<End> {
     // The client is measured too. So it must be of the same build as the servers.
     if cfg!(debug_assertions) {
         let task = std::env::args().skip(1);

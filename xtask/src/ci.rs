@@ -30,10 +30,10 @@ const STEPS: &[(&str, &str, Reads)] = &[
     ("planted", "xtask layers --plant", Nothing),
     ("spec", "xtask spec", Nothing),
     ("licences", "xtask licences", Nothing),
-    ("clippy", "clippy --workspace --all-targets --locked -- -D warnings", Nothing),
+    ("clippy", CLIPPY, Nothing),
     ("tests", "nextest run --workspace --locked", Tests),
     ("doctests", "test --doc --workspace --locked", Doctests),
-    ("docs", "doc --no-deps --workspace --locked", Nothing),
+    ("docs", DOCS, Nothing),
     ("packages", "xtask packages", Skips),
     ("examples", "xtask examples", Nothing),
     ("old data", "xtask released data", Nothing),
@@ -48,6 +48,11 @@ const STEPS: &[(&str, &str, Reads)] = &[
     ("flips", "xtask flips --offsets 400", Nothing),
 ];
 
+/// Clippy also checks the benchmarks' code for other systems, which the tests do not build.
+const CLIPPY: &str = "clippy --workspace --all-targets --locked \
+    --features peer-bench/others,consensus-bench/openraft -- -D warnings";
+/// The features are the same, so that cargo reuses the dependencies that it has checked for clippy.
+const DOCS: &str = "doc --no-deps --workspace --locked --features peer-bench/others,consensus-bench/openraft";
 /// What `xtask` stands for. Cargo runs the tasks of this tool, because building the workspace may replace the running binary.
 const XTASK: &str = "run --quiet --locked --package xtask --";
 /// The tests where cargo-nextest is not installed. Doctests are a step of their own.

@@ -72,6 +72,8 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ("cli", Only("atomix"), Any),
     ("testkit", AllBut("atomix cli tests xtask"), Any),
     ("xtask", Only(XTASK), Any),
+    ("peer-bench", Only("atomix"), Any),
+    ("consensus-bench", Only("protocol raft"), Any),
     // End-to-end tests and examples may use everything, as users do. So the other crates below `tests` need no rows.
     ("tests", AllBut(""), Any),
 ];

@@ -16,7 +16,7 @@ const SYNTAX: ParseMode =
     ParseMode { allow_slash_as_or_operator: true, allow_deprecated: true, ..ParseMode::STRICT };
 
 pub(crate) fn run() -> Result<End> {
-    let metadata = Metadata::load()?;
+    let metadata = Metadata::with_all_features()?;
     let others = metadata.packages.iter().filter(|package| !metadata.is_ours(package));
     let refused: Vec<&Package> = others.clone().filter(|package| !is_allowed(package)).collect();
     for Package { name, version, license, .. } in &refused {

@@ -96,9 +96,9 @@ enum WithServers {
     /// Measure the release build, mostly with real server processes
     Bench {
         bench: bench::Bench,
-        /// Data directory of a process that the recovery benchmark starts
-        #[arg(hide = true)]
-        data: Option<std::path::PathBuf>,
+        /// Options of peers, scaling or consensus; `-- --help` lists them
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<std::ffi::OsString>,
     },
 }
 
@@ -141,7 +141,7 @@ fn run(task: Task) -> Result<End> {
             WithServers::Released { part } => server::run(released::run(part)),
             WithServers::Examples { build_time: true } => examples::build_from_nothing(),
             WithServers::Examples { build_time: false } => examples::run(),
-            WithServers::Bench { bench, data } => bench::run(bench, data.as_deref()),
+            WithServers::Bench { bench, arguments } => bench::run(bench, &arguments),
         },
     }
 }

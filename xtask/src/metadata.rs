@@ -59,7 +59,17 @@ pub(crate) struct Target {
 impl Metadata {
     /// Runs `cargo metadata`. Never changes the lock file.
     pub(crate) fn load() -> Result<Self> {
-        Ok(serde_json::from_str(&output(&mut cargo(&["metadata", "--format-version", "1", "--locked"]))?)?)
+        Self::load_with(&[])
+    }
+
+    /// As `load`, but also lists the packages that only optional features need.
+    pub(crate) fn with_all_features() -> Result<Self> {
+        Self::load_with(&["--all-features"])
+    }
+
+    fn load_with(options: &[&str]) -> Result<Self> {
+        let text = output(cargo(&["metadata", "--format-version", "1", "--locked"]).args(options))?;
+        Ok(serde_json::from_str(&text)?)
     }
 
     /// The workspace's own packages.

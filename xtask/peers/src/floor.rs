@@ -1,0 +1,254 @@
+//! The floor: the least that a durable write to three copies must do. It has no elections and no recovery.
+//!
+//! Each member has one thread. The leader makes a batch of all requests that have arrived, and sends it to the followers.
+//! It syncs its own log meanwhile, and replies when a majority of the copies is durable.
+//! The leader answers a read alone, with only the length of the value.
+//!
+//! A request is its length, an id, the operation, the key's length, the key and the value. A reply is the id and a length.
+//! A batch is its length, its index and the writes. A follower acknowledges the index.
+
+use std::collections::{HashMap, VecDeque};
+use std::fs::File;
+use std::io::{Read as _, Write as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf as _, BufMut as _, BytesMut};
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::OwnedReadHalf;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
+use tokio::task::{JoinSet, yield_now};
+
+use crate::Result;
+
+pub(crate) const PUT: u8 = 1;
+pub(crate) const GET: u8 = 2;
+const LOG_BYTES: u64 = 256 << 20;
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    log: PathBuf,
+    listen: String,
+    /// Addresses of the followers, if this member is the leader
+    followers: Vec<String>,
+}
+
+pub(crate) fn run(options: &Options) -> Result<()> {
+    let log = Log::create(&options.log)?;
+    if options.followers.is_empty() {
+        return follow(&options.listen, log);
+    }
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(lead(options, log))
+}
+
+/// A file that is filled with zeros in advance. Appends wrap around at its end.
+struct Log {
+    file: File,
+    offset: u64,
+}
+
+impl Log {
+    fn create(path: &Path) -> Result<Self> {
+        let (mut file, zeros) = (File::create_new(path)?, vec![0; 1 << 20]);
+        (0..LOG_BYTES >> 20).try_for_each(|_| file.write_all(&zeros))?;
+        file.sync_all()?;
+        Ok(Log { file, offset: 0 })
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> Result<()> {
+        if self.offset + bytes.len() as u64 > LOG_BYTES {
+            self.offset = 0;
+        }
+        self.file.write_all_at(bytes, self.offset)?;
+        self.offset += bytes.len() as u64;
+        Ok(self.file.sync_data()?)
+    }
+}
+
+/// Bytes that wait for a connection. A task sends all that have gathered with one call.
+#[derive(Default)]
+pub(crate) struct Outbox {
+    bytes: Mutex<BytesMut>,
+    filled: Notify,
+}
+
+impl Outbox {
+    /// Splits a connection, and adds its sender to `tasks`.
+    pub(crate) fn open(
+        stream: TcpStream,
+        tasks: &mut JoinSet<Result<()>>,
+    ) -> Result<(OwnedReadHalf, Arc<Self>)> {
+        stream.set_nodelay(true)?;
+        let ((reader, mut writer), outbox) = (stream.into_split(), Arc::new(Outbox::default()));
+        let source = outbox.clone();
+        tasks.spawn(async move {
+            loop {
+                source.filled.notified().await;
+                let bytes = source.bytes.lock().split();
+                writer.write_all(&bytes).await?;
+            }
+        });
+        Ok((reader, outbox))
+    }
+
+    pub(crate) fn push(&self, write: impl FnOnce(&mut BytesMut)) {
+        write(&mut self.bytes.lock());
+        self.filled.notify_one();
+    }
+
+    fn reply(&self, id: u64, length: usize) {
+        self.push(|bytes| {
+            bytes.put_u64(id);
+            bytes.put_u32(length as u32);
+        });
+    }
+}
+
+/// Returns the first request or batch without its length, if it is complete.
+fn frame(mut bytes: &[u8]) -> Option<&[u8]> {
+    let length = bytes.try_get_u32().ok()?;
+    bytes.get(..length as usize)
+}
+
+fn key_and_value(mut bytes: &[u8]) -> Result<(&[u8], &[u8])> {
+    let length = bytes.try_get_u16()?;
+    Ok(bytes.split_at_checked(length.into()).ok_or("a request ends in its key")?)
+}
+
+fn follow(listen: &str, mut log: Log) -> Result<()> {
+    let (mut leader, _) = std::net::TcpListener::bind(listen)?.accept()?;
+    leader.set_nodelay(true)?;
+    let (mut bytes, mut chunk) = (BytesMut::with_capacity(4 << 20), vec![0; 1 << 20]);
+    while let read @ 1.. = leader.read(&mut chunk)? {
+        bytes.extend_from_slice(&chunk[..read]);
+        let (mut used, mut index) = (0, 0);
+        while let Some(mut batch) = frame(&bytes[used..]) {
+            used += 4 + batch.len();
+            index = batch.try_get_u64()?;
+        }
+        if used > 0 {
+            log.append(&bytes[..used])?;
+            bytes.advance(used);
+            leader.write_all(&index.to_be_bytes())?;
+        }
+    }
+    Ok(())
+}
+
+async fn lead(options: &Options, log: Log) -> Result<()> {
+    let state = State { durable: vec![0; 1 + options.followers.len()], ..State::default() };
+    let leader = Arc::new(Leader { state: Mutex::new(state), arrived: Notify::new() });
+    let (mut tasks, mut followers) = (JoinSet::new(), Vec::new());
+    for (member, address) in (1..).zip(&options.followers) {
+        let stream = loop {
+            match TcpStream::connect(address).await {
+                Ok(stream) => break stream,
+                Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
+            }
+        };
+        let ((mut reader, outbox), leader) = (Outbox::open(stream, &mut tasks)?, leader.clone());
+        followers.push(outbox);
+        tasks.spawn(async move {
+            loop {
+                let index = reader.read_u64().await?;
+                leader.state.lock().acknowledge(member, index);
+            }
+        });
+    }
+    let (listener, server) = (TcpListener::bind(&options.listen).await?, leader.clone());
+    tasks.spawn(async move {
+        loop {
+            tokio::spawn(server.clone().serve(listener.accept().await?.0));
+        }
+    });
+    tokio::select! {
+        result = leader.replicate(log, &followers) => result,
+        Some(result) = tasks.join_next() => result?,
+    }
+}
+
+struct Leader {
+    state: Mutex<State>,
+    arrived: Notify,
+}
+
+impl Leader {
+    async fn serve(self: Arc<Self>, stream: TcpStream) -> Result<()> {
+        let (mut sender, mut bytes) = (JoinSet::new(), BytesMut::with_capacity(1 << 16));
+        let (mut reader, client) = Outbox::open(stream, &mut sender)?;
+        while reader.read_buf(&mut bytes).await? > 0 {
+            while let Some(length) = frame(&bytes).map(<[u8]>::len) {
+                bytes.advance(4);
+                let (mut request, mut state) = (bytes.split_to(length), self.state.lock());
+                let id = request.try_get_u64()?;
+                if request.try_get_u8()? == PUT {
+                    state.inbox.push((client.clone(), id, request));
+                    self.arrived.notify_one();
+                } else {
+                    client.reply(id, state.map.get(key_and_value(&request)?.0).map_or(0, Vec::len));
+                }
+            }
+            bytes.reserve(1 << 14);
+        }
+        Ok(())
+    }
+
+    async fn replicate(&self, mut log: Log, followers: &[Arc<Outbox>]) -> Result<()> {
+        let mut index = 0;
+        loop {
+            while self.state.lock().inbox.is_empty() {
+                self.arrived.notified().await;
+            }
+            index += 1;
+            let batch = self.state.lock().batch(index)?;
+            followers.iter().for_each(|follower| follower.push(|bytes| bytes.put_slice(&batch)));
+            // The senders run first, so that the followers sync while the leader does.
+            yield_now().await;
+            log.append(&batch)?;
+            self.state.lock().acknowledge(0, index);
+            yield_now().await;
+        }
+    }
+}
+
+#[derive(Default)]
+struct State {
+    /// Writes for the next batch: client, id, key and value.
+    inbox: Vec<(Arc<Outbox>, u64, BytesMut)>,
+    /// Writes that wait for a majority: index of the batch, client, id.
+    pending: VecDeque<(u64, Arc<Outbox>, u64)>,
+    /// Highest durable index of each member. The leader's is first.
+    durable: Vec<u64>,
+    map: HashMap<Vec<u8>, Vec<u8>>,
+}
+
+impl State {
+    /// Applies the writes of the inbox, and returns them as a batch.
+    fn batch(&mut self, index: u64) -> Result<Vec<u8>> {
+        let length = 8 + self.inbox.iter().map(|(.., write)| write.len()).sum::<usize>();
+        let mut batch = Vec::with_capacity(4 + length);
+        batch.put_u32(length as u32);
+        batch.put_u64(index);
+        for (client, id, write) in self.inbox.drain(..) {
+            let (key, value) = key_and_value(&write)?;
+            self.map.insert(key.to_vec(), value.to_vec());
+            self.pending.push_back((index, client, id));
+            batch.put_slice(&write);
+        }
+        Ok(batch)
+    }
+
+    fn acknowledge(&mut self, member: usize, index: u64) {
+        self.durable[member] = index;
+        let mut durable = self.durable.clone();
+        durable.sort_unstable();
+        let commit = durable[(durable.len() - 1) / 2];
+        while let Some((_, client, id)) = self.pending.pop_front_if(|(index, ..)| *index <= commit) {
+            client.reply(id, 0);
+        }
+    }
+}

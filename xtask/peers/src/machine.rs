@@ -1,0 +1,81 @@
+//! What `/proc` reports about this machine and its processes.
+
+use std::fs::{self, read_to_string};
+
+use crate::Result;
+
+/// Counters that only grow. All but `servers_micros` cover the whole machine, with the clients.
+#[derive(Clone, Copy)]
+pub(crate) struct Usage {
+    pub(crate) servers_micros: f64,
+    pub(crate) busy_micros: f64,
+    /// Idle time, including waits for the disk.
+    pub(crate) idle_micros: f64,
+    pub(crate) switches: f64,
+    pub(crate) disk_kib: f64,
+}
+
+impl Usage {
+    /// Reads the counters. `servers` are process ids.
+    pub(crate) fn now(servers: &[u32]) -> Result<Self> {
+        let tick = 1e6 / rustix::param::clock_ticks_per_second() as f64;
+        let stat = read_to_string("/proc/stat")?;
+        let mut usage = Usage {
+            servers_micros: 0.0,
+            // User, nice, system, interrupts, soft interrupts.
+            busy_micros: sum(after(&stat, "cpu ")?, &[0, 1, 2, 5, 6])? * tick,
+            idle_micros: sum(after(&stat, "cpu ")?, &[3, 4])? * tick,
+            switches: sum(after(&stat, "ctxt ")?, &[0])?,
+            disk_kib: 0.0,
+        };
+        for pid in servers {
+            let stat = read_to_string(format!("/proc/{pid}/stat"))?;
+            // User and system time, counted from the end of the program's name.
+            usage.servers_micros += sum(stat.rsplit(')').next().unwrap_or_default(), &[11, 12])? * tick;
+        }
+        for disk in fs::read_dir("/sys/block")? {
+            let disk = disk?.path();
+            // Loop and mapped devices would count the same sectors again.
+            if disk.join("device").exists() {
+                usage.disk_kib += sum(&read_to_string(disk.join("stat"))?, &[6])? / 2.0;
+            }
+        }
+        Ok(usage)
+    }
+
+    /// Returns the growth since `before`, per operation.
+    pub(crate) fn per_operation(self, before: Self, operations: f64) -> Self {
+        Usage {
+            servers_micros: (self.servers_micros - before.servers_micros) / operations,
+            busy_micros: (self.busy_micros - before.busy_micros) / operations,
+            idle_micros: (self.idle_micros - before.idle_micros) / operations,
+            switches: (self.switches - before.switches) / operations,
+            disk_kib: (self.disk_kib - before.disk_kib) / operations,
+        }
+    }
+}
+
+/// Returns the resident memory of a process.
+pub(crate) fn resident_mib(pid: u32) -> Result<f64> {
+    Ok(sum(after(&read_to_string(format!("/proc/{pid}/status"))?, "VmRSS:")?, &[0])? / 1024.0)
+}
+
+/// Names the processor, the memory and the kernel.
+pub(crate) fn describe() -> Result<String> {
+    let processors = read_to_string("/proc/cpuinfo")?;
+    let model = after(&processors, "model name\t: ").unwrap_or(std::env::consts::ARCH);
+    let cores = std::thread::available_parallelism()?;
+    let gib = sum(after(&read_to_string("/proc/meminfo")?, "MemTotal:")?, &[0])? / 1024.0 / 1024.0;
+    let kernel = read_to_string("/proc/sys/kernel/osrelease")?;
+    Ok(format!("{cores} cores ({model}), {gib:.0} GiB, Linux {}", kernel.trim()))
+}
+
+/// Returns the rest of the line that starts with `label`.
+fn after<'a>(text: &'a str, label: &str) -> Result<&'a str> {
+    Ok(text.lines().find_map(|line| line.strip_prefix(label)).ok_or(format!("/proc has no `{label}`"))?)
+}
+
+fn sum(line: &str, columns: &[usize]) -> Result<f64> {
+    let number = |column: &usize| line.split_whitespace().nth(*column)?.parse::<f64>().ok();
+    Ok(columns.iter().map(number).sum::<Option<f64>>().ok_or(format!("unexpected counters: {line}"))?)
+}

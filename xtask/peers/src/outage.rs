@@ -1,0 +1,104 @@
+//! Times without service: after a start, and after the leader fails.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use rustix::process::Signal;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+
+use crate::Result;
+use crate::client::Client;
+use crate::cluster::Cluster;
+use crate::load::connect;
+
+const KEY: &str = "probe-key-0000000000";
+static VALUE: Bytes = Bytes::from_static(b"x");
+/// Time between two probes of a member.
+const PERIOD: Duration = Duration::from_millis(2);
+/// Time for which the probes run before the leader fails.
+const LEAD_IN: Duration = Duration::from_secs(1);
+const ATTEMPT: Duration = Duration::from_millis(1_500);
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Waits until a new client has written through the leader. Returns the leader's number.
+///
+/// A client connects only after a member reports that it leads. So the back-off of client libraries is not measured.
+pub(crate) async fn ready<C: Client>(cluster: &mut Cluster<'_>) -> Result<usize> {
+    let (start, mut polls) = (Instant::now(), JoinSet::new());
+    for (member, address) in cluster.addresses().into_iter().enumerate() {
+        polls.spawn(async move {
+            loop {
+                match timeout(ATTEMPT, write_if_leader::<C>(&address))
+                    .await
+                    .unwrap_or_else(|late| Err(late.into()))
+                {
+                    Ok(()) => return Ok(member),
+                    Err(problem) if start.elapsed() > PATIENCE => {
+                        return Err(format!("no write within {PATIENCE:?}: member {member}: {problem}"));
+                    }
+                    // Polls take processor time from a slow start. This pause adds at most 1 % to it.
+                    Err(_) => sleep(PERIOD.max(start.elapsed() / 100)).await,
+                }
+            }
+        });
+    }
+    loop {
+        let polled = timeout(ATTEMPT, polls.join_next()).await;
+        cluster.check()?;
+        if let Ok(leader) = polled {
+            return Ok(leader.ok_or("the cluster has no members")???);
+        }
+    }
+}
+
+async fn write_if_leader<C: Client>(address: &str) -> Result<()> {
+    // A client library may pause after a refused connection.
+    TcpStream::connect(address).await?;
+    if !C::is_leader(address).await? {
+        return Err("not the leader".into());
+    }
+    C::connect(address).await?.insert(KEY, &VALUE).await
+}
+
+/// Signals the leader while a client of each follower starts a write every 2 ms.
+///
+/// Returns the time from the signal to the first success of a write that started after it, and the number of failed writes.
+pub(crate) async fn failover<C: Client>(
+    cluster: &mut Cluster<'_>,
+    signal: Signal,
+) -> Result<(Duration, usize)> {
+    let (leader, mut followers) = (ready::<C>(cluster).await?, cluster.addresses());
+    let address = followers.remove(leader);
+    let clients = connect::<C>(&followers, followers.len()).await?;
+    let (mut ticks, mut writes, mut failed) = (interval(PERIOD), JoinSet::new(), 0);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let (start, mut signalled) = (Instant::now(), None);
+    while start.elapsed() < PATIENCE {
+        if signalled.is_none() && start.elapsed() > LEAD_IN {
+            if !timeout(ATTEMPT, C::is_leader(&address)).await?? {
+                return Err("the leader changed before the signal".into());
+            }
+            signalled = Some(Instant::now());
+            cluster.signal(leader, signal)?;
+            // A signal takes a moment to stop all threads. The old leader must not answer the next write.
+            ticks.reset();
+        }
+        ticks.tick().await;
+        for client in &clients {
+            let client = client.clone();
+            writes.spawn(
+                async move { client.put(KEY, &VALUE).await.map(|()| signalled.map(|at| at.elapsed())) },
+            );
+        }
+        while let Some(write) = writes.try_join_next() {
+            match write? {
+                Ok(Some(pause)) => return Ok((pause, failed)),
+                Ok(None) => {}
+                Err(_) => failed += 1,
+            }
+        }
+    }
+    Err(format!("no write succeeded within {PATIENCE:?}; {failed} failed").into())
+}

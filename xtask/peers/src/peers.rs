@@ -1,0 +1,111 @@
+//! The comparison. The systems take turns in each round, so that drift of the machine affects all alike.
+
+mod report;
+mod round;
+mod row;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::system::{Kind, System};
+use crate::{Result, client, machine, text};
+use report::Column;
+use round::Round;
+use row::Row;
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Rounds, each on fresh members
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
+    /// Length of each load. Starts and failovers are repeated for twice this time
+    #[arg(long, default_value = "3", value_parser = text::seconds)]
+    seconds: Duration,
+    /// Systems to measure
+    #[arg(long, value_delimiter = ',', default_value = "atomix,etcd,zookeeper,floor")]
+    systems: Vec<Kind>,
+    /// Rows to measure, separated by commas [default: all]
+    #[arg(long, value_delimiter = ',')]
+    rows: Vec<Row>,
+    /// Rounds of the row `million`, each with one fill and three cold starts
+    #[arg(long, default_value_t = 1, value_name = "ROUNDS")]
+    million_rounds: u32,
+    /// Keys of the row `million`
+    #[arg(long, default_value_t = row::MILLION, value_name = "KEYS")]
+    million_keys: usize,
+    /// Server binary [default: beside this program]. Repeat it for more columns; ratios and targets refer to the last
+    #[arg(long, value_name = "PATH")]
+    atomix: Vec<PathBuf>,
+    /// Binary of etcd. It must be the server itself, because a wrapper would get the signals
+    #[arg(long, value_name = "PATH", default_value = "etcd")]
+    etcd: PathBuf,
+    /// Class path of ZooKeeper; the default is Debian's
+    #[arg(long, value_name = "PATH", default_value = "/usr/share/java/zookeeper.jar")]
+    zookeeper: PathBuf,
+    /// Folder on a disk for the members' temporary files
+    #[arg(long, value_name = "FOLDER", default_value_os_t = std::env::temp_dir())]
+    data: PathBuf,
+}
+
+impl Options {
+    fn wants(&self, row: Row) -> bool {
+        let row = if row == Row::ColdStart { Row::Million } else { row };
+        self.rows.is_empty() || self.rows.contains(&row)
+    }
+
+    fn systems(&self) -> Result<Vec<System>> {
+        let system = |kind, name: &str, program: &PathBuf| System {
+            kind,
+            name: name.into(),
+            program: program.clone(),
+        };
+        let mut systems = match &self.atomix[..] {
+            [] | [_] => vec![System::atomix(self.atomix.first())?],
+            all => {
+                (1..).zip(all).map(|(n, path)| system(Kind::Atomix, &format!("Atomix {n}"), path)).collect()
+            }
+        };
+        systems.push(system(Kind::Etcd, "etcd", &self.etcd));
+        systems.push(system(Kind::ZooKeeper, "ZooKeeper", &self.zookeeper));
+        systems.push(system(Kind::Floor, "floor", &std::env::current_exe()?));
+        systems.retain(|system| self.systems.contains(&system.kind));
+        Ok(systems)
+    }
+}
+
+pub(crate) async fn run(options: &Options) -> Result<()> {
+    let (mut columns, mut notes) = (Vec::new(), format!("- Machine: {}\n", machine::describe()?));
+    for system in options.systems()? {
+        match system.version() {
+            Ok(version) => {
+                notes += &format!("- {}: {version}\n", system.name);
+                columns.push(Column { system, samples: Vec::new() });
+            }
+            Err(problem) if system.kind == Kind::Atomix => return Err(problem),
+            Err(problem) => notes += &format!("- {}: NOT MEASURED: {problem}\n", system.name),
+        }
+    }
+    eprintln!("{notes}");
+    for number in 1..=options.rounds.max(options.million_rounds) {
+        for Column { system, samples } in &mut columns {
+            let round = Round { options, system, number, samples };
+            match system.kind {
+                Kind::Atomix => round.run::<client::atomix::Atomix>().await,
+                Kind::Floor => round.run::<client::floor::Floor>().await,
+                #[cfg(feature = "others")]
+                Kind::Etcd => round.run::<client::etcd::Etcd>().await,
+                #[cfg(feature = "others")]
+                Kind::ZooKeeper => round.run::<client::zookeeper::ZooKeeper>().await,
+                #[cfg(not(feature = "others"))]
+                Kind::Etcd | Kind::ZooKeeper => unreachable!("a system without a client has no column"),
+            }
+        }
+    }
+    println!("\n{}", report::table(&columns, options));
+    println!("Median (minimum–maximum), and its ratio to the last column of Atomix.\n");
+    println!("{notes}- Rounds: {}, with loads of {:?}", options.rounds, options.seconds);
+    match columns.iter().flat_map(|column| &column.samples).filter(|(_, value)| value.is_none()).count() {
+        0 => Ok(()),
+        failed => Err(format!("failed measurements: {failed}").into()),
+    }
+}

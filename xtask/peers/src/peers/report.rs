@@ -1,0 +1,76 @@
+//! The table of the comparison.
+
+use clap::ValueEnum as _;
+
+use super::Options;
+use super::row::{MILLION, Row, Target};
+use crate::system::{Kind, System};
+use crate::text::{self, figure};
+
+/// The figure of one measurement, or `None` if the measurement failed.
+pub(super) type Sample = (Row, Option<f64>);
+
+pub(super) struct Column {
+    pub(super) system: System,
+    pub(super) samples: Vec<Sample>,
+}
+
+impl Column {
+    fn sorted(&self, row: Row) -> Vec<f64> {
+        let mut values: Vec<f64> =
+            self.samples.iter().filter(|(of, _)| *of == row).filter_map(|(_, value)| *value).collect();
+        values.sort_by(f64::total_cmp);
+        values
+    }
+
+    fn median(&self, row: Row) -> Option<f64> {
+        let values = self.sorted(row);
+        Some(values.get(values.len() / 2)?.midpoint(values[(values.len() - 1) / 2]))
+    }
+
+    fn failures(&self, row: Row) -> usize {
+        self.samples.iter().filter(|sample| **sample == (row, None)).count()
+    }
+
+    fn cell(&self, row: Row, atomix: Option<&Column>) -> String {
+        let mut cell = self.median(row).map_or("–".into(), figure);
+        if let [least, .., most] = self.sorted(row)[..] {
+            cell += &format!(" ({}–{})", figure(least), figure(most));
+        }
+        let base = atomix
+            .filter(|atomix| atomix.system.name != self.system.name)
+            .and_then(|atomix| atomix.median(row));
+        if let (Some(own), Some(base)) = (self.median(row), base) {
+            cell += &format!(", {:.2} ×", own / base);
+        }
+        if self.failures(row) > 0 {
+            cell += &format!(", **{} FAILED**", self.failures(row));
+        }
+        cell
+    }
+}
+
+pub(super) fn table(columns: &[Column], options: &Options) -> String {
+    let [atomix, floor] =
+        [Kind::Atomix, Kind::Floor].map(|kind| columns.iter().rfind(|column| column.system.kind == kind));
+    let names = columns.iter().map(|column| column.system.name.clone()).collect();
+    let mut lines = Vec::new();
+    for &row in Row::value_variants().iter().chain(&[Row::ColdStart]).filter(|row| options.wants(**row)) {
+        let full_size = options.million_keys == MILLION || !matches!(row, Row::Million | Row::ColdStart);
+        let judged = atomix.filter(|atomix| full_size && atomix.failures(row) == 0);
+        let [own, floor] = [judged, floor].map(|column| column?.median(row));
+        let cells = columns.iter().map(|column| column.cell(row, atomix)).collect();
+        lines.push([vec![row.title(options.million_keys)], cells, vec![verdict(row, own, floor)]].concat());
+    }
+    text::table(&[vec!["row".into()], names, vec!["to reach".into()]].concat(), &lines)
+}
+
+fn verdict(row: Row, atomix: Option<f64>, floor: Option<f64>) -> String {
+    let (target, unit, value) = match row.target() {
+        Target::Figure(target) => (target, "", atomix),
+        Target::TimesFloor(target) => (target, " × floor", atomix.zip(floor).map(|(own, floor)| own / floor)),
+    };
+    let Some(value) = value else { return format!("{target}{unit}: not judged") };
+    let reached = if row.is_rate() { value >= target } else { value <= target };
+    format!("{target}{unit}: {} ({})", if reached { "reached" } else { "short" }, figure(value))
+}

@@ -1,0 +1,167 @@
+//! One round of one system.
+
+use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+
+use super::Options;
+use super::report::Sample;
+use super::row::{Row, Target};
+use crate::client::Client;
+use crate::cluster::Cluster;
+use crate::load::{ClosedLoop, KEYS, VALUE_BYTES, connect, fill, verify};
+use crate::outage::{failover, ready};
+use crate::system::{Kind, System};
+use crate::text::figure;
+use crate::{Result, machine};
+
+/// The rows that share a cluster, with their outstanding operations.
+const LOADS: [(Row, usize); 6] = [
+    (Row::Write1, 1),
+    (Row::Write64, 64),
+    (Row::Write256, 256),
+    (Row::Read, 256),
+    (Row::Lock, 8),
+    (Row::Watch, 1),
+];
+const WATCHERS: usize = 1_000;
+const WARM_UP: Duration = Duration::from_secs(1);
+/// Writes before the first load, while the JVM compiles ZooKeeper. Loads of less than 2.5 s get less.
+const JVM_WARM_UP: Duration = Duration::from_secs(10);
+/// Most starts or failovers in a round.
+const TRIALS: usize = 5;
+/// Pause between the fill and the reading of resident memory.
+const SETTLE: Duration = Duration::from_secs(2);
+const COLD_STARTS: usize = 3;
+
+pub(super) struct Round<'a> {
+    pub(super) options: &'a Options,
+    pub(super) system: &'a System,
+    pub(super) number: u32,
+    pub(super) samples: &'a mut Vec<Sample>,
+}
+
+impl<'a> Round<'a> {
+    pub(super) async fn run<C: Client>(mut self) {
+        let mut shared = None;
+        for (row, workers) in LOADS {
+            if self.wants(row)
+                && let Err(problem) = self.load::<C>(&mut shared, row, workers).await
+            {
+                self.record(row, None, &problem.to_string());
+            }
+        }
+        drop(shared);
+        for row in [Row::Kill, Row::Freeze, Row::Start] {
+            if self.wants(row)
+                && let Err(problem) = self.outages::<C>(row).await
+            {
+                self.record(row, None, &problem.to_string());
+            }
+        }
+        if self.wants(Row::Million)
+            && let Err(problem) = self.million::<C>().await
+        {
+            self.record(Row::Million, None, &problem.to_string());
+            self.record(Row::ColdStart, None, &problem.to_string());
+        }
+    }
+
+    fn wants(&self, row: Row) -> bool {
+        let rounds = if row == Row::Million { self.options.million_rounds } else { self.options.rounds };
+        let offered = self.system.kind != Kind::Floor || matches!(row.target(), Target::TimesFloor(_));
+        offered && self.number <= rounds && self.options.wants(row)
+    }
+
+    fn record(&mut self, row: Row, value: Option<f64>, details: &str) {
+        let (name, shown) = (format!("{row:?}").to_lowercase(), value.map_or("FAILED".into(), figure));
+        eprintln!("round {} {:<9} {name:<9} {shown:>8}  {details}", self.number, self.system.name);
+        self.samples.push((row, value));
+    }
+
+    async fn fresh<C: Client>(&self, members: usize) -> Result<Cluster<'a>> {
+        let mut cluster = Cluster::start(self.system, members, &self.options.data)?;
+        ready::<C>(&mut cluster).await?;
+        Ok(cluster)
+    }
+
+    async fn filled<C: Client>(&self) -> Result<Cluster<'a>> {
+        let cluster = self.fresh::<C>(3).await?;
+        let serving = if self.system.kind == Kind::Floor { 1 } else { 3 };
+        fill::<C>(&cluster.addresses()[..serving], 0..KEYS, VALUE_BYTES, 128).await?;
+        Ok(cluster)
+    }
+
+    async fn warm<C: Client>(&self) -> Result<Cluster<'a>> {
+        let cluster = self.filled::<C>().await?;
+        if self.system.kind == Kind::ZooKeeper {
+            let length = JVM_WARM_UP.min(4 * self.options.seconds);
+            let load = ClosedLoop { workers: 64, warm_up: Duration::ZERO, length, servers: Vec::new() };
+            load.writes(&connect::<C>(&cluster.addresses(), 8).await?, KEYS, VALUE_BYTES).await?;
+        }
+        Ok(cluster)
+    }
+
+    /// Measures a load on the shared cluster. After a failure, the next load gets a fresh cluster.
+    async fn load<C: Client>(
+        &mut self,
+        shared: &mut Option<Cluster<'a>>,
+        row: Row,
+        workers: usize,
+    ) -> Result<()> {
+        let mut cluster = match shared.take() {
+            Some(cluster) => cluster,
+            None => self.warm::<C>().await?,
+        };
+        let (leader, all, length) =
+            (ready::<C>(&mut cluster).await?, cluster.addresses(), self.options.seconds);
+        let load = ClosedLoop { workers, warm_up: WARM_UP.min(length), length, servers: cluster.pids() };
+        let at_leader = || connect::<C>(&all[leader..=leader], workers.div_ceil(8));
+        let measured = match row {
+            Row::Lock => load.locks::<C>(&all).await,
+            Row::Watch => load.fan_out::<C>(&all, WATCHERS).await,
+            Row::Read => load.reads(&at_leader().await?).await,
+            _ => load.writes(&at_leader().await?, KEYS, VALUE_BYTES).await,
+        };
+        let measured = cluster.check().and(measured)?;
+        let value = if row.is_rate() { measured.per_second } else { measured.milliseconds(0.5) };
+        self.record(row, Some(value), &measured.to_string());
+        *shared = Some(cluster);
+        Ok(())
+    }
+
+    /// Repeats a start or a failover, each time on a fresh cluster.
+    async fn outages<C: Client>(&mut self, row: Row) -> Result<()> {
+        let end = Instant::now() + 2 * self.options.seconds;
+        for _ in (0..TRIALS).take_while(|trial| *trial == 0 || Instant::now() < end) {
+            let (pause, details) = if row == Row::Start {
+                (self.fresh::<C>(3).await?.started.elapsed(), "ms".into())
+            } else {
+                let signal = if row == Row::Kill { Signal::KILL } else { Signal::STOP };
+                let mut cluster = self.filled::<C>().await?;
+                let (pause, failed) = failover::<C>(&mut cluster, signal).await?;
+                (pause, format!("ms; {failed} probes failed meanwhile"))
+            };
+            self.record(row, Some(pause.as_secs_f64() * 1e3), &details);
+        }
+        Ok(())
+    }
+
+    /// Fills one member, reads its memory, and then kills and restarts it. Its files stay in the page cache.
+    async fn million<C: Client>(&mut self) -> Result<()> {
+        let (mut cluster, keys, start) =
+            (self.fresh::<C>(1).await?, self.options.million_keys, Instant::now());
+        fill::<C>(&cluster.addresses(), 0..keys, VALUE_BYTES, 512).await?;
+        let details = format!("MiB; filled at {}/s", figure(keys as f64 / start.elapsed().as_secs_f64()));
+        tokio::time::sleep(SETTLE).await;
+        self.record(Row::Million, Some(machine::resident_mib(cluster.pids()[0])?), &details);
+        for _ in 0..COLD_STARTS {
+            cluster.restart()?;
+            ready::<C>(&mut cluster).await?;
+            let (time, mib) = (cluster.started.elapsed(), machine::resident_mib(cluster.pids()[0])?);
+            verify::<C>(&cluster.addresses()[0], keys).await?;
+            self.record(Row::ColdStart, Some(time.as_secs_f64()), &format!("s; then {mib:.0} MiB"));
+        }
+        Ok(())
+    }
+}
