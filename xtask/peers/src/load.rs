@@ -13,7 +13,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{sleep_until, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::Result;
 use crate::client::Client;
@@ -25,6 +25,8 @@ pub(crate) const VALUE_BYTES: usize = 256;
 const WATCHED: &str = "watched-key-0000000000";
 /// Time after which an operation counts as failed.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// Longest wait for dropped clients to close their sessions.
+const CLOSING: Duration = Duration::from_secs(5);
 
 /// Returns a key of 20 bytes.
 fn key(number: usize) -> String {
@@ -75,6 +77,21 @@ pub(crate) async fn connect<C: Client>(addresses: &[String], clients: usize) -> 
         async move { C::connect(&address).await.map(Arc::new) }
     };
     for_each(0..clients, 16, connect).await
+}
+
+/// Runs a load, and waits until its clients have closed. Otherwise they would disturb the next measurement.
+pub(crate) async fn and_close(load: impl Future<Output = Result<Measured>>) -> Result<Measured> {
+    let runtime = tokio::runtime::Handle::current().metrics();
+    let before = runtime.num_alive_tasks();
+    let (measured, end) = (load.await, Instant::now() + CLOSING);
+    while let left @ 1.. = runtime.num_alive_tasks().saturating_sub(before) {
+        if Instant::now() > end {
+            eprintln!("warning: {left} tasks of dropped clients still run");
+            break;
+        }
+        sleep(Duration::from_millis(5)).await;
+    }
+    measured
 }
 
 /// Inserts keys over eight connections.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::client::atomix::Atomix;
 use crate::cluster::Cluster;
-use crate::load::{ClosedLoop, KEYS, Measured, VALUE_BYTES, connect, fill};
+use crate::load::{ClosedLoop, KEYS, Measured, VALUE_BYTES, and_close, connect, fill};
 use crate::outage::ready;
 use crate::system::System;
 use crate::text::{self, figure, integer};
@@ -122,10 +122,13 @@ async fn sweep(options: &Options, system: &System, axis: Axis) -> Result<Vec<(us
         let leader = [cluster.addresses().remove(ready::<Atomix>(&mut cluster).await?)];
         fill::<Atomix>(&leader, filled..keys, bytes, 1_024).await?;
         let load = ClosedLoop { workers, warm_up: WARM_UP, length: options.seconds, servers: cluster.pids() };
-        let measured = match watchers {
-            0 => load.writes(&connect::<Atomix>(&leader, sessions).await?, keys, bytes).await,
-            _ => load.fan_out::<Atomix>(&leader, watchers).await,
+        let measure = async {
+            match watchers {
+                0 => load.writes(&connect::<Atomix>(&leader, sessions).await?, keys, bytes).await,
+                _ => load.fan_out::<Atomix>(&leader, watchers).await,
+            }
         };
+        let measured = and_close(measure).await;
         let measured = cluster.check().and(measured)?;
         eprintln!("{name} {:>10}  {measured}", integer(size));
         points.push((size, measured));

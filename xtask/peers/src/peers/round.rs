@@ -9,7 +9,7 @@ use super::report::Sample;
 use super::row::{Row, Target};
 use crate::client::Client;
 use crate::cluster::Cluster;
-use crate::load::{ClosedLoop, KEYS, VALUE_BYTES, connect, fill, verify};
+use crate::load::{ClosedLoop, KEYS, VALUE_BYTES, and_close, connect, fill, verify};
 use crate::outage::{failover, ready};
 use crate::system::{Kind, System};
 use crate::text::figure;
@@ -117,12 +117,15 @@ impl<'a> Round<'a> {
             (ready::<C>(&mut cluster).await?, cluster.addresses(), self.options.seconds);
         let load = ClosedLoop { workers, warm_up: WARM_UP.min(length), length, servers: cluster.pids() };
         let at_leader = || connect::<C>(&all[leader..=leader], workers.div_ceil(8));
-        let measured = match row {
-            Row::Lock => load.locks::<C>(&all).await,
-            Row::Watch => load.fan_out::<C>(&all, WATCHERS).await,
-            Row::Read => load.reads(&at_leader().await?).await,
-            _ => load.writes(&at_leader().await?, KEYS, VALUE_BYTES).await,
+        let measure = async {
+            match row {
+                Row::Lock => load.locks::<C>(&all).await,
+                Row::Watch => load.fan_out::<C>(&all, WATCHERS).await,
+                Row::Read => load.reads(&at_leader().await?).await,
+                _ => load.writes(&at_leader().await?, KEYS, VALUE_BYTES).await,
+            }
         };
+        let measured = and_close(measure).await;
         let measured = cluster.check().and(measured)?;
         let value = if row.is_rate() { measured.per_second } else { measured.milliseconds(0.5) };
         self.record(row, Some(value), &measured.to_string());
