@@ -318,6 +318,10 @@ impl Engine {
         }
         self.membership = Membership::Member { recovered: false };
         self.become_member(now, configuration, Recovered::default());
+        // A new cluster has no leader to wait for. The pre-vote reaches each member when its link opens.
+        if let Some(raft) = self.raft.as_mut().filter(|_| formed_here) {
+            raft.campaign_at(now);
+        }
         self.members.next_join = self.joins().then_some(now);
         self.renew_handshakes(now, formed_here);
     }

@@ -73,7 +73,11 @@ impl Raft {
         following.round = following.round.max(round);
         self.server.clock.hear(time);
         self.server.timers.stop_fast();
-        self.server.restart_election(now);
+        if self.server.room {
+            self.server.timers.await_leader(now, &self.server.config, &mut self.server.rng);
+        } else {
+            self.server.restart_election(now);
+        }
         true
     }
 
@@ -124,8 +128,9 @@ impl Raft {
             self.server.following.lifted = true;
             // A server with a full disk lets others campaign first.
             if self.server.room {
+                let first = self.server.log.configuration().voters().find(|voter| *voter != from);
                 let from = now.max(self.server.promise.until());
-                self.server.timers.start_fast(from, &mut self.server.rng);
+                self.server.timers.start_fast(from, first == Some(self.server.id), &mut self.server.rng);
             }
         }
     }

@@ -10,6 +10,8 @@ use crate::Config;
 
 /// Range of the delay before each early pre-vote after a closed link, in microseconds.
 const FAST_DELAY: (u64, u64) = (5_000, 30_000);
+/// Delay of one voter, which begins before the others. They must have noticed the closed link by then.
+const FIRST_DELAY: Duration = Duration::from_millis(1);
 /// Time after the closed link in which early pre-votes may start.
 const FAST_SPAN: Duration = Duration::from_millis(100);
 /// Limit on early pre-votes per closed link.
@@ -40,14 +42,21 @@ impl Timers {
 
     /// Draws a new election timeout.
     pub(crate) fn restart_election(&mut self, now: LocalTime, config: &Config, rng: &mut Xoshiro256PlusPlus) {
-        let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
+        self.election = now + between(config.election_timeout, rng);
+    }
+
+    /// Draws the first election timeout after a message of the leader. It exceeds the shortest timeout by at most a third.
+    ///
+    /// If that election splits the votes, the next one uses the whole range.
+    pub(crate) fn await_leader(&mut self, now: LocalTime, config: &Config, rng: &mut Xoshiro256PlusPlus) {
         let (shortest, longest) = config.election_timeout;
-        self.election = now + Duration::from_micros(rng.random_range(micros(shortest)..=micros(longest)));
+        self.election = now + between((shortest, longest.min(shortest.saturating_add(shortest / 3))), rng);
     }
 
     /// Schedules early pre-votes, because the link to the leader closed.
-    pub(crate) fn start_fast(&mut self, now: LocalTime, rng: &mut Xoshiro256PlusPlus) {
-        self.fast = Some(Fast { at: now + fast_delay(rng), until: now + FAST_SPAN, tries: FAST_TRIES });
+    pub(crate) fn start_fast(&mut self, now: LocalTime, is_first: bool, rng: &mut Xoshiro256PlusPlus) {
+        let delay = if is_first { FIRST_DELAY } else { fast_delay(rng) };
+        self.fast = Some(Fast { at: now + delay, until: now + FAST_SPAN, tries: FAST_TRIES });
     }
 
     /// Delays the early pre-vote, because another server has requested one.
@@ -79,6 +88,11 @@ impl Timers {
     }
 }
 
+fn between((shortest, longest): (Duration, Duration), rng: &mut Xoshiro256PlusPlus) -> Duration {
+    let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
+    Duration::from_micros(rng.random_range(micros(shortest)..=micros(longest)))
+}
+
 fn fast_delay(rng: &mut Xoshiro256PlusPlus) -> Duration {
     Duration::from_micros(rng.random_range(FAST_DELAY.0..=FAST_DELAY.1))
 }
@@ -98,9 +112,11 @@ mod tests {
             timers.restart_election(LocalTime::ZERO, &config, &mut rng);
             let drawn = timers.election - LocalTime::ZERO;
             assert!(config.election_timeout.0 <= drawn && drawn <= config.election_timeout.1);
-            seen.insert(drawn);
+            timers.await_leader(LocalTime::ZERO, &config, &mut rng);
+            assert!((LocalTime::from_millis(300)..=LocalTime::from_millis(400)).contains(&timers.election));
+            seen.extend([drawn, timers.election - LocalTime::ZERO]);
         }
-        assert!(seen.len() > 90);
+        assert!(seen.len() > 180);
     }
 
     #[test]
@@ -109,7 +125,7 @@ mod tests {
         for _ in 0..100 {
             let mut timers = Timers::new(LocalTime::ZERO);
             timers.election = LocalTime::from_millis(500);
-            timers.start_fast(LocalTime::ZERO, &mut rng);
+            timers.start_fast(LocalTime::ZERO, false, &mut rng);
             let mut tries = 0;
             while timers.next(false) < timers.election {
                 let at = timers.next(false);

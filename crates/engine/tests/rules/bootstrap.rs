@@ -18,6 +18,14 @@ fn is_one_cluster(world: &World) -> bool {
 }
 
 #[test]
+fn i2_the_server_that_forms_a_cluster_leads_without_an_election_timeout() {
+    let mut world = World::new(3);
+    world.start_all();
+    world.run(atomix_protocol::limits::ELECTION_TIMEOUT.0 / 2);
+    assert_eq!(world.leader(), Some(0));
+}
+
+#[test]
 fn i2_one_to_five_servers_form_a_cluster() {
     for count in 1..=5 {
         let mut world = World::new(count);

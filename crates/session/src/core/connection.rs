@@ -15,6 +15,8 @@ use crate::session::SessionEnd;
 
 /// Shortest and longest time that a server may leave a request without response.
 const RESPONSE_TIMEOUT: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(500));
+/// Replaces the longest time if the leader is near, plus four round trips. By then the servers have usually replaced a frozen leader.
+const NEAR_TIMEOUT: Duration = Duration::from_millis(360);
 /// Pause before the read link is dialled again. It doubles up to the longest pause.
 const READER_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_READER_PAUSE: Duration = Duration::from_millis(3_200);
@@ -30,9 +32,12 @@ impl Core {
     /// Returns how long a server may leave requests without any frame. It is a quarter of the session timeout, within
     /// bounds, so that the client leaves a hanging leader in time to find the next one. It doubles if other links did
     /// not respond either, because a new connection does not make a slow cluster faster.
-    pub(super) fn response_timeout(&self) -> Duration {
-        (self.timeout / 4).clamp(RESPONSE_TIMEOUT.0, RESPONSE_TIMEOUT.1)
-            * (1 << self.unresponsive_links.min(3))
+    pub(super) fn response_timeout(&self, role: LinkRole) -> Duration {
+        let usual = (self.timeout / 4).clamp(RESPONSE_TIMEOUT.0, RESPONSE_TIMEOUT.1);
+        match (self.unresponsive_links, self.round_trip) {
+            (0, Some(round_trip)) if role == LinkRole::Main => usual.min(NEAR_TIMEOUT + round_trip * 4),
+            (links, _) => usual * (1 << links.min(3)),
+        }
     }
 
     /// Returns whether the main link and the read link are in use.
@@ -70,14 +75,15 @@ impl Core {
 
     /// Closes links that have exceeded their time limit.
     pub(super) fn give_up_links(&mut self, now: LocalTime) {
-        let response_timeout = self.response_timeout();
-        let late = |link: &Link| link.deadline(response_timeout).is_some_and(|at| at <= now);
-        if let Some(link) = self.link.as_ref().filter(|link| late(link)) {
+        let [main, reader] = [LinkRole::Main, LinkRole::Reader].map(|role| self.response_timeout(role));
+        let late =
+            |link: &Link, response_timeout| link.deadline(response_timeout).is_some_and(|at| at <= now);
+        if let Some(link) = self.link.as_ref().filter(|link| late(link, main)) {
             self.unresponsive_links = self.unresponsive_links.saturating_add(u32::from(link.is_bound()));
             self.router.avoid(link.to.clone());
             self.leave(now, LinkRole::Main);
         }
-        if self.reader.as_ref().is_some_and(late) {
+        if self.reader.as_ref().is_some_and(|link| late(link, reader)) {
             self.leave(now, LinkRole::Reader);
         }
     }
@@ -280,7 +286,7 @@ impl Core {
     /// Returns when to send a keep-alive because the main link is silent. A leader may hold back a reply until other
     /// clients have acknowledged its events. The keep-alive shows that it still responds.
     pub(super) fn next_probe(&self) -> Option<LocalTime> {
-        self.link.as_ref()?.probe_at(self.response_timeout())
+        self.link.as_ref()?.probe_at(self.response_timeout(LinkRole::Main))
     }
 
     pub(super) fn send_status_request(&mut self, now: LocalTime) {
@@ -330,6 +336,7 @@ impl Core {
         if let Some(link) = self.link.take() {
             self.queries.link_lost(now, link.id);
         }
+        self.round_trip = None;
         self.contacts.pause();
         self.events.pause();
         self.resend = Resend::default();

@@ -80,6 +80,11 @@ impl Contacts {
         self.next_at
     }
 
+    /// Returns when an unconfirmed keep-alive was sent.
+    pub(super) fn sent_at(&self, contact: u64) -> Option<LocalTime> {
+        self.sent.iter().find(|(number, _)| *number == contact).map(|(_, sent)| *sent)
+    }
+
     pub(super) fn awaits_confirmation(&self) -> bool {
         self.confirmed < self.last
     }

@@ -134,6 +134,8 @@ pub struct Core {
     last_link: u64,
     /// Main links given up because their server did not respond, since a leader last confirmed a keep-alive.
     unresponsive_links: u32,
+    /// Time that the last confirmed keep-alive took on the main link.
+    round_trip: Option<Duration>,
     /// The session, once it is open.
     session: Option<SessionId>,
     /// Whether a request to open the session was sent. The session may then exist although no answer has arrived.
@@ -206,6 +208,7 @@ impl Core {
             reader_failures: 0,
             last_link: 0,
             unresponsive_links: 0,
+            round_trip: None,
             session: None,
             open_sent: false,
             timeout: options.session_timeout,
@@ -348,8 +351,14 @@ impl Core {
         if self.state.is_final() {
             return None;
         }
-        let main_link = self.link.as_ref().and_then(|link| link.deadline(self.response_timeout()));
-        let read_link = self.reader.as_ref().and_then(|link| link.deadline(self.response_timeout()));
+        let main_link = self
+            .link
+            .as_ref()
+            .and_then(|link| link.deadline(self.response_timeout(connection::LinkRole::Main)));
+        let read_link = self
+            .reader
+            .as_ref()
+            .and_then(|link| link.deadline(self.response_timeout(connection::LinkRole::Reader)));
         let (main, reader) = self.bound();
         let deadlines = [
             main_link,

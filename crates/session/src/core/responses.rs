@@ -54,7 +54,7 @@ impl Core {
             }
             (ClientResponse::Gap { expected }, _, true) => self.on_gap(now, expected),
             (ClientResponse::Event(header, bodies), _, true) => self.on_event(now, &header, &bodies),
-            (ClientResponse::Confirmed { contact }, _, true) => self.on_confirmed(contact),
+            (ClientResponse::Confirmed { contact }, _, true) => self.on_confirmed(now, contact),
             (ClientResponse::NotLeader { leader, .. }, _, _) => {
                 let next = self.router.redirected(now, leader);
                 self.leave_until(now, role, next);
@@ -194,7 +194,8 @@ impl Core {
     }
 
     /// Extends the session's validity, and notes that the server at the main link is the leader.
-    fn on_confirmed(&mut self, contact: u64) {
+    fn on_confirmed(&mut self, now: LocalTime, contact: u64) {
+        self.round_trip = self.contacts.sent_at(contact).map(|sent| now.since(sent)).or(self.round_trip);
         if self.contacts.confirm(contact, self.timeout) {
             self.unresponsive_links = 0;
             self.router.found();
