@@ -10,6 +10,9 @@ use crate::{Disk, FileOptions};
 /// sessions.
 const RESERVE_BYTES: u64 = 8 << 20;
 
+/// With the default length, segments begin at this length and double. So a new server has few zeros to write.
+const FIRST_BYTES: u64 = 8 << 20;
+
 /// The segment files outside the log.
 #[derive(Debug)]
 pub(crate) struct Spares {
@@ -59,7 +62,7 @@ impl Spares {
             self.spare = false;
             return Ok(self.segment_bytes);
         }
-        let full = length.max(self.segment_bytes);
+        let full = length.max(self.length_of(segment));
         match disk.allocate(&name, full).map_err(failed_or_full("create", &name)) {
             Ok(()) => Ok(full),
             Err(StorageError::Full(why)) => {
@@ -73,11 +76,18 @@ impl Spares {
         }
     }
 
+    fn length_of(&self, segment: u64) -> u64 {
+        if self.segment_bytes != FileOptions::default().segment_bytes {
+            return self.segment_bytes;
+        }
+        self.segment_bytes.min(FIRST_BYTES << segment.saturating_sub(1).min(32))
+    }
+
     /// Announces the next segment to the disk, unless there is a spare one.
     pub(crate) fn prepare(&mut self, disk: &mut dyn Disk, segment: u64) {
         if self.prepared.is_none() && !self.spare {
             self.prepared = Some(segment);
-            disk.prepare(&names::segment(segment), self.segment_bytes);
+            disk.prepare(&names::segment(segment), self.length_of(segment));
         }
     }
 
