@@ -3,6 +3,7 @@
 //! Keys are in order. Each entry has the version of its last write, and can have a deadline at which the servers remove it. Clients
 //! can watch all keys, one key or a range. A client that is too slow to watch loses its watches, not its session.
 
+mod entries;
 pub mod op;
 mod span;
 mod state;

@@ -4,7 +4,6 @@
 use std::fmt::Debug;
 use std::marker::PhantomData;
 use std::mem;
-use std::ops::Bound;
 use std::time::Duration;
 
 use atomix_resource::fencing::{Fences, Guarded};
@@ -14,9 +13,9 @@ use atomix_resource::{
     QueryContext, Resource, SessionId, Slice, TimerId,
 };
 use bytes::Bytes;
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use super::entries::Entries;
 use super::op::{
     Clear, Contains, Get, KEY_BYTES, Len, Range, RemoveRange, Scope, TableOperations, Unwatch, Watch, When,
     Write, Written,
@@ -62,9 +61,7 @@ impl TableKind for MultiMaps {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub struct Table<K: TableKind = Maps> {
-    /// The entries by key. Invariant: keys and values own their bytes, and don't keep the command in memory that brought them.
-    #[serde(with = "atomix_resource::ordered")]
-    entries: OrdMap<Bytes, Entry>,
+    entries: Entries,
     /// Invariant: at most [`MOST_WATCHES`].
     watchers: Watchers<Scope>,
     /// Greatest token seen of each lock that guards the table.
@@ -128,18 +125,6 @@ impl<K: TableKind> Table<K> {
     }
 }
 
-fn range<'a>(
-    entries: &'a OrdMap<Bytes, Entry>,
-    Span { from, to }: &Span,
-) -> impl DoubleEndedIterator<Item = (&'a Bytes, &'a Entry)> + use<'a> {
-    let to = match to {
-        // A client can ask for a range that ends before it begins.
-        Some(to) => Bound::Excluded(to.max(from)),
-        None => Bound::Unbounded,
-    };
-    entries.range::<_, Bytes>((Bound::Included(from), to))
-}
-
 fn check(key: &Bytes) -> Result<(), MapRefusal> {
     if key.len() > KEY_BYTES { Err(MapRefusal::KeyTooLong) } else { Ok(()) }
 }
@@ -162,8 +147,8 @@ impl<K: TableKind> Apply<Write> for Table<K> {
         // Most writes have no condition. For them, the key is looked up only once.
         if when != When::Always {
             let held = self.entries.get(&key);
-            if !when.holds(held) {
-                return Ok(Written { done: false, before: held.cloned() });
+            if !when.holds(held.as_ref()) {
+                return Ok(Written { done: false, before: held });
             }
         }
         let now = value.map(|value| Entry { value, version: cx.index() });
@@ -172,8 +157,8 @@ impl<K: TableKind> Apply<Write> for Table<K> {
             None if self.expiry.is_empty() => {}
             None => drop(self.expiry.clear(cx, &key)),
         }
-        let before = match now.clone() {
-            Some(entry) => self.entries.insert(key.clone(), entry),
+        let before = match &now {
+            Some(entry) => self.entries.insert(&key, entry),
             None => self.entries.remove(&key),
         };
         self.tell(cx, key, before.clone(), now);
@@ -188,7 +173,7 @@ impl<K: TableKind> Apply<Clear> for Table<K> {
         let concerned = |scope: &&Scope| match scope {
             Scope::All => !held.is_empty(),
             Scope::Key(key) => held.contains_key(key),
-            Scope::Span(span) => range(&held, span).next().is_some(),
+            Scope::Span(span) => held.range(span).next().is_some(),
         };
         let scopes: Vec<Scope> = self.watchers.scopes().filter(concerned).cloned().collect();
         self.watchers.tell(cx, scopes, &MapEvent::Cleared);
@@ -197,7 +182,7 @@ impl<K: TableKind> Apply<Clear> for Table<K> {
 
 impl<K: TableKind> Apply<RemoveRange> for Table<K> {
     fn apply(&mut self, cx: &mut CommandContext<'_>, RemoveRange { span }: RemoveRange) -> Page {
-        let removed = page(range(&self.entries, &span), MOST_REMOVED);
+        let removed = page(self.entries.range(&span), MOST_REMOVED);
         for (key, old) in &removed.entries {
             self.expiry.clear(cx, key);
             self.entries.remove(key);
@@ -213,7 +198,7 @@ impl<K: TableKind> Apply<Watch> for Table<K> {
             Scope::All => None,
             Scope::Key(key) => {
                 check(key)?;
-                self.entries.get(key).cloned()
+                self.entries.get(key)
             }
             Scope::Span(Span { from, to }) => {
                 check(from)?;
@@ -237,7 +222,7 @@ impl<K: TableKind> Apply<Unwatch> for Table<K> {
 
 impl<K: TableKind> Answer<Get> for Table<K> {
     fn answer(&self, _: &QueryContext, get: Get) -> Option<Entry> {
-        self.entries.get(&get.key).cloned()
+        self.entries.get(&get.key)
     }
 }
 
@@ -256,7 +241,7 @@ impl<K: TableKind> Answer<Len> for Table<K> {
 impl<K: TableKind> Answer<Range> for Table<K> {
     fn answer(&self, _: &QueryContext, Range { span, is_backwards, limit }: Range) -> Page {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-        let entries = range(&self.entries, &span);
+        let entries = self.entries.range(&span);
         if is_backwards { page(entries.rev(), limit) } else { page(entries, limit) }
     }
 }

@@ -273,7 +273,8 @@ impl Answer<Len> for MapState {
 impl Answer<Entries> for MapState {
     fn answer(&self, _: &QueryContext, Entries { after }: Entries) -> Page {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        page(self.entries.range::<_, Bytes>((from, Bound::Unbounded)), usize::MAX)
+        let entries = self.entries.range::<_, Bytes>((from, Bound::Unbounded));
+        page(entries.map(|(key, entry)| (key.clone(), entry.clone())), usize::MAX)
     }
 }
 
@@ -325,13 +326,13 @@ impl From<Page> for Vec<(Bytes, Entry)> {
 }
 
 /// Returns a page of the first entries, at most `limit`. Tables use this function too.
-pub(crate) fn page<'a>(mut rest: impl Iterator<Item = (&'a Bytes, &'a Entry)>, limit: usize) -> Page {
+pub(crate) fn page(mut rest: impl Iterator<Item = (Bytes, Entry)>, limit: usize) -> Page {
     let mut page = Page { entries: Vec::new(), more: false };
     let mut bytes = 0;
     while bytes < PAGE_BYTES && page.entries.len() < limit {
         let Some((key, entry)) = rest.next() else { return page };
         bytes += key.len() + entry.value.len() + ENTRY_BYTES;
-        page.entries.push((key.clone(), entry.clone()));
+        page.entries.push((key, entry));
     }
     page.more = rest.next().is_some();
     page
