@@ -2,15 +2,16 @@
 //! connection once per batch.
 
 use std::collections::VecDeque;
-use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use atomix_protocol::LinkId;
 use atomix_session::core::{Input, Output};
 use atomix_session::{Due, SharedCore};
 use atomix_transport::{LinkEvent, Links};
 use tokio::runtime::Handle;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use crate::jumps::Jumps;
@@ -33,19 +34,27 @@ impl Driver {
 
     /// Runs until the session has ended.
     pub(crate) async fn run(mut self) {
-        let mut due = self.turn(None);
-        while let Some(until) = due {
-            let shared = self.shared.clone();
-            let event = tokio::select! {
+        let shared = self.shared.clone();
+        // Both futures outlive the turns, because each registration takes a lock that all clients of the process share.
+        let (mut alarm, mut jump) = (pin!(sleep(Duration::ZERO)), pin!(next_jump(self.jumps.clone())));
+        let mut event = None;
+        while let Some(due) = self.turn(event) {
+            // An early turn does no harm.
+            if let Some(at) = due.at.map(|at| Instant::now() + at.since(due.now))
+                && (alarm.is_elapsed() || at < alarm.deadline())
+            {
+                alarm.as_mut().reset(at);
+            }
+            event = tokio::select! {
                 event = self.links.next() => Some(event),
                 () = shared.woken() => None,
-                () = alarm(until) => None,
-                missed = self.jumps.next() => {
+                () = &mut alarm, if due.at.is_some() => None,
+                (missed, jumps) = &mut jump => {
                     shared.add_missed_time(missed);
+                    jump.set(next_jump(jumps));
                     None
                 }
             };
-            due = self.turn(event);
         }
         self.links.close_all().await;
     }
@@ -94,11 +103,8 @@ impl Drop for Driver {
     }
 }
 
-async fn alarm(due: Due) {
-    match due.at {
-        Some(at) => sleep_until(Instant::now() + at.since(due.now)).await,
-        None => pending().await,
-    }
+async fn next_jump(mut jumps: Jumps) -> (Duration, Jumps) {
+    (jumps.next().await, jumps)
 }
 
 /// Translates an event for the core, and notes why a link closed.

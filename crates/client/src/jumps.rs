@@ -14,7 +14,7 @@ use tokio::sync::watch;
 static MISSED: OnceLock<watch::Sender<Duration>> = OnceLock::new();
 
 /// Receives the jumps of the wall clock from now on.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Jumps {
     missed: watch::Receiver<Duration>,
     seen: Duration,

@@ -11,7 +11,15 @@ impl Engine {
     /// Applies committed entries in order. Every server does, but only a leader has clients to answer.
     pub(crate) fn apply(&mut self, now: LocalTime, entries: &[Entry]) {
         for entry in entries {
-            for effect in self.table.apply(entry, self.machine.as_mut()) {
+            let mut effects = self.table.apply(entry, self.machine.as_mut());
+            // A writer need not wait until many watchers are served. Its reply still follows its own events.
+            if let [events @ .., Effect::Reply { atomic: false, .. }] = &effects[..]
+                && events.len() > 1
+                && events.iter().all(|effect| matches!(effect, Effect::Published { atomic: false, .. }))
+            {
+                effects.rotate_right(1);
+            }
+            for effect in effects {
                 self.on_effect(now, effect);
             }
         }
