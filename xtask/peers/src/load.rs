@@ -138,10 +138,13 @@ impl Measured {
 
 impl fmt::Display for Measured {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Usage { servers_micros, busy_micros, idle_micros, switches, disk_kib } = self.cost;
+        let Usage { servers_micros, busy_micros, idle_micros, stolen_micros, switches, disk_kib } = self.cost;
         let [rate, p50, p99] = [self.per_second, self.milliseconds(0.5), self.milliseconds(0.99)].map(figure);
-        let idle = 100.0 * idle_micros / (idle_micros + busy_micros);
-        write!(f, "{rate}/s, p50 {p50} ms, p99 {p99} ms, {idle:.0} % idle; per operation: ")?;
+        let [idle, stolen] = [idle_micros, stolen_micros].map(|micros| self.cost.percent(micros));
+        write!(
+            f,
+            "{rate}/s, p50 {p50} ms, p99 {p99} ms, {idle:.0} % idle, {stolen:.0} % stolen; per operation: "
+        )?;
         write!(f, "{busy_micros:.1} µs CPU (servers {servers_micros:.1}), ")?;
         write!(f, "{switches:.2} context switches, {disk_kib:.2} KiB to disk")
     }

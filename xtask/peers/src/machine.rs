@@ -11,6 +11,8 @@ pub(crate) struct Usage {
     pub(crate) busy_micros: f64,
     /// Idle time, including waits for the disk.
     pub(crate) idle_micros: f64,
+    /// Time that the host of a virtual machine gave to others.
+    pub(crate) stolen_micros: f64,
     pub(crate) switches: f64,
     pub(crate) disk_kib: f64,
 }
@@ -25,6 +27,7 @@ impl Usage {
             // User, nice, system, interrupts, soft interrupts.
             busy_micros: sum(after(&stat, "cpu ")?, &[0, 1, 2, 5, 6])? * tick,
             idle_micros: sum(after(&stat, "cpu ")?, &[3, 4])? * tick,
+            stolen_micros: sum(after(&stat, "cpu ")?, &[7])? * tick,
             switches: sum(after(&stat, "ctxt ")?, &[0])?,
             disk_kib: 0.0,
         };
@@ -43,12 +46,18 @@ impl Usage {
         Ok(usage)
     }
 
+    /// Returns a time as a percentage of all processor time.
+    pub(crate) fn percent(self, micros: f64) -> f64 {
+        100.0 * micros / (self.busy_micros + self.idle_micros + self.stolen_micros)
+    }
+
     /// Returns the growth since `before`, per operation.
     pub(crate) fn per_operation(self, before: Self, operations: f64) -> Self {
         Usage {
             servers_micros: (self.servers_micros - before.servers_micros) / operations,
             busy_micros: (self.busy_micros - before.busy_micros) / operations,
             idle_micros: (self.idle_micros - before.idle_micros) / operations,
+            stolen_micros: (self.stolen_micros - before.stolen_micros) / operations,
             switches: (self.switches - before.switches) / operations,
             disk_kib: (self.disk_kib - before.disk_kib) / operations,
         }
