@@ -24,7 +24,8 @@ use crate::notices::NoticeLog;
 use crate::read_thread::start_reader;
 use crate::snapshot_thread::{SnapshotEpochs, start_writer};
 use crate::spans::Spans;
-use crate::storage_thread::{Done, Opened, Worker, panic_message};
+use crate::storage_thread::{Opened, StorageThread};
+use crate::worker::{Done, panic_message};
 use crate::{ServerError, ServerOptions, program, storage_thread};
 
 /// Most bytes in incomplete frames of one client, unless it may have more bytes in flight.
@@ -274,7 +275,7 @@ fn random_u64() -> Result<u64, ServerError> {
 async fn recover(
     storage: Box<dyn Storage>,
     done: &mpsc::UnboundedSender<Done>,
-) -> Result<(Worker<storage_thread::Job>, Opened), ServerError> {
+) -> Result<(StorageThread, Opened), ServerError> {
     let (opened, opening) = oneshot::channel();
     let worker = storage_thread::start(storage, done.clone(), opened)?;
     match opening.await {
