@@ -100,8 +100,6 @@ pub use atomix_resource::fencing::{FenceRefusal, Fencing, FencingToken};
 pub use atomix_resource::management::{Deleted, Listed, Resumed};
 pub use atomix_resource::permissions::{self, DistributedPermissions, Right};
 pub use atomix_resource::stream::StreamEnd;
-#[cfg(unix)]
-pub use atomix_server::run_dedicated;
 pub use atomix_session::{ClientState, NotDone, Session, SessionEnd, SessionState};
 pub use atomix_storage::Storage;
 pub use atomix_transport::Transport;

@@ -6,7 +6,6 @@ use std::process::ExitCode;
 use atomix::resource::Registry;
 use atomix::{ReplicaBuilder, Storage};
 use clap::Parser;
-use tokio::runtime::Builder;
 
 use crate::args::Command;
 use crate::exit::{Exit, Failure, Result, complain, failure};
@@ -49,21 +48,19 @@ fn start(
     store: impl FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>,
 ) -> ExitCode {
     let command = Command::parse();
-    let result = match command {
-        Command::Serve(_) => atomix::run_dedicated(execute(command, register, store)),
-        Command::Supervise { .. } => run_on(Builder::new_current_thread(), execute(command, register, store)),
-        _ => run_on(Builder::new_multi_thread(), execute(command, register, store)),
+    let mut runtime = match command {
+        // One thread takes a write from the socket to the log and back. Handing it to another thread would cost more than it gains.
+        Command::Serve(_) | Command::Supervise { .. } => tokio::runtime::Builder::new_current_thread(),
+        _ => tokio::runtime::Builder::new_multi_thread(),
     };
-    let result = result.unwrap_or_else(|error| Err(failure!("can't start threads: {error}")));
-    result.map_or_else(|failure| complain(&failure).into(), ExitCode::from)
-}
-
-fn run_on<F: Future>(mut runtime: Builder, command: F) -> std::io::Result<F::Output> {
-    let runtime = runtime.enable_all().build()?;
-    let result = runtime.block_on(command);
+    let runtime = match runtime.enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return complain(&failure!("can't start threads: {error}")).into(),
+    };
+    let result = runtime.block_on(execute(command, register, store));
     // Tasks that still run are not needed after the command.
     runtime.shutdown_background();
-    Ok(result)
+    result.map_or_else(|failure| complain(&failure).into(), ExitCode::from)
 }
 
 /// Runs a command. Returns the exit code.

@@ -4,7 +4,6 @@
 //! Each batch costs one wake-up, one flush per connection and one job for the disk. Frames are sent before the disk
 //! job starts, so that the disks of the other servers work at the same time.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use atomix_engine::{Engine, Input, Notice, Origin, Output};
@@ -15,7 +14,7 @@ use atomix_transport::{LinkEvent, Links};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, yield_now};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tracing::debug;
 
 use crate::ServerError;
@@ -26,8 +25,7 @@ use crate::notices::NoticeLog;
 use crate::read_thread::ReadJob;
 use crate::snapshot_thread::{SnapshotEpochs, WriteJob};
 use crate::spans::Spans;
-use crate::storage_thread::{Job, StorageThread};
-use crate::worker::{Done, Worker};
+use crate::storage_thread::{Done, Job, Worker};
 
 /// Largest delay of the published status.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
@@ -38,7 +36,7 @@ const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The threads that work on the disk.
 pub(crate) struct Disk {
-    pub(crate) storage: StorageThread,
+    pub(crate) storage: Worker<Job>,
     pub(crate) writer: Worker<WriteJob>,
     pub(crate) reader: Worker<ReadJob>,
 }
@@ -79,7 +77,6 @@ impl Driver {
     /// still report its status.
     pub(crate) async fn run(mut self, mut stop: oneshot::Receiver<()>) -> ServerError {
         let (mut first, mut stopping) = (None, None);
-        let mut alarm = pin!(sleep(Duration::ZERO));
         let ended = loop {
             let mut intake = Intake::new(first);
             let due = match self.turn(&mut intake) {
@@ -94,11 +91,6 @@ impl Driver {
                 self.meters.full_turns += 1;
                 yield_now().await;
             }
-            // Setting a timer may cost a system call, and an early turn does no harm.
-            let due = Instant::now() + due.since(now());
-            if alarm.is_elapsed() || due < alarm.deadline() {
-                alarm.as_mut().reset(due);
-            }
             first = tokio::select! {
                 biased;
                 asked = &mut stop, if stopping.is_none() => match asked {
@@ -111,7 +103,7 @@ impl Driver {
                 },
                 Some(done) = self.done.recv() => Some(Event::Done(done)),
                 event = self.links.next() => Some(Event::Link(event)),
-                () = &mut alarm => None,
+                () = sleep(due.since(now())) => None,
             };
         };
         self.publish(now());
@@ -218,7 +210,7 @@ impl Driver {
     fn give(&mut self, output: Output) {
         let Some(disk) = &self.disk else { return };
         match output {
-            Output::Write(token, batch) => disk.storage.give_or_keep(Job::Write(token, batch)),
+            Output::Write(token, batch) => disk.storage.give(Job::Write(token, batch)),
             Output::Publish(meta) => disk.storage.give(Job::Publish(meta)),
             Output::Compact(through) => disk.storage.give(Job::Compact(through)),
             Output::TakeSnapshot(meta, source) => {

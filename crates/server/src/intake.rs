@@ -8,7 +8,7 @@ use atomix_transport::{LinkEvent, Links};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::clock::now;
-use crate::worker::Done;
+use crate::storage_thread::Done;
 
 /// Most events of all kinds in one turn.
 const EVENTS: usize = 512;

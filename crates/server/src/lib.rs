@@ -15,8 +15,6 @@
 //! | `storage_thread` | writes batches, publishes snapshots, compacts the log, in order |
 //! | `snapshot_thread` | writes local snapshots and those that a leader sends |
 //! | `read_thread` | reads beside the storage thread |
-//! | `worker` | what these three threads share |
-//! | `dedicated` | [`run_dedicated`]: a runtime whose thread also writes the log |
 //! | `restore` | [`restore`]: forms a new cluster from the state of an old one |
 //! | `options` | [`ServerOptions`] |
 //! | `clock` | a clock that also counts while the machine is suspended |
@@ -31,7 +29,6 @@ compile_error!(
 );
 
 mod clock;
-mod dedicated;
 mod driver;
 mod error;
 mod intake;
@@ -45,10 +42,8 @@ mod server;
 mod snapshot_thread;
 mod spans;
 mod storage_thread;
-mod worker;
 
 pub use atomix_engine::StopReason;
-pub use dedicated::run_dedicated;
 pub use error::ServerError;
 pub use options::ServerOptions;
 pub use restore::{Remains, restore};

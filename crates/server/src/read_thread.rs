@@ -8,7 +8,7 @@ use atomix_storage::{StorageError, StorageReader, load};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::ServerError;
-use crate::worker::{Done, Worker};
+use crate::storage_thread::{Done, Worker};
 
 /// A job for the read thread.
 pub(crate) enum ReadJob {

@@ -24,8 +24,7 @@ use crate::notices::NoticeLog;
 use crate::read_thread::start_reader;
 use crate::snapshot_thread::{SnapshotEpochs, start_writer};
 use crate::spans::Spans;
-use crate::storage_thread::{Opened, StorageThread};
-use crate::worker::{Done, panic_message};
+use crate::storage_thread::{Done, Opened, Worker, panic_message};
 use crate::{ServerError, ServerOptions, program, storage_thread};
 
 /// Most bytes in incomplete frames of one client, unless it may have more bytes in flight.
@@ -275,7 +274,7 @@ fn random_u64() -> Result<u64, ServerError> {
 async fn recover(
     storage: Box<dyn Storage>,
     done: &mpsc::UnboundedSender<Done>,
-) -> Result<(StorageThread, Opened), ServerError> {
+) -> Result<(Worker<storage_thread::Job>, Opened), ServerError> {
     let (opened, opening) = oneshot::channel();
     let worker = storage_thread::start(storage, done.clone(), opened)?;
     match opening.await {

@@ -6,6 +6,7 @@
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use atomix_engine::{ChunkOutcome, Input};
@@ -14,12 +15,11 @@ use atomix_protocol::peer::SnapshotMeta;
 use atomix_session::SnapshotSource;
 use atomix_storage::{Received, SnapshotWriter, StorageError, receive};
 use bytes::Bytes;
-use crossbeam_channel::{Receiver, RecvTimeoutError};
 use tokio::sync::mpsc::UnboundedSender;
 use tracing::{error, warn};
 
 use crate::ServerError;
-use crate::worker::{Done, Worker};
+use crate::storage_thread::{Done, Worker};
 
 /// Bytes of a snapshot that are collected before they are written.
 const WRITE_BYTES: usize = 256 << 10;
@@ -96,7 +96,11 @@ enum Deferred {
 
 impl Writing {
     /// Handles jobs until their sender is dropped.
-    fn work(mut self, jobs: &Receiver<WriteJob>, done: &UnboundedSender<Done>) -> Result<(), StorageError> {
+    fn work(
+        mut self,
+        jobs: &mpsc::Receiver<WriteJob>,
+        done: &UnboundedSender<Done>,
+    ) -> Result<(), StorageError> {
         loop {
             let next = match &self.deferred {
                 Deferred::Nothing => jobs.recv().map_err(|_| RecvTimeoutError::Disconnected),

@@ -1,33 +1,32 @@
 //! The storage thread. It recovers the state, then writes batches, publishes snapshots and compacts the log, in the
-//! order of its jobs. The thread of a dedicated runtime takes jobs from the same queue.
+//! order of its jobs.
 //!
 //! A full disk is the only error that does not end it. Then a write that finds no room is returned to the engine, and
 //! a snapshot waits to be published. The thread checks once a second whether there is room again.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use atomix_engine::{Input, Recovered};
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Index, WriteBatch};
 use atomix_storage::{SnapshotWriter, Storage, StorageError, StorageReader, load};
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use metrics::Histogram;
-use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 use tracing::debug;
 
 use crate::ServerError;
-use crate::dedicated::run_here;
-use crate::worker::{Done, Worker, panic_message};
 
 /// Interval between two checks for free space, and between two attempts of an operation that found none.
 const ROOM_INTERVAL: Duration = Duration::from_secs(1);
-/// A disk is fast if its writes take less than this on average.
-const FAST: Duration = Duration::from_millis(1);
+
+/// Message from a disk thread to the event loop: the engine's next input, or the error that ended the thread. The
+/// channel needs no limit, because the engine requests only one write at a time, and one chunk per follower.
+pub(crate) type Done = Result<Input, ServerError>;
 
 /// A job for the storage thread.
 pub(crate) enum Job {
@@ -45,88 +44,65 @@ pub(crate) struct Opened {
     pub(crate) reader: Box<dyn StorageReader>,
 }
 
-/// The storage with its queue of jobs. `None` before recovery, and after the end or a failure.
-type Shared = Arc<Mutex<Option<StorageLoop>>>;
-
-/// The event loop's end of the storage thread.
-pub(crate) struct StorageThread {
-    jobs: Sender<Job>,
-    shared: Shared,
-    /// Each message lets the thread look for jobs.
-    thread: Worker<()>,
+/// A thread that handles jobs until their sender is dropped. Only [`Worker::join`] waits for its end.
+pub(crate) struct Worker<J> {
+    jobs: mpsc::Sender<J>,
+    thread: JoinHandle<()>,
 }
 
-impl StorageThread {
-    /// Queues a job for the storage thread.
-    pub(crate) fn give(&self, job: Job) {
-        let _ = self.jobs.send(job);
-        self.thread.give(());
+impl<J: Send + 'static> Worker<J> {
+    /// Runs `work` on a new thread. A panic is reported like an error.
+    pub(crate) fn spawn(
+        name: &str,
+        done: UnboundedSender<Done>,
+        work: impl FnOnce(&mpsc::Receiver<J>, &UnboundedSender<Done>) + Send + 'static,
+    ) -> Result<Self, ServerError> {
+        let (jobs, receiver) = mpsc::channel();
+        let thread = std::thread::Builder::new().name(name.into()).spawn(move || {
+            if let Err(panic) = catch_unwind(AssertUnwindSafe(|| work(&receiver, &done))) {
+                let _ = done.send(Err(ServerError::Panicked(panic_message(&*panic))));
+            }
+        });
+        let thread = thread.map_err(|error| ServerError::System(format!("can't start a thread: {error}")))?;
+        Ok(Worker { jobs, thread })
     }
 
-    /// Queues a job. This thread carries it out, if its runtime allows that and the disk is idle and fast.
-    pub(crate) fn give_or_keep(&self, job: Job) {
-        let is_ready = |state: &StorageLoop| state.room && state.usual_write < FAST && state.jobs.is_empty();
-        let keeps = self.shared.try_lock().is_some_and(|state| state.as_ref().is_some_and(is_ready));
+    /// Queues a job. If the thread has ended, the job is dropped; the thread has already reported why it ended.
+    pub(crate) fn give(&self, job: J) {
         let _ = self.jobs.send(job);
-        let shared = self.shared.clone();
-        if !(keeps && run_here(move || _ = work(&shared, StorageLoop::next_job))) {
-            self.thread.give(());
-        }
     }
 
-    /// Waits until all jobs are done and the storage is closed. Blocks.
+    /// Waits until the thread has finished all its jobs. Blocks.
     pub(crate) fn join(self) {
-        self.thread.join();
+        drop(self.jobs);
+        let _ = self.thread.join();
     }
 }
 
 /// Starts the storage thread, which first recovers the stored state.
 pub(crate) fn start(
-    mut storage: Box<dyn Storage>,
+    storage: Box<dyn Storage>,
     done: UnboundedSender<Done>,
     opened: oneshot::Sender<Result<Opened, StorageError>>,
-) -> Result<StorageThread, ServerError> {
-    let ((jobs, queue), shared) = (unbounded(), Shared::default());
-    let state = shared.clone();
-    let thread = Worker::spawn("atomix-storage", done, move |woken, done| {
+) -> Result<Worker<Job>, ServerError> {
+    Worker::spawn("atomix-storage", done, move |jobs, done| {
+        let mut storage = storage;
         let recovered = open(&mut *storage);
         let failed = recovered.is_err();
         if opened.send(recovered).is_err() || failed {
             return;
         }
-        *state.lock() = Some(StorageLoop::new(storage, queue, done.clone()));
-        // If the server starts on a full disk, the engine must know at once.
-        work(&state, StorageLoop::check_room);
-        while let Some(pause) = work(&state, StorageLoop::all_jobs)
-            && woken.recv_timeout(pause) != Err(RecvTimeoutError::Disconnected)
-        {}
-        work(&state, StorageLoop::all_jobs);
-        *state.lock() = None;
-    })?;
-    Ok(StorageThread { jobs, shared, thread })
+        if let Err(error) = StorageLoop::new(&mut *storage, jobs, done).work() {
+            let _ = done.send(Err(ServerError::Storage(error)));
+        }
+    })
 }
 
-/// Uses the storage, unless it is closed. An error or a panic is reported, and closes it.
-fn work<T>(shared: &Shared, action: fn(&mut StorageLoop) -> Result<T, StorageError>) -> Option<T> {
-    let mut guard = shared.lock();
-    let state = guard.as_mut()?;
-    let error = match catch_unwind(AssertUnwindSafe(|| action(state))) {
-        Ok(Ok(result)) => return Some(result),
-        Ok(Err(error)) => ServerError::Storage(error),
-        Err(panic) => ServerError::Panicked(panic_message(&*panic)),
-    };
-    let _ = state.done.send(Err(error));
-    *guard = None;
-    None
-}
-
-/// The storage, and what remains to be done with it.
-struct StorageLoop {
-    storage: Box<dyn Storage>,
-    jobs: Receiver<Job>,
-    done: UnboundedSender<Done>,
-    /// Moving average of the durations of writes.
-    usual_write: Duration,
+/// State of the storage thread.
+struct StorageLoop<'a> {
+    storage: &'a mut dyn Storage,
+    jobs: &'a mpsc::Receiver<Job>,
+    done: &'a UnboundedSender<Done>,
     /// Snapshots that wait to be published, because there was no room.
     waiting: VecDeque<SnapshotMeta>,
     /// Index up to which the log may be compacted, if there was no room for the compaction.
@@ -142,14 +118,17 @@ struct StorageLoop {
     syncs: Histogram,
 }
 
-impl StorageLoop {
-    fn new(storage: Box<dyn Storage>, jobs: Receiver<Job>, done: UnboundedSender<Done>) -> Self {
+impl<'a> StorageLoop<'a> {
+    fn new(
+        storage: &'a mut dyn Storage,
+        jobs: &'a mpsc::Receiver<Job>,
+        done: &'a UnboundedSender<Done>,
+    ) -> Self {
         let (waiting, last_check) = (VecDeque::new(), Instant::now());
         StorageLoop {
             storage,
             jobs,
             done,
-            usual_write: Duration::ZERO,
             waiting,
             compactable: None,
             refused: false,
@@ -159,31 +138,31 @@ impl StorageLoop {
         }
     }
 
-    /// Carries out all queued jobs. Returns the time until the next check for room.
-    fn all_jobs(&mut self) -> Result<Duration, StorageError> {
-        while self.next_job()? {}
-        Ok(self.until_next_check())
-    }
-
-    /// Carries out the oldest job, and checks for room if that is due. Returns whether there was a job.
-    fn next_job(&mut self) -> Result<bool, StorageError> {
-        let found = self.jobs.try_recv().ok().map(|job| self.carry_out(job)).transpose()?.is_some();
-        // While there is room, check after every job: one second of writes could use up the reserve.
-        if (found && self.room) || self.until_next_check().is_zero() {
-            self.check_room()?;
+    /// Handles jobs until their sender is dropped.
+    fn work(mut self) -> Result<(), StorageError> {
+        // If the server starts on a full disk, the engine must know at once.
+        self.check_room()?;
+        loop {
+            match self.jobs.recv_timeout(self.until_next_check()) {
+                Ok(job) => self.carry_out(job)?,
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            }
+            // While there is room, check after every job: one second of writes could use up the reserve.
+            if self.room || self.until_next_check().is_zero() {
+                self.check_room()?;
+            }
         }
-        Ok(found)
     }
 
     fn carry_out(&mut self, job: Job) -> Result<(), StorageError> {
         match job {
             Job::Write(token, batch) => {
-                let (done, begun) = (&self.done, Instant::now());
+                let (done, begun) = (self.done, Instant::now());
                 let written = self.storage.write_and_tell(&batch, &mut || {
                     self.syncs.record(begun.elapsed());
                     let _ = done.send(Ok(Input::Written(token)));
                 });
-                self.usual_write = (self.usual_write * 15 + begun.elapsed().min(FAST * 4)) / 16;
                 match written {
                     Ok(()) => {}
                     Err(StorageError::Full(detail)) => {
@@ -288,10 +267,20 @@ fn open(storage: &mut dyn Storage) -> Result<Opened, StorageError> {
     Ok(Opened { recovered, writer, reader })
 }
 
+/// Returns the message of a panic.
+pub(crate) fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
+    let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
+    text.or_else(|| panic.downcast_ref::<String>().cloned())
+        .unwrap_or_else(|| "panic without a message".into())
+}
+
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use atomix_protocol::{ClusterTime, Configuration, Entry, EntryId, HardState, Term};
     use atomix_storage::MemoryStorage;
+    use parking_lot::Mutex;
     use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
     use super::*;
@@ -353,7 +342,7 @@ mod tests {
 
     /// A storage thread with its reports and the operations that it has carried out.
     struct Run {
-        worker: StorageThread,
+        worker: Worker<Job>,
         reported: UnboundedReceiver<Done>,
         done: Arc<Mutex<Vec<&'static str>>>,
     }
@@ -397,24 +386,6 @@ mod tests {
         let done = run.done.lock().clone();
         assert_eq!(done, ["full", "write"]);
         run.worker.join();
-    }
-
-    #[test]
-    fn jobs_stay_in_order_when_two_threads_carry_them_out() {
-        let mut run = run(0, Vec::new());
-        let task = async move {
-            for token in 0..300 {
-                run.worker.give_or_keep(Job::Write(token, WriteBatch::default()));
-                if token % 3 == 0 {
-                    run.worker.give(Job::Compact(Index(1)));
-                }
-                assert!(matches!(run.reported.recv().await, Some(Ok(Input::Written(of))) if of == token));
-            }
-            run
-        };
-        let run = crate::dedicated::run_dedicated(async { tokio::spawn(task).await }).unwrap().unwrap();
-        run.worker.join();
-        assert_eq!(*run.done.lock(), ["write", "compact", "write", "write"].repeat(100));
     }
 
     #[test]
