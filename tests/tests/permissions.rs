@@ -6,7 +6,8 @@ use atomix::coordination::group::Tasks;
 use atomix::resource::prelude::*;
 use atomix::tls::{Authority, TlsFiles, Validity};
 use atomix::{
-    Atomix, AtomixBuilder, Denial, Error, GroupError, Limit, NotDone, Replica, Right, SessionEnd, new_token,
+    Atomix, AtomixBuilder, ClientState, Denial, Error, GroupError, Limit, NotDone, Replica, Right,
+    SessionEnd, new_token,
 };
 use atomix_storage::MemoryStorage;
 use atomix_transport::MemoryNetwork;
@@ -139,9 +140,12 @@ async fn a_client_that_loses_one_right_recovers_with_the_others() -> Test {
     permissions.add("write", &[Right::Write], "/b").await?;
     let client = without_certificate().token(token).connect([SERVER]).await?;
     let (kept, lost) = (client.long("/a/long").await?, client.long("/b/long").await?);
+    let first = client.session().await?.id();
     permissions.remove("write", &[Right::Write], "/b").await?;
-    client.states().wait_for(|_| client.session_end() == Some(SessionEnd::Denied)).await.map(drop)?;
-    client.session().await?;
+    let is_later =
+        |state: &ClientState| matches!(state, ClientState::Connected { session } if *session != first);
+    client.states().wait_for(is_later).await.map(drop)?;
+    assert_eq!(client.session_end(), Some(SessionEnd::Denied));
     assert_eq!(kept.increment_and_get().await?, 1);
     forbidden(lost.get().await);
     Ok(())
