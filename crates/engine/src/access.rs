@@ -4,11 +4,11 @@ use atomix_protocol::access::{ANONYMOUS, AccessToken, Denial};
 use atomix_protocol::change::NewMember;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::handshake::{RefusalReason, Role};
-use atomix_protocol::{ClientId, Incarnation, Index, LinkId, LocalTime, ServerId};
+use atomix_protocol::{ClientId, Incarnation, LinkId, LocalTime, ServerId};
 use atomix_session::{Access, Action};
 
 use crate::engine::Engine;
-use crate::links::Stage;
+use crate::links::{Compared, Stage};
 use crate::origin::Proof;
 use crate::output::Notice;
 
@@ -16,14 +16,6 @@ use crate::output::Notice;
 const OPEN: &str = "warning: no TLS and no rules, so every process that reaches this server can read, change and remove everything: set up TLS, or listen on loopback";
 /// The same with rules.
 const UNENCRYPTED: &str = "warning: no TLS, so tokens travel in the clear, and every process that reaches this server can act as a server: set up TLS";
-
-/// The rules with which this server has compared its links.
-#[derive(Debug, Default)]
-pub(crate) struct Compared {
-    version: Index,
-    /// End of the log when the rules changed. Entries up to it were allowed by the earlier rules, and may still open resources.
-    again_at: Option<Index>,
-}
 
 /// Returns what a request needs before the server looks at it. Commands, queries and attachments need a second decision, which depends on
 /// their resources.

@@ -10,13 +10,12 @@ use atomix_session::{RestoreError, StateMachine};
 use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use crate::access::Compared;
 use crate::accounts::Accounts;
 use crate::agreement::Agreement;
 use crate::input::Input;
 use crate::leader::Leader;
 use crate::levels::Levels;
-use crate::links::Links;
+use crate::links::{Compared, Links};
 use crate::marks::Marks;
 use crate::membership::{ClusterCheck, Members, Membership};
 use crate::options::Options;

@@ -6,12 +6,20 @@ use std::sync::Arc;
 
 use atomix_protocol::client::{ClientRequest, Seen};
 use atomix_protocol::handshake::Hello;
-use atomix_protocol::{Address, BootNonce, Incarnation, LinkId, LocalTime, ServerId, SessionId};
+use atomix_protocol::{Address, BootNonce, Incarnation, Index, LinkId, LocalTime, ServerId, SessionId};
 
 use crate::origin::Origin;
 
 /// Time between two probes of a dialled link.
 pub(crate) const PROBE_EVERY: Duration = Duration::from_secs(1);
+
+/// The rules with which this server has compared its links.
+#[derive(Debug, Default)]
+pub(crate) struct Compared {
+    pub(crate) version: Index,
+    /// End of the log when the rules changed. Entries up to it were allowed by the earlier rules, and may still open resources.
+    pub(crate) again_at: Option<Index>,
+}
 
 /// One connection.
 #[derive(Debug)]

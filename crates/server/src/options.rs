@@ -61,7 +61,7 @@ pub struct ServerOptions {
     pub links: usize,
     /// Limits of clients that differ from their defaults.
     pub limits: BTreeMap<Limit, u64>,
-    /// Names of clients to which this server allows everything, whatever the rules are.
+    /// Names of clients to which this server allows everything, regardless of the rules.
     pub superusers: Vec<String>,
     /// Whether the server refuses to start if other machines could connect without authentication.
     pub require_auth: bool,

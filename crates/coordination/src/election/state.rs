@@ -15,11 +15,13 @@ use super::op::{
     Unwatch, Watch,
 };
 
+/// The leadership is granted to one candidate at a time.
+type Candidates = Grants<Exclusive, ElectionEvent>;
+
 /// The leader of an election, the candidates, and the clients that watch.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Election {
-    /// The leadership is granted to one candidate at a time.
-    candidates: Grants<Exclusive, ElectionEvent>,
+    candidates: Candidates,
     watchers: Watchers<()>,
 }
 
@@ -33,9 +35,9 @@ impl Election {
     fn change<T>(
         &mut self,
         cx: &mut Context<'_>,
-        change: impl FnOnce(&mut Grants<Exclusive, ElectionEvent>, &mut Context<'_>) -> T,
+        edit: impl FnOnce(&mut Candidates, &mut Context) -> T,
     ) -> T {
-        let (before, result) = (self.leader(), change(&mut self.candidates, cx));
+        let (before, result) = (self.leader(), edit(&mut self.candidates, cx));
         let leader = self.leader();
         if leader != before {
             self.watchers.tell(cx, [()], &ElectionEvent::Leader(leader));

@@ -9,7 +9,7 @@ use openraft::alias::{EntryOf, LogIdOf, VoteOf};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::RwLock;
 
-use super::Types;
+use super::types::Types;
 
 #[derive(Clone, Default)]
 pub(super) struct Log(Arc<RwLock<Stored>>);

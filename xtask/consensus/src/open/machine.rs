@@ -10,7 +10,7 @@ use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
 
-use super::Types;
+use super::types::Types;
 use crate::load::Applied;
 
 pub(super) type Snapshot = SnapshotOf<Types, u64>;
