@@ -11,6 +11,7 @@ use atomix_session::core::{Input, Output};
 use atomix_session::{Due, SharedCore};
 use atomix_transport::{LinkEvent, Links};
 use tokio::runtime::Handle;
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
@@ -25,11 +26,13 @@ pub(crate) struct Driver {
     links: Links,
     jumps: Jumps,
     spans: Spans,
+    /// Commands and queries that the last turn completed.
+    completed: usize,
 }
 
 impl Driver {
     pub(crate) fn new(shared: Arc<SharedCore>, links: Links, spans: Spans) -> Self {
-        Driver { shared, links, jumps: Jumps::watch(), spans }
+        Driver { shared, links, jumps: Jumps::watch(), spans, completed: 0 }
     }
 
     /// Runs until the session has ended.
@@ -39,6 +42,11 @@ impl Driver {
         let (mut alarm, mut jump) = (pin!(sleep(Duration::ZERO)), pin!(next_jump(self.jumps.clone())));
         let mut event = None;
         while let Some(due) = self.turn(event) {
+            if self.completed > 1 {
+                // The woken callers run first, so that their next requests leave in one write. Otherwise tokio would run this
+                // task right after the first of them, and each request would need a system call at both ends.
+                yield_now().await;
+            }
             // An early turn does no harm.
             if let Some(at) = due.at.map(|at| Instant::now() + at.since(due.now))
                 && (alarm.is_elapsed() || at < alarm.deadline())
@@ -61,7 +69,7 @@ impl Driver {
 
     /// Processes one batch. Returns when the next one is due. `None` after the session has ended.
     fn turn(&mut self, first: Option<LinkEvent>) -> Option<Due> {
-        let Driver { shared, links, spans, .. } = self;
+        let Driver { shared, links, spans, completed, .. } = self;
         let mut events = first.into_iter();
         let mut taken = 0;
         let (mut inputs, mut last_failure) = (VecDeque::new(), None);
@@ -77,6 +85,10 @@ impl Driver {
             shared.note_failure(why);
         }
         spans.complete(&outputs);
+        *completed = outputs
+            .iter()
+            .filter(|output| matches!(output, Output::Completed(..) | Output::Answered(..)))
+            .count();
         for output in shared.complete(outputs) {
             match output {
                 Output::Dial(link, address) => links.dial(link.0, address.as_str()),
