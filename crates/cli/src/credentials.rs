@@ -7,8 +7,8 @@ use atomix::tls::TlsFiles;
 use atomix::{AccessToken, Credentials, Transport};
 
 use crate::args::Identity;
-use crate::config::{from_environment, read_text};
 use crate::exit::{Result, bail, failure};
+use crate::sources::{from_environment, read_text};
 
 impl Identity {
     /// Returns a transport that shows the certificate and the token of this client.

@@ -8,7 +8,7 @@
 //! | `run` | reads the command line, and runs the command |
 //! | `args` | the command line, with its help texts |
 //! | `serve`, `dev`, `admin` | `atomix serve`, `atomix dev`, and their admin address |
-//! | `config` | the layers of a server's settings, and `atomix config` |
+//! | `config`, `sources` | the layers of a server's settings, `atomix config`, and the reading of variables and files |
 //! | `permit`, `cert`, `credentials` | `atomix permit`, `atomix cert`, and the certificate and token of a command |
 //! | `map`, `set`, `queue`, `variable`, `topic` | commands for collections, variables and topics |
 //! | `coordination`, `group` | commands for locks, semaphores, elections, barriers, latches and groups |
@@ -55,6 +55,7 @@ mod serve;
 mod session;
 mod set;
 pub mod signals;
+mod sources;
 pub mod status;
 pub mod table;
 mod text;

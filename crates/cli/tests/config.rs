@@ -57,6 +57,8 @@ async fn a_mistake_has_file_line_and_remedy() {
         ("heartbeat = 50", "needs a unit"),
         ("heartbeat = 50ms", "quotes"),
         ("heartbeat = '1s'", "at most 150ms"),
+        ("heartbeat = '0.1s'", "whole number"),
+        ("longest-session-timeout = '100ms'", "at least 200ms"),
         ("admin = 9701", "HOST:PORT"),
         ("admin = '127.0.0.1:1'", "another port"),
         ("data_dir = 'b'", "a.toml:3 already"),

@@ -79,19 +79,7 @@ impl Server {
                 return Err(error);
             }
         };
-        let limits = LinkLimits {
-            connect_timeout: options.connect_timeout,
-            queued_bytes: options.link_bytes,
-            links: options.links.min(descriptors_for_links()),
-            ..LinkLimits::default()
-        };
-        let mut links = Links::new(transport, limits);
-        links.limit_waiting(options.waiting_bytes);
-        let in_flight = options
-            .limits
-            .get(&Limit::BytesInFlight)
-            .map_or(0, |bytes| usize::try_from(*bytes).unwrap_or(usize::MAX));
-        links.limit_incomplete(in_flight.max(INCOMPLETE_BYTES));
+        let mut links = limited_links(transport, &options);
         links.serve(listener);
         info!(address = %address, "listening");
         let status = watch::Sender::new(engine.status(now()));
@@ -236,6 +224,12 @@ fn engine_options(options: &ServerOptions) -> Result<Options, ServerError> {
     engine.raft.election_timeout = options.election_timeout;
     engine.raft.promise = options.lease;
     engine.raft.log_memory_bytes = options.log_memory_bytes;
+    let (shortest, longest) = options.session_timeouts;
+    if longest < shortest {
+        return Err(ServerError::Settings(format!(
+            "the longest session timeout is {longest:?}, which is below the shortest: choose at least {shortest:?}"
+        )));
+    }
     engine.session_timeouts = options.session_timeouts;
     engine.command_bytes = options.command_bytes;
     engine.snapshot_log_bytes = options.snapshot_log_bytes;
@@ -282,6 +276,23 @@ async fn recover(
         Ok(Err(error)) => Err(ServerError::Storage(error)),
         Err(_) => Err(ServerError::Panicked("the storage panicked while it was opened".into())),
     }
+}
+
+fn limited_links(transport: Arc<dyn Transport>, options: &ServerOptions) -> Links {
+    let limits = LinkLimits {
+        connect_timeout: options.connect_timeout,
+        queued_bytes: options.link_bytes,
+        links: options.links.min(descriptors_for_links()),
+        ..LinkLimits::default()
+    };
+    let mut links = Links::new(transport, limits);
+    links.limit_waiting(options.waiting_bytes);
+    let in_flight = options
+        .limits
+        .get(&Limit::BytesInFlight)
+        .map_or(0, |bytes| usize::try_from(*bytes).unwrap_or(usize::MAX));
+    links.limit_incomplete(in_flight.max(INCOMPLETE_BYTES));
+    links
 }
 
 /// Returns how many connections may use a file descriptor. The rest is left for the files of the log and for other

@@ -146,6 +146,7 @@ async fn settings_are_checked_first() {
     };
     check(|options| options.bootstrap = vec!["there".into()]).await;
     check(|options| options.bootstrap.clear()).await;
+    check(|options| options.session_timeouts.1 = options.session_timeouts.0 / 2).await;
     check(|options| options.client_address = Some("x".repeat(513).into())).await;
     check(|options| options.bootstrap.push("x".repeat(513).into())).await;
     check(|options| {

@@ -33,16 +33,22 @@ pub(super) fn addresses(text: &str) -> Result<String, String> {
 
 /// Parses `50ms`, `5s`, `2m`, `1h` or `7d`.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
+    let text = text.trim();
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let number: u64 =
         text[..digits].parse().map_err(|_| format!("`{text}` is not a duration such as 50ms or 5s"))?;
-    let milliseconds = match &text[digits..] {
+    let milliseconds = match text[digits..].trim() {
         "ms" => 1,
         "s" => 1_000,
         "m" => 60_000,
         "h" => 3_600_000,
         "d" => 86_400_000,
-        _ => return Err(format!("`{text}` needs a unit: ms, s, m, h or d")),
+        "" => return Err(format!("`{text}` needs a unit: ms, s, m, h or d")),
+        _ => {
+            return Err(format!(
+                "`{text}` is not a duration: write a whole number and one of ms, s, m, h or d"
+            ));
+        }
     };
     Ok(Duration::from_millis(number.saturating_mul(milliseconds)))
 }
@@ -111,7 +117,8 @@ mod tests {
         assert_eq!(duration("5s"), Ok(Duration::from_secs(5)));
         assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
         assert_eq!([duration("24h"), duration("1d")], [duration("1440m"), duration("86400s")]);
-        for wrong in ["", "5", "ms", "-5s", "5y", "99999999999999999999s"] {
+        assert_eq!(range("300 ms .. 1s"), Ok((Duration::from_millis(300), Duration::from_secs(1))));
+        for wrong in ["", "5", "ms", "-5s", "0.1s", "1h30m", "5y", "99999999999999999999s"] {
             assert!(duration(wrong).is_err(), "{wrong}");
         }
     }

@@ -2,20 +2,24 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use atomix::tls::{TlsError, TlsFiles, TlsTransport};
 use atomix::{AccessToken, parse_addresses};
 
-use super::{Layers, variable};
+use super::Layers;
 use crate::args::Settings;
 use crate::credentials;
 use crate::exit::{Failure, Result};
+use crate::sources::variable;
 
 /// Settings that contradict `bootstrap`.
 pub(super) const FOR_JOINING: [&str; 3] = ["join", "as", "priority"];
 const TLS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
 /// Most servers that form a cluster.
 const VOTERS: usize = 7;
+/// Shortest session timeout that a server grants.
+const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 
 /// Settings with which a server can start.
 #[derive(Debug)]
@@ -92,8 +96,12 @@ impl Layers {
 
     fn check_times(
         &self,
-        &Settings { heartbeat, election_timeout: (shortest, _), lease, .. }: &Settings,
+        &Settings { heartbeat, election_timeout: (shortest, _), lease, longest_session_timeout, .. }: &Settings,
     ) -> Result {
+        if longest_session_timeout.is_some_and(|longest| longest < SESSION_TIMEOUT_MIN) {
+            let problem = format!("no session can be that short: choose at least {SESSION_TIMEOUT_MIN:?}");
+            return Err(self.refuse(&["longest-session-timeout"], &problem));
+        }
         let (name, rule, most) = match lease {
             _ if heartbeat.is_zero() => {
                 return Err(self.refuse(&["heartbeat"], "the heartbeat is zero: choose at least 1ms"));
@@ -147,8 +155,8 @@ mod tests {
     fn the_checks_use_the_numbers_of_the_server() {
         let Settings { heartbeat, election_timeout, .. } = Layers::default().parse().expect("defaults");
         assert_eq!(
-            (heartbeat, election_timeout, VOTERS),
-            (limits::HEARTBEAT, limits::ELECTION_TIMEOUT, limits::VOTERS)
+            (heartbeat, election_timeout, VOTERS, SESSION_TIMEOUT_MIN),
+            (limits::HEARTBEAT, limits::ELECTION_TIMEOUT, limits::VOTERS, limits::SESSION_TIMEOUT_MIN)
         );
     }
 }

@@ -17,9 +17,9 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 pub(crate) use self::check::Checked;
-pub(crate) use self::file::read_text;
 use crate::args::{Config, Serve, Settings};
 use crate::exit::{Failure, Result, failure, note, print};
+use crate::sources::{from_environment, variable};
 use crate::table::Table;
 
 static FLAGS: LazyLock<Command> =
@@ -189,15 +189,6 @@ pub(crate) fn run(Config::Check { file, serve }: &Config) -> Result {
     }
     print(table.to_string().trim_end());
     Ok(())
-}
-
-fn variable(name: &str) -> String {
-    format!("ATOMIX_{}", name.to_uppercase().replace('-', "_"))
-}
-
-/// Returns the value of a setting's variable, unless it is empty.
-pub(crate) fn from_environment(name: &str) -> Option<OsString> {
-    std::env::var_os(variable(name)).filter(|value| !value.is_empty())
 }
 
 /// Returns a command that inherits no settings and no credentials. Those belong to the user's own cluster.

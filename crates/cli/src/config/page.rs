@@ -2,7 +2,8 @@
 
 use std::{env, fs};
 
-use super::{Setting, variable};
+use super::Setting;
+use crate::sources::variable;
 
 const HEAD: &str = "| setting | variable | unit | default | meaning |\n|---|---|---|---|---|\n";
 
