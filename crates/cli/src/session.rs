@@ -79,7 +79,17 @@ pub(crate) async fn connect(cluster: &Cluster, session_timeout: Duration, recove
         .operation_timeout(cluster.timeout)
         .session_timeout(session_timeout);
     let builder = if recovers { builder.recover() } else { builder };
-    Ok(builder.connect(cluster.cluster.iter().map(String::as_str)).await?)
+    let atomix = builder.connect(cluster.cluster.iter().map(String::as_str)).await?;
+    print_tls_warnings();
+    Ok(atomix)
+}
+
+/// Prints why later TLS handshakes fail. Otherwise a running command would not report that its certificate has expired.
+fn print_tls_warnings() {
+    let log =
+        tracing_subscriber::fmt().with_env_filter("atomix_transport_tls=warn").with_writer(std::io::stderr);
+    // A program that embeds the command line may have its own log.
+    let _ = log.with_ansi(false).log_internal_errors(false).try_init();
 }
 
 /// Closes a session. A failure changes no outcome: the session then ends by its timeout.

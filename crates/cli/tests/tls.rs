@@ -148,6 +148,13 @@ async fn an_expired_certificate_is_refused() {
     };
     until("the refusal", WAIT, refusal).await.expect("refused");
 
+    // A running command reports that too.
+    let brief = ca.client("ada", Validity::between(UNIX_EPOCH, SystemTime::now() + Duration::from_secs(3)));
+    let brief = brief.expect("issued");
+    shell.write("brief.pem", brief.certificate_pem());
+    shell.write("brief.key", brief.key_pem());
+    shell.start(&format!("topic follow /t {}", flags("ca", "brief"))).says("has expired").await;
+
     let expired = ca.server(&[address], Validity::between(UNIX_EPOCH, UNIX_EPOCH + WAIT)).expect("issued");
     shell.write("s.pem", expired.certificate_pem());
     shell.write("s.key", expired.key_pem());

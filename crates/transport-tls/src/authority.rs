@@ -178,7 +178,7 @@ impl Authority {
         self.issue(CertificateParams::default(), "client", &[name], validity)
     }
 
-    fn issue(
+    pub(crate) fn issue(
         &self,
         mut params: CertificateParams,
         role: &str,

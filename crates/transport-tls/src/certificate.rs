@@ -99,6 +99,18 @@ impl Holder {
     pub(crate) fn is_server(&self) -> bool {
         !self.server_names.is_empty()
     }
+
+    /// Returns the server names that are not ids.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = &str> {
+        self.server_names.iter().map(String::as_str).filter(|name| name.parse::<u64>().is_err())
+    }
+
+    /// Whether both name only addresses, and none in common. An id may stand for any address.
+    pub(crate) fn is_another_server_than(&self, other: &Holder) -> bool {
+        let has_no_id = |holder: &Holder| holder.addresses().count() == holder.server_names.len();
+        let is_shared = |own: &str| other.addresses().any(|name| name.eq_ignore_ascii_case(own));
+        self.is_server() && has_no_id(self) && has_no_id(other) && !self.addresses().any(is_shared)
+    }
 }
 
 /// Returns cluster, role and name.

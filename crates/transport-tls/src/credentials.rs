@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use parking_lot::Mutex;
-use rustls::client::Resumption;
+use rustls::client::{Resumption, verify_server_name};
 use rustls::pki_types::{ServerName, UnixTime};
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};
 use tracing::{info, warn};
 
-use crate::certificate::{Holder, check_name};
+use crate::certificate::{Holder, check_name, host};
 use crate::failure::{Cause, Failure};
 use crate::files::{Contents, Pem, TlsError, TlsFiles};
 use crate::verifier::{Endpoint, Verifier};
@@ -124,6 +124,15 @@ fn check_own(
     verifier.member(&chain[0], &chain[1..], now).map_err(refused)?;
     if holder.is_server() {
         verifier.may_serve(&chain[0], &chain[1..], now).map_err(|error| refused(error.into()))?;
+        let parsed = ParsedCertificate::try_from(&chain[0]).map_err(|error| refused(error.into()))?;
+        let is_missing = |host: &&str| {
+            ServerName::try_from(*host).is_ok_and(|name| verify_server_name(&parsed, &name).is_err())
+        };
+        if let Some(host) = holder.addresses().map(host).find(is_missing) {
+            return Err(certificate.error(format!(
+                "it names a server at {host}, but no client could dial that host. Add it as a DNS or IP name"
+            )));
+        }
     }
     let pair = CertifiedKey::from_der(chain, key.key()?, &verifier.provider).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
@@ -196,6 +205,14 @@ impl Store {
                 old.peer
             );
             return Err(TlsError::Invalid(problem));
+        }
+        if let Some((old, new)) = old.holder().zip(new.holder())
+            && old.is_another_server_than(new)
+        {
+            let (old, new) = (old.server_names.join(", "), new.server_names.join(", "));
+            return Err(TlsError::Invalid(format!(
+                "the new TLS certificate is for the server {new}, but this is {old}. To change the address, restart"
+            )));
         }
         if let Some(cluster) =
             old.verifier.cluster.as_ref().filter(|_| old.verifier.cluster != new.verifier.cluster)

@@ -69,7 +69,7 @@ impl TlsTransport {
     /// Uses `files` for new connections. Files that change on disk need no call.
     ///
     /// # Errors
-    /// As [`new`](Self::new), and if the cluster or role would change. The previous certificates then stay in use.
+    /// As [`new`](Self::new), and if the cluster, the role or all of a server's addresses would change. The previous certificates then stay in use.
     pub fn replace(&self, files: TlsFiles) -> Result<(), TlsError> {
         self.store.replace(files)
     }

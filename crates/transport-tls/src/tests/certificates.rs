@@ -129,7 +129,11 @@ fn unusable_files_are_named_at_the_start() {
     };
     let own = world.ca.client("x", valid()).unwrap();
     let (certificate, key) = (own.certificate_pem(), own.key_pem());
+    let mut without_host = rcgen::CertificateParams::default();
+    without_host.extended_key_usages.push(rcgen::ExtendedKeyUsagePurpose::ServerAuth);
+    let without_host = world.ca.issue(without_host, "server", &[ADDRESS], valid()).unwrap();
     for (content, words) in [
+        ([without_host.certificate_pem(), without_host.key_pem()].concat(), "as a DNS or IP name"),
         (both(&world.ca, past()), "expired (valid until 1970-01-02 00:00:00 UTC)"),
         (both(&world.ca, future()), "not yet valid"),
         (both(&World::new().ca, valid()), "not signed by"),
@@ -191,13 +195,21 @@ fn a_replacement_moves_the_expiry_and_keeps_the_role() {
     let (server, end) = (world.server(), SystemTime::UNIX_EPOCH + Duration::from_secs(5_000_000_000));
     server
         .replace(
-            world.ca.server(&["[::1]:1"], Validity::between(SystemTime::UNIX_EPOCH, end)).unwrap().files(),
+            world
+                .ca
+                .server(&[ADDRESS, "[::1]:1"], Validity::between(SystemTime::UNIX_EPOCH, end))
+                .unwrap()
+                .files(),
         )
         .unwrap();
     says(server.replace(world.trust()).unwrap_err(), "keep the cluster and role");
     says(
         server.replace(world.ca.client("x", valid()).unwrap().files()).unwrap_err(),
         "keep the cluster and role",
+    );
+    says(
+        server.replace(world.ca.server(&["two:1"], valid()).unwrap().files()).unwrap_err(),
+        "for the server two:1",
     );
     assert_eq!(server.expires_at(), Some(end));
     assert_eq!(metrics.get("atomix_tls_certificate_expiry_timestamp_seconds"), 5e9_f64.to_bits());
