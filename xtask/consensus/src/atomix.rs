@@ -17,8 +17,8 @@ use atomix_raft::{Config, Input, Output, Raft, Recovered, Role};
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::Result;
 use crate::load::{Applied, Cluster, Leader};
+use crate::problem::Result;
 
 /// Capacity of a member's channel, as in openraft.
 const CAPACITY: usize = 65_536;

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
-use crate::{Options, Result};
+use crate::options::Options;
+use crate::problem::Result;
 
 /// Limit on the wait for a leader, for the last replies, and for the followers.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -7,15 +7,14 @@ mod atomix;
 mod load;
 #[cfg(feature = "openraft")]
 mod open;
-
-use std::num::NonZeroUsize;
-use std::time::Duration;
+mod options;
+mod problem;
 
 use clap::Parser;
 
 use load::measure;
-
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+use options::Options;
+use problem::Result;
 
 /// Returns the writes per second of one system with a number of outstanding writes.
 type Measure = fn(&Options, usize) -> Result<f64>;
@@ -30,31 +29,6 @@ const SYSTEMS: &[(&str, Measure)] = &[
         measure(options, clients, open::start(open::Appends::Pipelined))
     }),
 ];
-
-/// Measures consensus alone, with three members in memory, and prints a Markdown table.
-#[derive(Debug, Parser)]
-struct Options {
-    /// Measurements of each system at each load.
-    #[arg(long, default_value = "5")]
-    rounds: NonZeroUsize,
-    /// Length of one measurement. A warm-up of a quarter of it comes first.
-    #[arg(long, default_value = "2", value_parser = seconds)]
-    seconds: Duration,
-    /// Numbers of outstanding writes, one row each.
-    #[arg(long, default_value = "1,64,1024", value_delimiter = ',')]
-    outstanding: Vec<NonZeroUsize>,
-    /// Threads of the members' runtime.
-    #[arg(long, default_value = "2")]
-    member_threads: NonZeroUsize,
-    /// Threads of the clients' runtime. With 0, the clients run on the members' runtime.
-    #[arg(long, default_value = "1")]
-    client_threads: usize,
-}
-
-fn seconds(text: &str) -> Result<Duration> {
-    let duration = Duration::try_from_secs_f64(text.parse()?)?;
-    if duration.is_zero() { Err("must be above zero".into()) } else { Ok(duration) }
-}
 
 fn main() -> Result<()> {
     let options = Options::parse();

@@ -9,7 +9,7 @@ pub(crate) mod zookeeper;
 
 use bytes::Bytes;
 
-use crate::Result;
+use crate::problem::Result;
 
 /// One connection, with any number of outstanding operations.
 pub(crate) trait Client: Sized + Send + Sync + 'static {

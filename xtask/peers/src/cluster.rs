@@ -11,7 +11,7 @@ use std::time::Instant;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::Result;
+use crate::problem::Result;
 use crate::system::{Ports, System, address};
 
 /// Ports below the ephemeral range, so that no outgoing connection takes one before its member listens.

@@ -23,7 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::{JoinSet, yield_now};
 
-use crate::Result;
+use crate::problem::Result;
 
 pub(crate) const PUT: u8 = 1;
 pub(crate) const GET: u8 = 2;

@@ -15,9 +15,9 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until, timeout};
 
-use crate::Result;
 use crate::client::Client;
 use crate::machine::Usage;
+use crate::problem::Result;
 use crate::text::figure;
 
 pub(crate) const KEYS: usize = 10_000;

@@ -2,7 +2,7 @@
 
 use std::fs::{self, read_to_string};
 
-use crate::Result;
+use crate::problem::Result;
 
 /// Counters that only grow. All but `servers_micros` cover the whole machine, with the clients.
 #[derive(Clone, Copy)]

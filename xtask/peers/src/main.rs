@@ -10,6 +10,7 @@ mod load;
 mod machine;
 mod outage;
 mod peers;
+mod problem;
 mod scaling;
 mod system;
 mod text;
@@ -20,8 +21,7 @@ use clap::Parser;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
-type Problem = Box<dyn std::error::Error + Send + Sync>;
-type Result<T, E = Problem> = std::result::Result<T, E>;
+use problem::Result;
 
 /// Benchmarks with server processes on loopback
 #[derive(Parser)]

@@ -8,10 +8,10 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use crate::Result;
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::load::connect;
+use crate::problem::Result;
 
 const KEY: &str = "probe-key-0000000000";
 static VALUE: Bytes = Bytes::from_static(b"x");

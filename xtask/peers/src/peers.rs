@@ -7,8 +7,9 @@ mod row;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::problem::Result;
 use crate::system::{Kind, System};
-use crate::{Result, client, machine, text};
+use crate::{client, machine, text};
 use report::Column;
 use round::Round;
 use row::Row;

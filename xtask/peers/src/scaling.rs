@@ -8,9 +8,10 @@ use crate::client::atomix::Atomix;
 use crate::cluster::Cluster;
 use crate::load::{ClosedLoop, KEYS, Measured, VALUE_BYTES, and_close, connect, fill};
 use crate::outage::ready;
+use crate::problem::Result;
 use crate::system::System;
 use crate::text::{self, figure, integer};
-use crate::{Result, chart, machine};
+use crate::{chart, machine};
 
 const WARM_UP: Duration = Duration::from_millis(500);
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::Result;
+use crate::problem::Result;
 
 /// Parses the length of a measurement.
 pub(crate) fn seconds(text: &str) -> Result<Duration> {

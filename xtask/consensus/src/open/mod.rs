@@ -13,8 +13,8 @@ use std::sync::{Arc, OnceLock};
 
 use openraft::Config;
 
-use crate::Result;
 use crate::load::{Applied, Cluster, Leader};
+use crate::problem::Result;
 use log::Log;
 use machine::Machine;
 use network::Network;

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use tokio::sync::OnceCell;
 
 use super::Client;
-use crate::Result;
+use crate::problem::Result;
 
 pub(crate) struct Atomix {
     session: atomix::Atomix,

@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 
 use super::Client;
-use crate::Result;
+use crate::problem::Result;
 
 /// Lifetime of a lock holder's lease. It is longer than any measurement.
 const LEASE_SECONDS: i64 = 7_200;

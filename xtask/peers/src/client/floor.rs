@@ -12,8 +12,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use super::Client;
-use crate::Result;
 use crate::floor::{GET, Outbox, PUT};
+use crate::problem::Result;
 
 /// Outstanding requests by their ids. `None` after the connection has ended.
 type Waiting = Mutex<Option<HashMap<u64, oneshot::Sender<usize>>>>;

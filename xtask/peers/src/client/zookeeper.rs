@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use zookeeper_client::{self as zk, Acls, CreateMode, CreateSequence, Error};
 
 use super::Client;
-use crate::Result;
+use crate::problem::Result;
 
 const KEYS: &str = "/pb";
 const LOCK: &str = "/lock";

@@ -10,10 +10,11 @@ use super::row::{Row, Target};
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::load::{ClosedLoop, KEYS, VALUE_BYTES, and_close, connect, fill, verify};
+use crate::machine;
 use crate::outage::{failover, ready};
+use crate::problem::Result;
 use crate::system::{Kind, System};
 use crate::text::figure;
-use crate::{Result, machine};
 
 /// The rows that share a cluster, with their outstanding operations.
 const LOADS: [(Row, usize); 6] = [
