@@ -6,7 +6,6 @@
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use atomix_engine::{ChunkOutcome, Input};
@@ -15,6 +14,7 @@ use atomix_protocol::peer::SnapshotMeta;
 use atomix_session::SnapshotSource;
 use atomix_storage::{Received, SnapshotWriter, StorageError, receive};
 use bytes::Bytes;
+use crossbeam_channel::{Receiver, RecvTimeoutError};
 use tokio::sync::mpsc::UnboundedSender;
 use tracing::{error, warn};
 
@@ -96,11 +96,7 @@ enum Deferred {
 
 impl Writing {
     /// Handles jobs until their sender is dropped.
-    fn work(
-        mut self,
-        jobs: &mpsc::Receiver<WriteJob>,
-        done: &UnboundedSender<Done>,
-    ) -> Result<(), StorageError> {
+    fn work(mut self, jobs: &Receiver<WriteJob>, done: &UnboundedSender<Done>) -> Result<(), StorageError> {
         loop {
             let next = match &self.deferred {
                 Deferred::Nothing => jobs.recv().map_err(|_| RecvTimeoutError::Disconnected),

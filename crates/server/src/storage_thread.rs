@@ -6,7 +6,6 @@
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -14,6 +13,7 @@ use atomix_engine::{Input, Recovered};
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Index, WriteBatch};
 use atomix_storage::{SnapshotWriter, Storage, StorageError, StorageReader, load};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use metrics::Histogram;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
@@ -46,7 +46,7 @@ pub(crate) struct Opened {
 
 /// A thread that handles jobs until their sender is dropped. Only [`Worker::join`] waits for its end.
 pub(crate) struct Worker<J> {
-    jobs: mpsc::Sender<J>,
+    jobs: Sender<J>,
     thread: JoinHandle<()>,
 }
 
@@ -55,9 +55,9 @@ impl<J: Send + 'static> Worker<J> {
     pub(crate) fn spawn(
         name: &str,
         done: UnboundedSender<Done>,
-        work: impl FnOnce(&mpsc::Receiver<J>, &UnboundedSender<Done>) + Send + 'static,
+        work: impl FnOnce(&Receiver<J>, &UnboundedSender<Done>) + Send + 'static,
     ) -> Result<Self, ServerError> {
-        let (jobs, receiver) = mpsc::channel();
+        let (jobs, receiver) = unbounded();
         let thread = std::thread::Builder::new().name(name.into()).spawn(move || {
             if let Err(panic) = catch_unwind(AssertUnwindSafe(|| work(&receiver, &done))) {
                 let _ = done.send(Err(ServerError::Panicked(panic_message(&*panic))));
@@ -101,7 +101,7 @@ pub(crate) fn start(
 /// State of the storage thread.
 struct StorageLoop<'a> {
     storage: &'a mut dyn Storage,
-    jobs: &'a mpsc::Receiver<Job>,
+    jobs: &'a Receiver<Job>,
     done: &'a UnboundedSender<Done>,
     /// Snapshots that wait to be published, because there was no room.
     waiting: VecDeque<SnapshotMeta>,
@@ -119,11 +119,7 @@ struct StorageLoop<'a> {
 }
 
 impl<'a> StorageLoop<'a> {
-    fn new(
-        storage: &'a mut dyn Storage,
-        jobs: &'a mpsc::Receiver<Job>,
-        done: &'a UnboundedSender<Done>,
-    ) -> Self {
+    fn new(storage: &'a mut dyn Storage, jobs: &'a Receiver<Job>, done: &'a UnboundedSender<Done>) -> Self {
         let (waiting, last_check) = (VecDeque::new(), Instant::now());
         StorageLoop {
             storage,
