@@ -34,7 +34,17 @@ pub(crate) trait Client: Sized + Send + Sync + 'static {
     /// Watches a key. Returns once the server has confirmed the watch.
     fn watch(&self, key: &str) -> impl Future<Output = Result<Self::Watch>> + Send;
 
-    /// Waits for the next change of a watched key.
+    /// Sends a message to the subscribers of a topic. A system without topics overwrites the key of that name.
+    fn publish(&self, topic: &str, message: &Bytes) -> impl Future<Output = Result<()>> + Send {
+        self.put(topic, message)
+    }
+
+    /// Subscribes to a topic. A system without topics watches the key of that name.
+    fn subscribe(&self, topic: &str) -> impl Future<Output = Result<Self::Watch>> + Send {
+        self.watch(topic)
+    }
+
+    /// Waits for the next change of a watched key, or the next message.
     fn changed(watch: &mut Self::Watch) -> impl Future<Output = Result<()>> + Send;
 
     /// Acquires and releases the one lock that all clients share.

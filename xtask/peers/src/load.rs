@@ -150,6 +150,15 @@ impl fmt::Display for Measured {
     }
 }
 
+/// The receivers of one write.
+#[derive(Clone, Copy)]
+pub(crate) enum Audience {
+    /// Watchers of a key, each with its own connection.
+    Watchers(usize),
+    /// Subscribers of a topic, which share the connections evenly.
+    Subscribers { subscribers: usize, connections: usize },
+}
+
 /// Workers that each have one operation outstanding.
 pub(crate) struct ClosedLoop {
     pub(crate) workers: usize,
@@ -186,17 +195,28 @@ impl ClosedLoop {
         self.run(&clients, |client, _| async move { client.cycle_lock().await }).await
     }
 
-    /// Writes one key, and waits until all watchers have seen the change. Each watcher has its own connection.
-    pub(crate) async fn fan_out<C: Client>(&self, addresses: &[String], watchers: usize) -> Result<Measured> {
+    /// Writes one key or publishes one message, and waits until the whole audience has it.
+    pub(crate) async fn fan_out<C: Client>(
+        &self,
+        addresses: &[String],
+        audience: Audience,
+    ) -> Result<Measured> {
+        let (watchers, connections, is_topic) = match audience {
+            Audience::Watchers(watchers) => (watchers, watchers, false),
+            Audience::Subscribers { subscribers, connections } => (subscribers, connections, true),
+        };
         assert_eq!(self.workers, 1, "events are counted for one write at a time");
         let (writer, value) = (connect::<C>(addresses, 1).await?, value(VALUE_BYTES));
         timeout(PATIENCE, writer[0].insert(WATCHED, &value)).await??;
         let (events, all_seen) = (Arc::new(AtomicUsize::new(0)), Arc::new(Notify::new()));
-        let (clients, mut tasks) = (connect::<C>(addresses, watchers).await?, JoinSet::new());
-        for client in &clients {
+        let (clients, mut tasks) = (connect::<C>(addresses, connections).await?, JoinSet::new());
+        for client in clients.iter().cycle().take(watchers) {
             // Without the read, a follower that lags could report the insert as a change.
             timeout(PATIENCE, client.get(WATCHED)).await??;
-            let mut watch = timeout(PATIENCE, client.watch(WATCHED)).await??;
+            let watch = async {
+                if is_topic { client.subscribe(WATCHED).await } else { client.watch(WATCHED).await }
+            };
+            let mut watch = timeout(PATIENCE, watch).await??;
             let (events, all_seen) = (events.clone(), all_seen.clone());
             tasks.spawn(async move {
                 loop {
@@ -212,7 +232,11 @@ impl ClosedLoop {
         let write = move |writer: Arc<C>, _| {
             let (value, all_seen) = (value.clone(), all_seen.clone());
             async move {
-                writer.put(WATCHED, &value).await?;
+                if is_topic {
+                    writer.publish(WATCHED, &value).await?
+                } else {
+                    writer.put(WATCHED, &value).await?
+                }
                 all_seen.notified().await;
                 Ok(())
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::client::atomix::Atomix;
 use crate::cluster::Cluster;
-use crate::load::{ClosedLoop, KEYS, Measured, VALUE_BYTES, and_close, connect, fill};
+use crate::load::{Audience, ClosedLoop, KEYS, Measured, VALUE_BYTES, and_close, connect, fill};
 use crate::outage::ready;
 use crate::problem::Result;
 use crate::system::System;
@@ -126,7 +126,7 @@ async fn sweep(options: &Options, system: &System, axis: Axis) -> Result<Vec<(us
         let measure = async {
             match watchers {
                 0 => load.writes(&connect::<Atomix>(&leader, sessions).await?, keys, bytes).await,
-                _ => load.fan_out::<Atomix>(&leader, watchers).await,
+                _ => load.fan_out::<Atomix>(&leader, Audience::Watchers(watchers)).await,
             }
         };
         let measured = and_close(measure).await;

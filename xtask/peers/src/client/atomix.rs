@@ -1,6 +1,6 @@
 //! Atomix through its public API, with all defaults. The client finds the leader from any address.
 
-use atomix::{DistributedLock, DistributedMap, MapStream};
+use atomix::{DistributedLock, DistributedMap, DistributedTopic, MapStream, Messages};
 use bytes::Bytes;
 use tokio::sync::OnceCell;
 
@@ -11,14 +11,27 @@ pub(crate) struct Atomix {
     session: atomix::Atomix,
     map: DistributedMap<String, Bytes>,
     lock: OnceCell<DistributedLock>,
+    topic: OnceCell<DistributedTopic<Bytes>>,
+}
+
+pub(crate) enum Watch {
+    Key(Box<MapStream<String, Bytes>>),
+    Topic(Box<Messages<Bytes>>),
+}
+
+impl Atomix {
+    /// Returns the only topic that this client uses.
+    async fn topic(&self, path: &str) -> Result<&DistributedTopic<Bytes>> {
+        Ok(self.topic.get_or_try_init(|| async { self.session.get(path).await }).await?)
+    }
 }
 
 impl Client for Atomix {
-    type Watch = MapStream<String, Bytes>;
+    type Watch = Watch;
 
     async fn connect(address: &str) -> Result<Self> {
         let session = atomix::Atomix::connect([address]).await?;
-        Ok(Atomix { map: session.map("/pb").await?, session, lock: OnceCell::new() })
+        Ok(Atomix { map: session.map("/pb").await?, session, lock: OnceCell::new(), topic: OnceCell::new() })
     }
 
     async fn is_leader(address: &str) -> Result<bool> {
@@ -36,11 +49,23 @@ impl Client for Atomix {
     }
 
     async fn watch(&self, key: &str) -> Result<Self::Watch> {
-        Ok(self.map.watch_key(key).await?)
+        Ok(Watch::Key(self.map.watch_key(key).await?.into()))
+    }
+
+    async fn publish(&self, topic: &str, message: &Bytes) -> Result<()> {
+        self.topic(topic).await?.publish(message).await?;
+        Ok(())
+    }
+
+    async fn subscribe(&self, topic: &str) -> Result<Watch> {
+        Ok(Watch::Topic(self.topic(topic).await?.on_message().await?.into()))
     }
 
     async fn changed(watch: &mut Self::Watch) -> Result<()> {
-        watch.next().await?;
+        match watch {
+            Watch::Key(changes) => drop(changes.next().await?),
+            Watch::Topic(messages) => drop(messages.next().await?),
+        }
         Ok(())
     }
 

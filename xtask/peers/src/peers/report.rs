@@ -51,24 +51,26 @@ impl Column {
 }
 
 pub(super) fn table(columns: &[Column], options: &Options) -> String {
-    let [atomix, floor] =
-        [Kind::Atomix, Kind::Floor].map(|kind| columns.iter().rfind(|column| column.system.kind == kind));
+    let [atomix, floor, etcd] = [Kind::Atomix, Kind::Floor, Kind::Etcd]
+        .map(|kind| columns.iter().rfind(|column| column.system.kind == kind));
     let names = columns.iter().map(|column| column.system.name.clone()).collect();
     let mut lines = Vec::new();
     for &row in Row::value_variants().iter().chain(&[Row::ColdStart]).filter(|row| options.wants(**row)) {
         let full_size = options.million_keys == MILLION || !matches!(row, Row::Million | Row::ColdStart);
         let judged = atomix.filter(|atomix| full_size && atomix.failures(row) == 0);
-        let [own, floor] = [judged, floor].map(|column| column?.median(row));
+        let medians = [judged, floor, etcd].map(|column| column?.median(row));
         let cells = columns.iter().map(|column| column.cell(row, atomix)).collect();
-        lines.push([vec![row.title(options.million_keys)], cells, vec![verdict(row, own, floor)]].concat());
+        lines.push([vec![row.title(options.million_keys)], cells, vec![verdict(row, medians)]].concat());
     }
     text::table(&[vec!["row".into()], names, vec!["to reach".into()]].concat(), &lines)
 }
 
-fn verdict(row: Row, atomix: Option<f64>, floor: Option<f64>) -> String {
+fn verdict(row: Row, [atomix, floor, etcd]: [Option<f64>; 3]) -> String {
+    let times = |other: Option<f64>| Some(atomix? / other?);
     let (target, unit, value) = match row.target() {
         Target::Figure(target) => (target, "", atomix),
-        Target::TimesFloor(target) => (target, " × floor", atomix.zip(floor).map(|(own, floor)| own / floor)),
+        Target::TimesFloor(target) => (target, " × floor", times(floor)),
+        Target::TimesEtcd(target) => (target, " × etcd", times(etcd)),
     };
     let Some(value) = value else { return format!("{target}{unit}: not judged") };
     let reached = if row.is_rate() { value >= target } else { value <= target };

@@ -9,7 +9,7 @@ use super::report::Sample;
 use super::row::{Row, Target};
 use crate::client::Client;
 use crate::cluster::Cluster;
-use crate::load::{ClosedLoop, KEYS, VALUE_BYTES, and_close, connect, fill, verify};
+use crate::load::{Audience, ClosedLoop, KEYS, VALUE_BYTES, and_close, connect, fill, verify};
 use crate::machine;
 use crate::outage::{failover, ready};
 use crate::problem::Result;
@@ -17,15 +17,17 @@ use crate::system::{Kind, System};
 use crate::text::figure;
 
 /// The rows that share a cluster, with their outstanding operations.
-const LOADS: [(Row, usize); 6] = [
+const LOADS: [(Row, usize); 7] = [
     (Row::Write1, 1),
     (Row::Write64, 64),
     (Row::Write256, 256),
     (Row::Read, 256),
     (Row::Lock, 8),
     (Row::Watch, 1),
+    (Row::Topic, 1),
 ];
-const WATCHERS: usize = 1_000;
+const WATCHERS: Audience = Audience::Watchers(1_000);
+const SUBSCRIBERS: Audience = Audience::Subscribers { subscribers: 1_000, connections: 50 };
 const WARM_UP: Duration = Duration::from_secs(1);
 /// Writes before the first load, while the JVM compiles ZooKeeper. Loads of less than 2.5 s get less.
 const JVM_WARM_UP: Duration = Duration::from_secs(10);
@@ -122,6 +124,7 @@ impl<'a> Round<'a> {
             match row {
                 Row::Lock => load.locks::<C>(&all).await,
                 Row::Watch => load.fan_out::<C>(&all, WATCHERS).await,
+                Row::Topic => load.fan_out::<C>(&all, SUBSCRIBERS).await,
                 Row::Read => load.reads(&at_leader().await?).await,
                 _ => load.writes(&at_leader().await?, KEYS, VALUE_BYTES).await,
             }

@@ -12,6 +12,7 @@ pub(super) enum Row {
     Read,
     Lock,
     Watch,
+    Topic,
     Kill,
     Freeze,
     Start,
@@ -24,6 +25,7 @@ pub(super) enum Row {
 pub(super) enum Target {
     Figure(f64),
     TimesFloor(f64),
+    TimesEtcd(f64),
 }
 
 impl Row {
@@ -35,6 +37,7 @@ impl Row {
             Row::Read => "linearizable reads, 256 outstanding, /s",
             Row::Lock => "lock cycles, 8 on one lock, /s",
             Row::Watch => "write to the last of 1,000 watchers, p50 ms",
+            Row::Topic => "message to the last of 1,000 subscribers on 50 connections, p50 ms",
             Row::Kill => "leader killed, to the next write, ms",
             Row::Freeze => "leader frozen, default timeouts, ms",
             Row::Start => "fresh cluster to the first write, ms",
@@ -50,6 +53,7 @@ impl Row {
             Row::Write64 | Row::Write256 | Row::Read => Target::TimesFloor(0.6),
             Row::Lock => Target::Figure(2_000.0),
             Row::Watch => Target::Figure(10.0),
+            Row::Topic => Target::TimesEtcd(0.5),
             Row::Kill => Target::Figure(15.0),
             Row::Freeze | Row::Million => Target::Figure(400.0),
             Row::Start => Target::Figure(200.0),
