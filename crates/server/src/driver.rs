@@ -4,6 +4,7 @@
 //! Each batch costs one wake-up, one flush per connection and one job for the disk. Frames are sent before the disk
 //! job starts, so that the disks of the other servers work at the same time.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use atomix_engine::{Engine, Input, Notice, Origin, Output};
@@ -14,7 +15,7 @@ use atomix_transport::{LinkEvent, Links};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, yield_now};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use crate::ServerError;
@@ -77,6 +78,7 @@ impl Driver {
     /// still report its status.
     pub(crate) async fn run(mut self, mut stop: oneshot::Receiver<()>) -> ServerError {
         let (mut first, mut stopping) = (None, None);
+        let mut alarm = pin!(sleep(Duration::ZERO));
         let ended = loop {
             let mut intake = Intake::new(first);
             let due = match self.turn(&mut intake) {
@@ -91,6 +93,11 @@ impl Driver {
                 self.meters.full_turns += 1;
                 yield_now().await;
             }
+            // Setting a timer may cost a system call, and an early turn does no harm.
+            let due = Instant::now() + due.since(now());
+            if alarm.is_elapsed() || due < alarm.deadline() {
+                alarm.as_mut().reset(due);
+            }
             first = tokio::select! {
                 biased;
                 asked = &mut stop, if stopping.is_none() => match asked {
@@ -103,7 +110,7 @@ impl Driver {
                 },
                 Some(done) = self.done.recv() => Some(Event::Done(done)),
                 event = self.links.next() => Some(Event::Link(event)),
-                () = sleep(due.since(now())) => None,
+                () = &mut alarm => None,
             };
         };
         self.publish(now());
