@@ -42,16 +42,16 @@ impl Driver {
         let (mut alarm, mut jump) = (pin!(sleep(Duration::ZERO)), pin!(next_jump(self.jumps.clone())));
         let mut event = None;
         while let Some(due) = self.turn(event) {
-            if self.completed > 1 {
-                // The woken callers run first, so that their next requests leave in one write. Otherwise tokio would run this
-                // task right after the first of them, and each request would need a system call at both ends.
-                yield_now().await;
-            }
             // An early turn does no harm.
             if let Some(at) = due.at.map(|at| Instant::now() + at.since(due.now))
                 && (alarm.is_elapsed() || at < alarm.deadline())
             {
                 alarm.as_mut().reset(at);
+            }
+            if self.completed > 1 {
+                // The woken callers run first, so that their next requests leave in one write. Otherwise tokio would run this
+                // task right after the first of them, and each request would need a system call at both ends.
+                yield_now().await;
             }
             event = tokio::select! {
                 event = self.links.next() => Some(event),
