@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use atomix::collections::queue::{QueueSettings, Returned};
 use atomix::collections::{DistributedQueue, DistributedTaskQueue};
-use atomix::{Atomix, QueueError};
+use atomix::{Atomix, Error, QueueError, ResourceError};
 use atomix_tests::Cluster;
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
@@ -39,8 +39,10 @@ struct Tally {
 
 async fn open(client: &Atomix) -> DistributedTaskQueue<u64> {
     loop {
-        if let Ok(queue) = client.task_queue(QUEUE, QueueSettings::default().attempts(50)).await {
-            return queue;
+        match client.task_queue(QUEUE, QueueSettings::default().attempts(50)).await {
+            Ok(queue) => return queue,
+            Err(Error::Resource(error @ ResourceError::OtherConfiguration { .. })) => panic!("{error}"),
+            Err(_) => {}
         }
     }
 }
@@ -76,7 +78,8 @@ async fn submit(client: Atomix, tally: Arc<Tally>, count: u64) {
 }
 
 async fn work(client: Atomix, tally: Arc<Tally>) {
-    open(&client).await;
+    // An unused queue loses its settings. The next call would then create it with others, and `open` would never succeed again.
+    let _configured = open(&client).await;
     let queue: DistributedQueue<u64> = loop {
         if let Ok(queue) = client.queue(QUEUE).await {
             break queue;
