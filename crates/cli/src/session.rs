@@ -1,6 +1,7 @@
 //! Session of one command.
 
 use std::pin::pin;
+use std::sync::Once;
 use std::time::Duration;
 
 use atomix::resource::ResourceHandle;
@@ -80,16 +81,23 @@ pub(crate) async fn connect(cluster: &Cluster, session_timeout: Duration, recove
         .session_timeout(session_timeout);
     let builder = if recovers { builder.recover() } else { builder };
     let atomix = builder.connect(cluster.cluster.iter().map(String::as_str)).await?;
-    print_tls_warnings();
+    if cluster.identity.tls()?.is_some() {
+        print_tls_warnings();
+    }
     Ok(atomix)
 }
 
 /// Prints why later TLS handshakes fail. Otherwise a running command would not report that its certificate has expired.
 fn print_tls_warnings() {
-    let log =
-        tracing_subscriber::fmt().with_env_filter("atomix_transport_tls=warn").with_writer(std::io::stderr);
-    // A program that embeds the command line may have its own log.
-    let _ = log.with_ansi(false).log_internal_errors(false).try_init();
+    static STARTED: Once = Once::new();
+    STARTED.call_once(|| {
+        // A reader that stands still must not block the client. The writer's thread lives as long as the process.
+        let (writer, thread) = tracing_appender::non_blocking(std::io::stderr());
+        std::mem::forget(thread);
+        let log = tracing_subscriber::fmt().with_env_filter("atomix_transport_tls=warn").with_writer(writer);
+        // A program that embeds the command line may have its own log.
+        let _ = log.with_ansi(false).try_init();
+    });
 }
 
 /// Closes a session. A failure changes no outcome: the session then ends by its timeout.
