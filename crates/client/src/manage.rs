@@ -19,6 +19,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 const HANDSHAKE: Duration = Duration::from_secs(2);
 /// Denials after which the search ends. A follower may not have applied a new rule yet.
 const DENIALS: usize = 8;
+/// Most repetitions of a request that the leader refuses only until its next commits.
+const REPETITIONS: usize = 10;
 /// Ticket of the request. Each connection carries only one.
 const TICKET: u64 = 1;
 
@@ -31,7 +33,8 @@ const TICKET: u64 = 1;
 ///   the outcome is [`ManageOutcome::Unknown`], and the caller must look at the configuration. A preview changes
 ///   nothing, so it is always sent again.
 /// - Temporary refusals are returned like others, for example while another change is under way. The caller may try
-///   again.
+///   again. Two of them usually end within milliseconds, so this function first repeats the request for half a second: a
+///   leader that has committed nothing yet, and a transfer during a change.
 /// - If the future is dropped, the leader may or may not carry the request out.
 ///
 /// # Errors
@@ -48,12 +51,19 @@ pub async fn manage(
     if addresses.is_empty() {
         return Err(ClientError::Settings("no server address was given".into()));
     }
-    let mut search =
-        Search { transport, action, may_be_done: false, tried: Vec::new(), reason: String::new() };
+    let mut search = Search {
+        transport,
+        action,
+        may_be_done: false,
+        refusal: None,
+        tried: Vec::new(),
+        reason: String::new(),
+    };
     let found = timeout_at(Instant::now() + time_limit, search.run(addresses)).await;
     match found {
         Ok(outcome) => outcome,
         Err(_) if search.may_be_done => Ok(ManageOutcome::Unknown),
+        Err(_) if let Some(refusal) = search.refusal.take() => Ok(refusal),
         Err(_) => {
             if search.reason.is_empty() {
                 search.reason = format!("no answer within {} s", time_limit.as_secs_f32());
@@ -76,6 +86,8 @@ struct Search {
     action: ManageAction,
     /// Whether a request that must not be repeated was sent and not refused.
     may_be_done: bool,
+    /// The latest refusal after which the request was repeated.
+    refusal: Option<ManageOutcome>,
     tried: Vec<Address>,
     /// The latest failure.
     reason: String,
@@ -92,7 +104,7 @@ impl Search {
                 // servers may name each other.
                 for _ in 0..2 {
                     let Some(address) = next.take() else { break };
-                    match self.ask(&address).await {
+                    match self.ask_patiently(&address).await {
                         Ok(Answer::Outcome(outcome)) => return Ok(outcome),
                         Ok(Answer::NotLeader(leader)) => {
                             self.reason = format!("{address} is not the leader");
@@ -112,6 +124,18 @@ impl Search {
             }
             sleep(PAUSE).await;
         }
+    }
+
+    /// Asks a server, and repeats the request while its refusal is about to end.
+    async fn ask_patiently(&mut self, address: &Address) -> Result<Answer, Failure> {
+        for _ in 0..REPETITIONS {
+            match self.ask(address).await? {
+                Answer::Outcome(outcome) if ends_soon(&outcome) => self.refusal = Some(outcome),
+                answer => return Ok(answer),
+            }
+            sleep(PAUSE).await;
+        }
+        self.ask(address).await
     }
 
     async fn ask(&mut self, address: &Address) -> Result<Answer, Failure> {
@@ -137,6 +161,16 @@ impl Search {
             self.may_be_done = false;
             return Ok(answer);
         }
+    }
+}
+
+/// A program meets these refusals right after a transfer, and right after a new member has reported its vote.
+fn ends_soon(outcome: &ManageOutcome) -> bool {
+    match outcome {
+        ManageOutcome::Planned(plan) => plan.refused == Some(ChangeRefused::NotEstablished),
+        ManageOutcome::ChangeRefused(ChangeRefused::NotEstablished)
+        | ManageOutcome::TransferRefused(TransferRefused::Changing) => true,
+        _ => false,
     }
 }
 

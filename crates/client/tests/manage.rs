@@ -187,7 +187,6 @@ async fn a_plan_whose_answer_is_lost_is_asked_for_again() {
 #[tokio::test]
 async fn refusals_of_a_leader_are_outcomes() {
     for outcome in [
-        ManageOutcome::ChangeRefused(ChangeRefused::NotEstablished),
         ManageOutcome::ChangeRefused(ChangeRefused::Pending(Index(7))),
         ManageOutcome::TransferRefused(TransferRefused::Pending),
         ManageOutcome::Unknown,
@@ -196,6 +195,20 @@ async fn refusals_of_a_leader_are_outcomes() {
         let mut server = server(&network, "server", [Script::Says(outcome.clone())]).await;
         assert_eq!(ask(&network, &["server"], change(), LONG).await, Ok(outcome));
         assert_eq!(requests(&mut server), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_that_ends_soon_is_returned_only_if_it_lasts() {
+    for refusal in [
+        ManageOutcome::ChangeRefused(ChangeRefused::NotEstablished),
+        ManageOutcome::TransferRefused(TransferRefused::Changing),
+    ] {
+        let (network, refuses) = (MemoryNetwork::new(), Script::Says(refusal.clone()));
+        let _ending = server(&network, "ending", [refuses.clone(), Script::Says(changed())]).await;
+        assert_eq!(ask(&network, &["ending"], change(), LONG).await, Ok(changed()));
+        let _lasting = server(&network, "lasting", [refuses]).await;
+        assert_eq!(ask(&network, &["lasting"], change(), LONG).await, Ok(refusal));
     }
 }
 
