@@ -177,7 +177,7 @@ async fn a_change_that_is_not_answered_in_time_is_unknown() {
 async fn a_plan_whose_answer_is_lost_is_asked_for_again() {
     let network = MemoryNetwork::new();
     let plan = ManageAction::Plan(Change::default());
-    let refused = ManageOutcome::ChangeRefused(ChangeRefused::NotEstablished);
+    let refused = ManageOutcome::ChangeRefused(ChangeRefused::Busy);
     let script = [Script::Hangs(Up::AfterRequest), Script::Says(refused.clone())];
     let mut server = server(&network, "server", script).await;
     assert_eq!(ask(&network, &["server"], plan, LONG).await, Ok(refused));
