@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use crate::mutants;
 use crate::seeds::{each_seed, hush};
 use crate::task::{End, Result, usage};
-use atomix_testkit::sim::{self, Class, Coverage, Mark, Options, Profile, Report, Verbosity, Violation};
+use atomix_testkit::sim::{self, Class, Coverage, Options, Profile, Report, Situation, Verbosity, Violation};
 
 /// From this number of seeds on, a batch must have met every situation and every class of faults of its profiles, except rare ones.
 const VACUITY: u64 = 600;
@@ -125,7 +125,9 @@ pub(crate) fn run(asked: &Asked) -> Result<End> {
     println!("runs in which resources did:");
     sums.coverage.uses().iter().for_each(|(what, runs)| println!("  {what:<50} {runs:>10}"));
     println!("met:");
-    marks(asked).for_each(|mark| println!("  {:<50} {:>10}", mark.as_str(), sums.coverage.marks(mark)));
+    situations(asked).for_each(|situation| {
+        println!("  {:<50} {:>10}", situation.as_str(), sums.coverage.occurrences(situation))
+    });
     Ok(verdict(asked, &sums).into())
 }
 
@@ -205,8 +207,10 @@ fn batch(asked: &Asked, profile: Profile, all: &mut Sums) -> Result<()> {
 }
 
 /// Returns the situations that can happen in the profiles of the batch.
-fn marks(asked: &Asked) -> impl Iterator<Item = Mark> {
-    Mark::ALL.into_iter().filter(|mark| asked.profiles().iter().any(|profile| mark.is_in(*profile)))
+fn situations(asked: &Asked) -> impl Iterator<Item = Situation> {
+    Situation::ALL
+        .into_iter()
+        .filter(|situation| asked.profiles().iter().any(|profile| situation.is_in(*profile)))
 }
 
 /// Prints what failed. Returns whether nothing did.
@@ -229,8 +233,8 @@ fn verdict(asked: &Asked, sums: &Sums) -> bool {
 
 /// Returns what a batch of so many seeds should have covered, and did not.
 fn gaps(asked: &Asked, sums: &Sums, seeds: u64) -> Vec<String> {
-    let unmet = marks(asked).filter(|mark| sums.coverage.marks(*mark) == 0);
-    let mut gaps: Vec<String> = unmet.map(|mark| format!("never met: {}", mark.as_str())).collect();
+    let unmet = situations(asked).filter(|situation| sums.coverage.occurrences(*situation) == 0);
+    let mut gaps: Vec<String> = unmet.map(|situation| format!("never met: {}", situation.as_str())).collect();
     for (what, _) in sums.coverage.uses().into_iter().filter(|(_, runs)| *runs == 0) {
         if asked.profiles().contains(&Profile::Full) && (seeds >= ALL_EVENTS || !what.starts_with("Event")) {
             gaps.push(format!("never used: {what}"));

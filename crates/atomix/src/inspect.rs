@@ -19,8 +19,8 @@ pub use atomix_protocol::durable::REACH_UNKNOWN;
 pub use atomix_protocol::{Configuration, EntryId, EntryKind, GroupId, HardState, Identity};
 use atomix_storage_file::inspect;
 pub use atomix_storage_file::inspect::{
-    Finding, ManifestCopy, Mark, Part, Place, Record, RecordKind, Report, SegmentFile, SnapshotFile,
-    SnapshotState, Standing, Verdict,
+    Finding, ManifestCopy, Mark, Part, Place, Record, RecordKind, RecordState, Report, SegmentFile,
+    SnapshotFile, SnapshotState, Standing, Verdict,
 };
 
 use crate::{Error, Index};

@@ -128,8 +128,8 @@ pub fn ratio(of: u64, per: u64) -> Option<f64> {
     (per > 0).then(|| of as f64 / per as f64)
 }
 
-/// Returns the index through which a server abstains from votes. Null if it does not abstain, or if the end of its lost log is unknown.
-pub(crate) fn abstention_as_json(until: Option<Index>) -> Value {
+/// Returns the index through which a server must repair its log. Null if it is not repairing, or if the end of its lost log is unknown.
+pub(crate) fn repair_until_as_json(until: Option<Index>) -> Value {
     json!(until.filter(|until| *until != REACH_UNKNOWN).map(|index| index.0))
 }
 
@@ -166,7 +166,7 @@ fn as_json(answer: &Answer) -> Value {
             "ready": status.is_ready(),
             "full": status.full,
             "abstains": status.abstains_until.is_some(),
-            "abstains_until": abstention_as_json(status.abstains_until),
+            "abstains_until": repair_until_as_json(status.abstains_until),
             "damage": status.damage,
             "repaired": is_repaired(status),
             "notice": status.notice,
@@ -254,14 +254,14 @@ fn is_repaired(status: &Status) -> bool {
     takes_part && !status.damage.is_empty() && status.abstains_until.is_none()
 }
 
-/// Returns a note if too many voters abstain to elect a leader. A server does not know that of the others.
+/// Returns a note if too many voters are repairing to elect a leader. A server does not know that of the others.
 fn too_few_votes(answers: &[Answer]) -> Option<String> {
     // A joint configuration needs two majorities. It is too short-lived for a note.
     let newest =
         answered(answers).max_by_key(|status| status.configuration_index).filter(|newest| !newest.joint)?;
     let voters = || newest.members.iter().filter(|member| member.kind == MemberKind::Voter);
-    let abstaining = || answered(answers).filter(|status| status.abstains_until.is_some());
-    let damaged = voters().filter(|voter| abstaining().any(|status| status.server == Some(voter.id)));
+    let repairing = || answered(answers).filter(|status| status.abstains_until.is_some());
+    let damaged = voters().filter(|voter| repairing().any(|status| status.server == Some(voter.id)));
     let addresses: Vec<&str> = damaged.map(|voter| voter.client_address.as_str()).collect();
     let (damaged, voters, addresses) = (addresses.len(), voters().count(), addresses.join(", "));
     let needed = voters / 2 + 1;
@@ -304,7 +304,7 @@ mod tests {
 
     const DAMAGE: &str = "log-0000000000000001.seg at 64: batch 1 fails";
 
-    /// Answers of three voters: role, end of the abstention, and whether the server found damage.
+    /// Answers of three voters: role, end of the repair, and whether the server found damage.
     fn servers(states: [(&str, Option<u64>, bool); 3]) -> Vec<Answer> {
         let address = |place: usize| format!("127.0.0.1:{place}");
         let members: Vec<Member> = (1..=3)
@@ -365,12 +365,12 @@ mod tests {
 
     #[test]
     fn json_has_a_number_only_where_it_means_something() {
-        for (until, abstains, number) in
+        for (until, repairing, number) in
             [(None, false, Value::Null), (Some(7), true, json!(7)), (Some(u64::MAX), true, Value::Null)]
         {
             let value = as_json(&servers([("follower", until, true); 3])[0]);
-            assert_eq!((&value["abstains"], &value["abstains_until"]), (&json!(abstains), &number));
-            assert_eq!(value["repaired"], json!(!abstains));
+            assert_eq!((&value["abstains"], &value["abstains_until"]), (&json!(repairing), &number));
+            assert_eq!(value["repaired"], json!(!repairing));
         }
     }
 

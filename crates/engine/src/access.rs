@@ -57,7 +57,7 @@ impl Engine {
             (Proof::Plain, None) if allows(ANONYMOUS) => return Ok(()),
             (_, None) => Denial::Anonymous,
         };
-        self.marks.denied += 1;
+        self.stats.denied += 1;
         self.report_denial(id, denial);
         Err(denial)
     }
@@ -121,7 +121,7 @@ impl Engine {
     }
 
     pub(crate) fn refuse_certificate(&mut self, now: LocalTime, id: LinkId, detail: &str) {
-        self.marks.denied += 1;
+        self.stats.denied += 1;
         self.refuse(now, id, RefusalReason::NotAMember, detail);
     }
 

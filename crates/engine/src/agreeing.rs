@@ -66,7 +66,7 @@ impl Engine {
         let voters: Vec<ServerId> = raft.configuration().voters().collect();
         let mut others = voters.into_iter().filter(|voter| !self.agreement.has_diverged(*voter));
         let handed_over = others.any(|voter| raft.transfer(now, Some(voter)).is_ok());
-        self.marks.odd_leaders += u64::from(handed_over);
+        self.stats.odd_leaders += u64::from(handed_over);
     }
 
     fn send_traces(&mut self, now: LocalTime) {
@@ -155,7 +155,7 @@ impl Engine {
                     self.agreement.next = Some(now + EVERY);
                     return;
                 }
-                self.marks.odd_leaders += 1;
+                self.stats.odd_leaders += 1;
                 vec![raft.server()]
             }
             Remedy::Stop(diverged) => {
@@ -163,7 +163,7 @@ impl Engine {
                 // If the entry can't be logged now, the leader acts on the next difference.
                 stopped = self.may_log_stops()
                     && self.propose_in_term(now, |term| SessionEntry::Stop(stop(term))).is_ok();
-                self.marks.stopped_for_differences += u64::from(stopped);
+                self.stats.stopped_for_differences += u64::from(stopped);
                 diverged
             }
         };
@@ -191,7 +191,7 @@ impl Engine {
         }
         let (Some(raft), Some(behind)) = (&mut self.raft, diverged.behind) else { return };
         if raft.snapshot_index() > behind {
-            self.marks.states_replaced += u64::from(raft.replace_state(now, diverged.server));
+            self.stats.states_replaced += u64::from(raft.replace_state(now, diverged.server));
         } else if raft.last().index <= behind {
             // The follower needs the state after a later entry. If the leader can't log one now, it tries again.
             let _ = self.propose_in_term(now, |_| SessionEntry::Time);

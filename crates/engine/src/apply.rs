@@ -47,7 +47,7 @@ impl Engine {
             Effect::OpenRefused { client, attempt } => self.on_open_refused(now, client, attempt),
             Effect::Published { session, atomic } if leads => self.on_events(now, session, atomic),
             Effect::GivenUp { session } if leads => self.on_given_up(now, session),
-            Effect::Trimmed { .. } if leads => self.marks.acknowledge_entries += 1,
+            Effect::Trimmed { .. } if leads => self.stats.acknowledge_entries += 1,
             Effect::Published { .. } | Effect::GivenUp { .. } | Effect::Trimmed { .. } => {}
             Effect::Reply { session, header, body, kept, atomic } => {
                 if !kept {
@@ -65,7 +65,7 @@ impl Engine {
                 }
                 if new && reason == EndReason::Expired {
                     self.counters.sessions_expired += 1;
-                    self.marks.sessions_expired += 1;
+                    self.stats.sessions_expired += 1;
                     self.notice(Notice::Expired(session));
                 }
                 self.on_ended(session, reason);
@@ -76,8 +76,8 @@ impl Engine {
     /// Counts a retry that is answered with the reply of the entry at `index`.
     pub(crate) fn mark_retry(&mut self, index: Index) {
         let since = self.leader.as_ref().map_or(Index::ZERO, |leader| leader.since);
-        self.marks.retries_after_failover += u64::from(index < since);
-        self.marks.retries_after_restart += u64::from(index <= self.marks.recovered_index);
-        self.marks.retries_after_snapshot += u64::from(index <= self.marks.restored_index);
+        self.stats.retries_after_failover += u64::from(index < since);
+        self.stats.retries_after_restart += u64::from(index <= self.stats.recovered_index);
+        self.stats.retries_after_snapshot += u64::from(index <= self.stats.restored_index);
     }
 }

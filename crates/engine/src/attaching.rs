@@ -42,7 +42,7 @@ impl Engine {
             return self.park(id, ClientRequest::Open(open));
         }
         if !is_logged && !self.has_room_for_reader(0) {
-            self.marks.full_refused += 1;
+            self.stats.full_refused += 1;
             return self.turn_away(now, id, "the disks of the servers are full");
         }
         if let Some(leader) = &mut self.leader {
@@ -223,7 +223,7 @@ impl Engine {
             client.detached = false;
         }
         if let Some(before) = before {
-            self.marks.links_replaced += 1;
+            self.stats.links_replaced += 1;
             self.close(now, before);
         }
     }

@@ -42,7 +42,7 @@ impl Engine {
             (identity, Some(configuration)) => {
                 let non_member = match self.own_record(&configuration) {
                     Some(_) if identity.is_some() => {
-                        self.marks.recovered_index = recovered.entries.last().map_or_else(
+                        self.stats.recovered_index = recovered.entries.last().map_or_else(
                             || snapshot.map_or_else(Default::default, |meta| meta.last.index),
                             |entry| entry.id.index,
                         );
@@ -114,7 +114,7 @@ impl Engine {
                     .then(|| BootstrapMessage::Form { configuration: configuration.clone() });
                 let recovered = matches!(self.membership, Membership::Member { recovered: true });
                 let initial = configuration.index == Index::ZERO;
-                self.marks.bootstrap_resumed += u64::from(form.is_some() && recovered && initial);
+                self.stats.bootstrap_resumed += u64::from(form.is_some() && recovered && initial);
                 (form, None)
             }
             _ => (None, None),
@@ -213,8 +213,8 @@ impl Engine {
         let identity = Identity { incarnation: place.incarnation };
         let pretended = (identity != self.identity).then_some(identity);
         self.identity = pretended.unwrap_or(self.identity);
-        self.marks.bootstrap_resumed += u64::from(asked && configuration.index == Index::ZERO);
-        self.marks.taken_in += u64::from(configuration.index > Index::ZERO);
+        self.stats.bootstrap_resumed += u64::from(asked && configuration.index == Index::ZERO);
+        self.stats.taken_in += u64::from(configuration.index > Index::ZERO);
         self.adopt(Adoption { configuration, from: Some(id), formed_here: false }, pretended);
     }
 
@@ -232,7 +232,7 @@ impl Engine {
             self.members.absent_from = self.members.absent_from.max(configuration.index);
         } else {
             self.members.absent_from = configuration.index;
-            self.marks.joiner += 1;
+            self.stats.joiner += 1;
             self.notice(Notice::Joiner { cluster, asks: self.joins() });
         }
         self.ask_members(now, configuration);
@@ -352,7 +352,7 @@ impl Engine {
             configuration,
             snapshot: recovered.snapshot.map(|(meta, _)| meta),
             entries: recovered.entries,
-            abstention: recovered.abstention,
+            abstention: recovered.repair_until,
         };
         let config = self.options.raft.clone();
         let mut raft = atomix_raft::Raft::new(config, server, recovered, self.options.seed, now);

@@ -188,7 +188,7 @@ impl Engine {
             let another = attachment.since_gap.is_none_or(|newest| sequence <= newest);
             attachment.since_gap = Some(sequence);
             if another {
-                self.marks.gaps += 1;
+                self.stats.gaps += 1;
                 self.respond(id, ClientResponse::Gap { expected });
             }
             return;
@@ -216,7 +216,7 @@ impl Engine {
             },
         };
         if let Some(reason) = refused {
-            self.marks.not_logged += 1;
+            self.stats.not_logged += 1;
             self.respond(id, ClientResponse::NotLogged { sequence, reason });
         } else if let Some(attachment) = self.attachment(header.session) {
             attachment.logged = sequence;
@@ -238,7 +238,7 @@ impl Engine {
             self.authorize(id, Action::Command(header.session, body)).map_err(|_| NotLogged::Forbidden)?;
             self.lacks_level(body).map_or(Ok(()), Err)?;
             if !self.has_room_for(body) {
-                self.marks.full_refused += 1;
+                self.stats.full_refused += 1;
                 return Err(NotLogged::Full);
             }
         }
@@ -319,7 +319,7 @@ impl Engine {
         attachment.logged = expected.previous();
         attachment.since_gap = None;
         if let Some(id) = attachment.link {
-            self.marks.gaps += 1;
+            self.stats.gaps += 1;
             self.respond(id, ClientResponse::Gap { expected });
         }
     }
@@ -335,7 +335,7 @@ impl Engine {
             }
         }
         for (id, expected) in dropped {
-            self.marks.resumed_after_hand_over += 1;
+            self.stats.resumed_after_hand_over += 1;
             self.respond(id, ClientResponse::Gap { expected });
         }
     }

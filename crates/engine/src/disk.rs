@@ -25,11 +25,11 @@ impl Engine {
     /// Reports damage found at the start. If this server is the only voter, the lost entries are gone for good, and it stops.
     pub(crate) fn report_damage(&mut self) {
         let Some(raft) = &self.raft else { return };
-        let (own, until, last) = (raft.server(), raft.abstains_until(), raft.last().index);
+        let (own, until, last) = (raft.server(), raft.repair_until(), raft.last().index);
         let configuration = raft.configuration();
         let sole = configuration.outgoing_voters.is_none() && configuration.voters().eq([own]);
         if until.is_some() || !self.disk.damage.is_empty() {
-            self.notice(Notice::Damaged { damage: self.disk.damage.clone(), abstains_until: until });
+            self.notice(Notice::Damaged { damage: self.disk.damage.clone(), repair_until: until });
         }
         if let Some(until) = until.filter(|_| sole) {
             let reach = match until {
@@ -57,7 +57,7 @@ impl Engine {
     /// Returns what a damaged or full disk prevents, for an operator.
     pub(crate) fn notice_of_disk(&self) -> Option<String> {
         let raft = self.raft.as_ref()?;
-        if let Some(until) = raft.abstains_until() {
+        if let Some(until) = raft.repair_until() {
             let through = raft.durable_index().min(until);
             let goal = match until {
                 REACH_UNKNOWN => ", and has to be as far as a leader's log reaches".to_owned(),
@@ -81,10 +81,10 @@ impl Engine {
 
     /// A write of consensus is durable. It may have completed the repair of a damaged log.
     pub(crate) fn on_log_written(&mut self, now: LocalTime, token: u64) {
-        let before = self.raft.as_ref().and_then(Raft::abstains_until);
+        let before = self.raft.as_ref().and_then(Raft::repair_until);
         self.consensus(now, atomix_raft::Input::Written { token });
         let Some(raft) = &self.raft else { return };
-        if let (Some(until), None) = (before, raft.abstains_until()) {
+        if let (Some(until), None) = (before, raft.repair_until()) {
             self.notice(Notice::Repaired(raft.durable_index().min(until)));
         }
     }

@@ -16,12 +16,12 @@ use crate::input::Input;
 use crate::leader::Leader;
 use crate::levels::Levels;
 use crate::links::{Compared, Links};
-use crate::marks::Marks;
 use crate::membership::{ClusterCheck, Members, Membership};
 use crate::options::Options;
 use crate::output::{Notice, Output, StopReason};
 use crate::peers::Peers;
 use crate::snapshots::Snapshots;
+use crate::stats::Stats;
 use crate::storage::{Disk, Recovered};
 use crate::waiting_reads::Reads;
 
@@ -54,7 +54,7 @@ pub struct Engine {
     pub(crate) counters: Counters,
     /// Named counters of the driver, which clients can request with those of the engine.
     pub(crate) driver_counters: Vec<(String, u64)>,
-    pub(crate) marks: Marks,
+    pub(crate) stats: Stats,
     pub(crate) random: Xoshiro256PlusPlus,
     /// The latest time passed in. Invariant: never runs back, even if the driver's clock does.
     pub(crate) now: LocalTime,
@@ -95,7 +95,7 @@ impl Engine {
             snapshots: Snapshots::default(),
             counters: Counters::default(),
             driver_counters: Vec::new(),
-            marks: Marks::default(),
+            stats: Stats::default(),
             random: Xoshiro256PlusPlus::seed_from_u64(options.seed),
             now,
             outputs: Vec::new(),
@@ -105,7 +105,7 @@ impl Engine {
         if let Some((meta, bytes)) = &recovered.snapshot {
             engine.table.restore(bytes, engine.machine.as_mut())?;
             engine.snapshots.newest = Some(meta.clone());
-            engine.marks.restored_index = meta.last.index;
+            engine.stats.restored_index = meta.last.index;
             engine.agreement.restart(meta.last.index);
         }
         engine.start(now, recovered);
@@ -229,8 +229,8 @@ impl Engine {
 
     /// Returns how often interesting cases have occurred, so that a simulator can check that a run tested them.
     #[must_use]
-    pub fn marks(&self) -> &Marks {
-        &self.marks
+    pub fn stats(&self) -> &Stats {
+        &self.stats
     }
 
     fn advance(&mut self, now: LocalTime) -> LocalTime {

@@ -18,7 +18,7 @@ impl Engine {
         };
         if atomic && let Some(held) = leader.hold(&self.table, header.index) {
             let is_new = held.reply.replace((session, header, body)).is_none();
-            self.marks.replies_held += u64::from(is_new);
+            self.stats.replies_held += u64::from(is_new);
             return;
         }
         self.reply(session, header, body);
@@ -59,8 +59,8 @@ impl Engine {
         let Some(leader) = &mut self.leader else { return };
         let Some(id) = leader.link_of(session) else { return };
         for parcel in leader.deliveries.send(&self.table, session, at_least) {
-            self.marks.events_sent += 1;
-            self.marks.events_resent += u64::from(parcel.again);
+            self.stats.events_sent += 1;
+            self.stats.events_resent += u64::from(parcel.again);
             self.respond(id, ClientResponse::Event(parcel.header, parcel.bodies));
         }
     }
@@ -116,7 +116,7 @@ impl Engine {
 
     /// A session was given up for its full outbox. Its contacts count no more, so it expires. No reply waits for its acknowledgements.
     pub(crate) fn on_given_up(&mut self, now: LocalTime, session: SessionId) {
-        self.marks.overflows += 1;
+        self.stats.overflows += 1;
         if let Some(leader) = &mut self.leader {
             leader.giving_up.remove(&session);
             leader.liveness.withhold(now, session);

@@ -90,7 +90,7 @@ impl Engine {
         match self.classify(&hello, dialed.as_ref()) {
             Err((reason, detail)) => {
                 let removed = reason == RefusalReason::NotAMember && hello.server.is_some();
-                self.marks.removed_refused += u64::from(removed);
+                self.stats.removed_refused += u64::from(removed);
                 if let Some(address) = dialed.as_ref().filter(|_| reason == RefusalReason::NotAMember) {
                     // The server there has a directory of this cluster. It is dialled again only if a member is expected at the address.
                     self.peers.met_member(address, now);
@@ -379,7 +379,7 @@ impl Engine {
         let same_directory = hello.incarnation == peer.incarnation;
         self.peers.contests.remove(&token);
         if same_directory {
-            self.marks.duplicate_refused += 1;
+            self.stats.duplicate_refused += 1;
             let detail = "another live process uses this server id";
             self.refuse(now, newer, RefusalReason::DuplicateIdentity, detail);
         } else {

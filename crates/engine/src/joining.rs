@@ -52,7 +52,7 @@ impl Engine {
         let entries = recovered.entries.iter().filter(|entry| entry.kind == EntryKind::Configuration);
         let mut logged = entries.filter_map(|entry| codec::from_bytes::<Configuration>(&entry.payload).ok());
         self.joins()
-            && recovered.abstention.is_none()
+            && recovered.repair_until.is_none()
             && recovered.damage.is_empty()
             && forgotten.is_none_or(|configuration| self.own_record(configuration).is_none())
             && recovered.configuration.as_ref().is_some_and(below)
@@ -64,7 +64,7 @@ impl Engine {
     pub(crate) fn resume_joining(&mut self, now: LocalTime, interrupted: bool) {
         self.members.next_join = interrupted.then_some(now);
         if !interrupted && self.lacks_wanted_role() {
-            self.notice(Notice::WishNotRepeated);
+            self.notice(Notice::PromotionNotRequested);
         }
     }
 
@@ -154,9 +154,9 @@ impl Engine {
         let (promotes, replaces) = (!change.set_kind.is_empty(), !change.remove.is_empty());
         match raft.change(now, &change) {
             Ok(entry) => {
-                self.marks.joins += u64::from(!promotes);
-                self.marks.promotions += u64::from(promotes);
-                self.marks.replacements += u64::from(replaces);
+                self.stats.joins += u64::from(!promotes);
+                self.stats.promotions += u64::from(promotes);
+                self.stats.replacements += u64::from(replaces);
                 self.notice(Notice::Joining { address: joining.peer_address.clone(), index: entry.index });
             }
             // These reasons pass, and the server sends its request again.

@@ -42,7 +42,7 @@ impl Engine {
             self.agreement.step_down();
             self.accounts.applied(Index(u64::MAX));
             let held = !leader.held.is_empty();
-            self.marks.deposed_in_flight += u64::from(self.detach_all(leader) || held);
+            self.stats.deposed_in_flight += u64::from(self.detach_all(leader) || held);
         }
     }
 
@@ -111,7 +111,7 @@ impl Engine {
             return Ok(());
         }
         self.propose_in_term(now, |_| SessionEntry::Time)?;
-        self.marks.time_entries += 1;
+        self.stats.time_entries += 1;
         if let (Some(raft), Some(leader)) = (&self.raft, &mut self.leader) {
             leader.time_entry = Some(raft.last().index);
         }

@@ -128,7 +128,7 @@ impl Engine {
             .collect();
         for raise in raised {
             self.propose_in_term(now, |_| SessionEntry::RaiseLevel(raise))?;
-            self.marks.levels_raised += 1;
+            self.stats.levels_raised += 1;
         }
         if let Some(leader) = &mut self.leader {
             leader.levels_stale = false;

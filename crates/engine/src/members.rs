@@ -141,7 +141,7 @@ impl Engine {
         }
         let left = self.raft.as_ref().is_some_and(|raft| configuration.member(raft.server()).is_none());
         if left && matches!(self.membership, Membership::Member { .. }) {
-            self.marks.left += 1;
+            self.stats.left += 1;
             self.notice(Notice::Removed { configuration: index });
             self.membership = Membership::NonMember(NonMember::removed(configuration.clone()));
             self.members.leaving = true;
@@ -160,7 +160,7 @@ impl Engine {
     /// election timeout.
     pub(crate) fn on_hand_over(&mut self, now: LocalTime) {
         let handed = matches!(self.transfer(now, None), Ok(_) | Err(TransferRefused::Pending));
-        self.marks.handed_over_at_shutdown += u64::from(handed);
+        self.stats.handed_over_at_shutdown += u64::from(handed);
         self.members.hand_over = handed.then(|| now + self.options.raft.election_timeout.1 * HAND_OVER);
     }
 

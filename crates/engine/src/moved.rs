@@ -114,7 +114,7 @@ impl Engine {
     fn relocate(&mut self, now: LocalTime, server: ServerId, new: &NewMember) {
         let Some(raft) = &mut self.raft else { return };
         if raft.relocate(now, server, &new.peer_address, &new.client_address).is_ok() {
-            self.marks.relocations += 1;
+            self.stats.relocations += 1;
             self.notice(Notice::Moved { server, address: new.peer_address.clone() });
         }
     }

@@ -176,7 +176,7 @@ pub enum Notice {
         asks: bool,
     },
     /// This server has a lower role than it was started to have. It does not ask for the higher one, since an operator may have demoted it.
-    WishNotRepeated,
+    PromotionNotRequested,
     /// A configuration is committed.
     Configuration {
         /// Its index.
@@ -246,7 +246,7 @@ pub enum Notice {
         damage: Vec<String>,
         /// If entries may be lost, the index through which the log must be repaired before this server votes. It is
         /// [`REACH_UNKNOWN`](atomix_protocol::durable::REACH_UNKNOWN) if the disk does not show how many are lost.
-        abstains_until: Option<Index>,
+        repair_until: Option<Index>,
     },
     /// The damaged log is repaired through this index at least, and this server votes again.
     Repaired(Index),

@@ -80,7 +80,7 @@ impl Engine {
 
     /// Takes up a read whose answer came too late for the lease. A heartbeat round confirms it now.
     pub(crate) fn read_again(&mut self, now: LocalTime, late: LateRead) {
-        self.marks.reads_too_late += 1;
+        self.stats.reads_too_late += 1;
         if self.links.client_mut(late.link).is_some() {
             let read = self.add_read(now, late);
             self.confirm_by_round(now, read);
@@ -100,12 +100,12 @@ impl Engine {
         let (applied, _) = self.table.applied();
         for read in reads {
             let waits = self.reads.confirm(*read, index, lease).is_some_and(|index| index > applied);
-            self.marks.reads_waited += u64::from(waits);
+            self.stats.reads_waited += u64::from(waits);
         }
     }
 
     fn redirect(&mut self, link: LinkId, ticket: u64) {
-        self.marks.reads_redirected += 1;
+        self.stats.reads_redirected += 1;
         let reason = NotAnswered::Redirect(self.leader_address());
         self.respond(link, ClientResponse::NotAnswered { ticket, reason });
     }
@@ -166,7 +166,7 @@ impl Engine {
             return;
         };
         if info.last_sequence < header.after_sequence {
-            self.marks.reads_waited += u64::from(!core::mem::replace(&mut waiting.waits_for_sequence, true));
+            self.stats.reads_waited += u64::from(!core::mem::replace(&mut waiting.waits_for_sequence, true));
             return;
         }
         let now = self.now;
@@ -175,7 +175,7 @@ impl Engine {
         let not_after = leased.filter(|_| waiting.lease);
         if waiting.lease && not_after.is_none() {
             // The read waited for longer than the lease lasts.
-            self.marks.reads_too_late += 1;
+            self.stats.reads_too_late += 1;
             self.reads.unconfirm(read);
             self.confirm_by_round(now, read);
             return;
@@ -210,7 +210,7 @@ impl Engine {
         self.counters.queries_answered += 1;
         match not_after {
             Some(not_after) => {
-                self.marks.reads_by_lease += 1;
+                self.stats.reads_by_lease += 1;
                 let frame = Frame::Response(answer).encode(GroupId::DEFAULT);
                 self.push(Output::Answer { link, frame, not_after, read });
             }

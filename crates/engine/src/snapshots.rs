@@ -127,7 +127,7 @@ impl Engine {
                 return;
             }
             Work::Taking(_) => {
-                self.marks.snapshots_abandoned += 1;
+                self.stats.snapshots_abandoned += 1;
                 self.snapshots.work = Work::Nothing;
             }
             Work::Nothing | Work::Installing(_) | Work::Loading(_) => {}
@@ -202,7 +202,7 @@ impl Engine {
             self.snapshots.newest = Some(meta);
         }
         self.counters.snapshots_installed += 1;
-        self.marks.restored_index = last.index;
+        self.stats.restored_index = last.index;
         self.agreement.restart(last.index);
         self.agreement.next = Some(now);
         self.notice(Notice::SnapshotInstalled(last.index));

@@ -33,7 +33,7 @@ impl Engine {
             ..Status::default()
         };
         if let Some(raft) = &self.raft {
-            status.abstains_until = raft.abstains_until();
+            status.abstains_until = raft.repair_until();
             status.votes = votes(raft.configuration(), raft.server()) && status.abstains_until.is_none();
             status.leader = raft.leader();
             status.term = raft.term();
@@ -57,8 +57,8 @@ impl Engine {
     pub fn named_counters(&self) -> Vec<(String, u64)> {
         let own = [
             ("connections", self.links.len()),
-            ("requests_denied_total", self.marks.denied),
-            ("commands_refused_total", self.marks.not_logged),
+            ("requests_denied_total", self.stats.denied),
+            ("commands_refused_total", self.stats.not_logged),
         ];
         let limits = Limit::ALL.iter().map(|limit| {
             let refusals = self.accounts.refusals.get(limit).copied().unwrap_or(0);
@@ -84,9 +84,9 @@ impl Engine {
             snapshots_taken: self.counters.snapshots_taken,
             snapshots_installed: self.counters.snapshots_installed,
             frames_refused: self.counters.frames_refused,
-            events_sent: self.marks.events_sent,
-            events_resent: self.marks.events_resent,
-            sessions_given_up: self.marks.overflows,
+            events_sent: self.stats.events_sent,
+            events_resent: self.stats.events_resent,
+            sessions_given_up: self.stats.overflows,
             ..raft
         }
     }

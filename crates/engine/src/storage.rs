@@ -15,7 +15,7 @@ pub struct Recovered {
     pub configuration: Option<Configuration>,
     /// If entries may be lost, the index through which the log must be repaired before the server votes. It is
     /// [`REACH_UNKNOWN`](atomix_protocol::durable::REACH_UNKNOWN) if the disk does not show how many are lost.
-    pub abstention: Option<Index>,
+    pub repair_until: Option<Index>,
     /// The newest published snapshot, whole.
     pub snapshot: Option<(SnapshotMeta, Bytes)>,
     /// The entries after it.

@@ -113,7 +113,7 @@ impl Leader {
         if !reads.is_empty()
             || own.any(|e| e.kind == EntryKind::Session && e.id.term == server.hard_state.term)
         {
-            server.marks.leader_deposed_with_requests += 1;
+            server.stats.leader_deposed_with_requests += 1;
         }
         if !reads.is_empty() {
             server.outputs.push(Output::ReadsFailed { reads });
@@ -167,7 +167,7 @@ impl Leading<'_> {
         self.server.timers.heartbeat = self.now + self.server.config.heartbeat;
         self.leader.progress.values_mut().for_each(Progress::retry_fetch);
         if self.leader.has_lost_quorum(self.server, self.now) {
-            self.server.marks.check_quorum_step_down += 1;
+            self.server.stats.check_quorum_step_down += 1;
             return true;
         }
         self.resend_chunks();
@@ -177,7 +177,7 @@ impl Leading<'_> {
             return true;
         }
         self.yield_to_priority();
-        self.server.marks.read_round_repeated += u64::from(self.leader.reads.are_pending());
+        self.server.stats.read_round_repeated += u64::from(self.leader.reads.are_pending());
         self.leader.begin_round(self.now);
         self.pursue_hand_over();
         false

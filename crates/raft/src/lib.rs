@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `raft` | the step machine: dispatches inputs by role |
 //! | `requests`, `view` | what a caller can request of a leader, and what it can read |
-//! | `input`, `output`, `config`, `marks` | the other public types |
+//! | `input`, `output`, `config`, `stats` | the other public types |
 //! | `role`, `state` | the four roles, the state of each, and the transitions between them |
 //! | `server` | what a server keeps in every role |
 //! | `leader` | what only a leader has and does: replication, reads, snapshots, members, transfer of leadership |
@@ -42,7 +42,6 @@ mod invariant;
 mod leader;
 mod lease;
 mod log;
-mod marks;
 mod membership;
 mod output;
 mod pipeline;
@@ -56,13 +55,16 @@ mod rpc;
 mod server;
 mod snapshot;
 mod state;
+mod stats;
 mod timer;
 mod view;
 
 pub use config::{Config, ConfigError};
 pub use input::{ChunkOutcome, Input};
-pub use marks::Marks;
 pub use output::{Output, Refused};
 pub use raft::Raft;
 pub use role::Role;
 pub use server::Recovered;
+#[expect(deprecated, reason = "released name")]
+pub use stats::Marks;
+pub use stats::Stats;

@@ -63,7 +63,7 @@ pub(crate) struct Progress {
     /// Whether its disk has free space, according to its last reply.
     pub(crate) room: bool,
     /// Whether it is repairing a damaged log and does not vote, according to its last reply.
-    pub(crate) abstains: bool,
+    pub(crate) repairing: bool,
     /// Set if the configuration in use has no log for this server.
     pub(crate) removal: Option<Removal>,
 }

@@ -129,7 +129,7 @@ impl Raft {
                 self.follow(now);
             }
         } else if self.server.timers.take_fast(now, &mut self.server.rng) && self.server.may_campaign(now) {
-            self.server.marks.fast_prevote += 1;
+            self.server.stats.fast_prevote += 1;
             self.start_pre_vote(now);
         } else if now >= self.server.timers.election {
             self.on_election_timeout(now);
@@ -140,11 +140,11 @@ impl Raft {
         let (term, own) = (named_term(&message), self.server.hard_state.term);
         let believable = term.0 <= own.0.saturating_add(TERM_JUMP) && term.0 < u64::MAX;
         if from == self.server.id || !believable {
-            self.server.marks.hostile_refused += 1;
+            self.server.stats.hostile_refused += 1;
             return;
         }
         if !self.accepts(from, &message) {
-            self.server.marks.removed_ignored += 1;
+            self.server.stats.removed_ignored += 1;
             return;
         }
         match message {

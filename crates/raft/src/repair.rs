@@ -42,7 +42,7 @@ impl Server {
     pub(crate) fn end_repair(&mut self) {
         if self.durability.take_repaired() {
             self.repair_until = None;
-            self.marks.abstention_ended += 1;
+            self.stats.abstention_ended += 1;
         }
     }
 }

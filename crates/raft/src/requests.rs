@@ -36,7 +36,7 @@ impl Raft {
         let server = &mut self.server;
         let bound = if own { server.own_entries_bound() } else { server.config.log_memory_bytes };
         if server.log.pinned_bytes() >= bound {
-            server.marks.busy += 1;
+            server.stats.busy += 1;
             return Err(Refused::Busy);
         }
         Ok(server.append_own(now, kind, payload))
@@ -125,7 +125,7 @@ impl Raft {
             None => Err(ChangeRefused::NotLeader { leader: self.leader_address() }),
         };
         if let Err(refused) = &begun {
-            self.server.marks.note_refused_change(refused);
+            self.server.stats.note_refused_change(refused);
         }
         begun
     }

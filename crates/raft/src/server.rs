@@ -17,7 +17,7 @@ use crate::lease::Promise;
 use crate::log::{Log, later};
 use crate::snapshot::Snapshots;
 use crate::timer::Timers;
-use crate::{Config, Marks, Output, quorum};
+use crate::{Config, Output, Stats, quorum};
 
 /// Part of the memory bound that the leader may use for its own entries on top of it, as a divisor.
 const RESERVE: u64 = 8;
@@ -72,7 +72,7 @@ pub(crate) struct Server {
     pub(crate) timers: Timers,
     pub(crate) outputs: Vec<Output>,
     pub(crate) counters: Counters,
-    pub(crate) marks: Marks,
+    pub(crate) stats: Stats,
 }
 
 /// What a server knows of the leader of its term. Cleared when the term changes.
@@ -164,7 +164,7 @@ impl Server {
             timers: Timers::new(now),
             outputs: Vec::new(),
             counters: Counters::default(),
-            marks: Marks::default(),
+            stats: Stats::default(),
         }
     }
 

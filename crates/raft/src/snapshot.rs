@@ -105,7 +105,7 @@ impl Snapshots {
 impl Server {
     /// Stops waiting for the sender of a snapshot.
     pub(crate) fn abandon_snapshot(&mut self) {
-        self.marks.install_aborted += u64::from(self.snapshots.abandon());
+        self.stats.install_aborted += u64::from(self.snapshots.abandon());
     }
 
     /// Answers the leader after storage has processed a chunk.
@@ -160,7 +160,7 @@ impl Server {
         self.snapshots = Snapshots { writing: self.snapshots.writing, ..Snapshots::new(Some(meta)) };
         self.release_memory(last.index);
         self.counters.snapshots_installed += 1;
-        self.marks.snapshot_installed += 1;
+        self.stats.snapshot_installed += 1;
         if term == self.hard_state.term && self.following.leader == Some(from) {
             // The snapshot is committed and came from the leader of this term, so the logs agree through its last entry.
             self.following.matched = self.following.matched.max(last.index);

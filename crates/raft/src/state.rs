@@ -61,7 +61,7 @@ impl Raft {
         self.adopt_term(now, term);
         let other = self.server.following.leader.is_some_and(|leader| leader != from);
         if other || self.as_leader().is_some() {
-            self.server.marks.hostile_refused += 1;
+            self.server.stats.hostile_refused += 1;
             return false;
         }
         self.follow(now);

@@ -11,7 +11,7 @@ use atomix_protocol::{
 use crate::leader::Leader;
 use crate::snapshot::Snapshots;
 use crate::state::State;
-use crate::{Marks, Raft, Role, quorum};
+use crate::{Raft, Role, Stats, quorum};
 
 impl Raft {
     /// Returns the last round that this leader began, or zero. If a later round is confirmed, this server still led when it
@@ -147,8 +147,15 @@ impl Raft {
     ///
     /// If the leader's log ends earlier, the repair ends there.
     #[must_use]
-    pub fn abstains_until(&self) -> Option<Index> {
+    pub fn repair_until(&self) -> Option<Index> {
         self.server.repair_until
+    }
+
+    /// Earlier name of [`Raft::repair_until`].
+    #[deprecated(note = "use `repair_until`")]
+    #[must_use]
+    pub fn abstains_until(&self) -> Option<Index> {
+        self.repair_until()
     }
 
     /// Returns the voters that refused this server's pre-vote although they know no leader. They may have fallen silent since.
@@ -259,7 +266,14 @@ impl Raft {
 
     /// Returns how often rare events occurred.
     #[must_use]
-    pub fn marks(&self) -> &Marks {
-        &self.server.marks
+    pub fn stats(&self) -> &Stats {
+        &self.server.stats
+    }
+
+    /// Earlier name of [`Raft::stats`].
+    #[deprecated(note = "use `stats`")]
+    #[must_use]
+    pub fn marks(&self) -> &Stats {
+        self.stats()
     }
 }

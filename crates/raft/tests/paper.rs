@@ -189,7 +189,7 @@ fn leaders_4_commit_by_counting_only_what_is_of_their_term() {
     machine.hear(2, durable(3, 1, 3));
     machine.hear(3, durable(3, 1, 3));
     assert_eq!(machine.raft.commit_index(), Index(0));
-    assert!(machine.raft.marks().old_term_entry_on_majority_uncommitted > 0);
+    assert!(machine.raft.stats().old_term_entry_on_majority_uncommitted > 0);
     machine.hear(2, durable(3, 1, 4));
     machine.persist();
     assert_eq!(machine.raft.commit_index(), Index(4));
@@ -259,7 +259,7 @@ fn r1_a_leader_with_a_quorum_is_sticky_and_without_one_gives_up() {
     assert_eq!(machine.raft.role(), Role::Leader);
     machine.pass(50);
     assert_eq!((machine.raft.role(), machine.raft.term()), (Role::Follower, Term(1)));
-    assert_eq!(machine.raft.marks().check_quorum_step_down, 1);
+    assert_eq!(machine.raft.stats().check_quorum_step_down, 1);
 }
 
 #[test]
@@ -718,7 +718,7 @@ fn q3_a_read_waits_for_the_first_entry_of_the_term_and_for_a_round_begun_afterwa
     machine.drain();
     machine.hear(2, durable(1, 1, 0));
     machine.persist();
-    assert_eq!(machine.raft.marks().read_waited_for_own_term, 1);
+    assert_eq!(machine.raft.stats().read_waited_for_own_term, 1);
     machine.outputs.clear();
     machine.hear(2, durable(1, 1, 1));
     assert_eq!(machine.raft.round(), Round(2), "the round began when the entry was committed");

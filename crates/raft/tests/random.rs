@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use atomix_protocol::{Index, ServerId};
-use atomix_raft::{Config, Input, Marks};
+use atomix_raft::{Config, Input, Stats};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
@@ -27,7 +27,7 @@ struct Run {
     requests: u64,
     confirmed: u64,
     /// Counters of processes that have ended.
-    marks: Marks,
+    stats: Stats,
 }
 
 impl Run {
@@ -53,7 +53,7 @@ impl Run {
             reads: BTreeSet::new(),
             requests: 0,
             confirmed: 0,
-            marks: Marks::default(),
+            stats: Stats::default(),
         }
     }
 
@@ -163,7 +163,7 @@ impl Run {
 
     fn crash(&mut self, id: u64, kept: usize) {
         if self.cluster.up().contains(&id) {
-            add(&mut self.marks, self.cluster.raft(id).marks());
+            add(&mut self.stats, self.cluster.raft(id).stats());
         }
         self.cluster.crash(id, kept);
     }
@@ -171,8 +171,8 @@ impl Run {
     /// Damages the log of a server that restarts. A leader can still be elected as long as a quorum votes.
     fn damage(&mut self) {
         let (id, up) = (self.any(), self.cluster.up());
-        let abstains = |server: &&u64| **server <= self.voters && self.cluster.server(**server).is_damaged();
-        let others = self.servers.iter().filter(|server| **server != id).filter(abstains).count() as u64;
+        let repairing = |server: &&u64| **server <= self.voters && self.cluster.server(**server).is_damaged();
+        let others = self.servers.iter().filter(|server| **server != id).filter(repairing).count() as u64;
         let last = self.cluster.checker.ledger.len() as u64 + 3;
         let keep = Index(last.saturating_sub(self.rng.random_range(0..12)));
         if (id <= self.voters && (others + 1) * 2 >= self.voters) || others * 2 >= self.voters {
@@ -213,20 +213,20 @@ impl Run {
     }
 }
 
-fn run(seed: u64) -> (Marks, u64, u64) {
+fn run(seed: u64) -> (Stats, u64, u64) {
     let mut run = Run::new(seed);
     for _ in 0..STEPS {
         run.step();
     }
     run.mend();
-    let mut marks = run.marks;
+    let mut stats = run.stats;
     for id in run.cluster.all() {
-        add(&mut marks, run.cluster.raft(id).marks());
+        add(&mut stats, run.cluster.raft(id).stats());
     }
-    (marks, run.cluster.checker.ledger.len() as u64, run.confirmed)
+    (stats, run.cluster.checker.ledger.len() as u64, run.confirmed)
 }
 
-fn add(sum: &mut Marks, more: &Marks) {
+fn add(sum: &mut Stats, more: &Stats) {
     sum.suffix_truncated += more.suffix_truncated;
     sum.read_waited_for_own_term += more.read_waited_for_own_term;
     sum.read_round_repeated += more.read_round_repeated;
@@ -250,36 +250,36 @@ fn random_histories_are_safe_and_end_in_agreement() {
     let (only, count) = (number("SEED"), number("SEEDS").unwrap_or(SEEDS));
     let seeds = only.map_or(0..count, |seed| seed..seed + 1);
     let whole = only.is_none();
-    let (mut marks, mut committed, mut confirmed) = (Marks::default(), 0, 0);
+    let (mut stats, mut committed, mut confirmed) = (Stats::default(), 0, 0);
     for seed in seeds {
         let outcome = std::panic::catch_unwind(|| run(seed));
         let Ok((met, entries, reads)) = outcome else {
             panic!("seed {seed} failed: SEED={seed} cargo test -p atomix-raft --test random");
         };
-        add(&mut marks, &met);
+        add(&mut stats, &met);
         committed += entries;
         confirmed += reads;
     }
-    println!("{committed} entries committed, {confirmed} reads confirmed, {marks:?}");
+    println!("{committed} entries committed, {confirmed} reads confirmed, {stats:?}");
     let met = [
-        marks.suffix_truncated,
-        marks.read_waited_for_own_term,
-        marks.read_round_repeated,
-        marks.leader_deposed_with_requests,
-        marks.prevote_refused_sticky,
-        marks.check_quorum_step_down,
-        marks.window_full,
-        marks.snapshot_installed,
-        marks.fast_prevote,
-        marks.busy,
-        marks.vote_abstained,
-        marks.abstention_ended,
-        marks.match_went_back,
+        stats.suffix_truncated,
+        stats.read_waited_for_own_term,
+        stats.read_round_repeated,
+        stats.leader_deposed_with_requests,
+        stats.prevote_refused_sticky,
+        stats.check_quorum_step_down,
+        stats.window_full,
+        stats.snapshot_installed,
+        stats.fast_prevote,
+        stats.busy,
+        stats.vote_abstained,
+        stats.abstention_ended,
+        stats.match_went_back,
         confirmed,
         committed,
     ];
     assert!(
         !whole || met.iter().all(|count| *count > 0),
-        "these histories did not cover every rare event: {marks:?}"
+        "these histories did not cover every rare event: {stats:?}"
     );
 }

@@ -195,7 +195,8 @@ impl State {
         if let Some(stopped) = self.stopped.get(&resource) {
             return Changed::Stopped(stopped.reason.clone());
         }
-        let before = is_guarded(slot.kind).then(|| (slot.machine.clone(), self.timers.clone(), entry.mark()));
+        let before =
+            is_guarded(slot.kind).then(|| (slot.machine.clone(), self.timers.clone(), entry.savepoint()));
         let mut finished = false;
         let context = Context {
             entry: &mut *entry,
@@ -211,17 +212,17 @@ impl State {
         let call = || change(unshared(machine), context);
         let result = match before {
             None => call(),
-            Some((machine, timers, mark)) => match guarded(call) {
+            Some((machine, timers, savepoint)) => match guarded(call) {
                 Ok(result) => {
                     if traced {
-                        self.tracer.note_effects(index, resource, &entry.done_since(&mark));
+                        self.tracer.note_effects(index, resource, &entry.done_since(&savepoint));
                     }
                     result
                 }
                 Err(message) => {
                     slot.machine = machine;
                     self.timers = timers;
-                    entry.undo(mark);
+                    entry.undo(savepoint);
                     if traced {
                         self.tracer.note_effects(index, resource, message.as_bytes());
                     }

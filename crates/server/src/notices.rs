@@ -108,7 +108,7 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
         Notice::Joiner { cluster, asks: false } => {
             warn!(%cluster, "the listed servers form a cluster in which this data directory is no member, so this server has no vote; to add it to that cluster, start it with `--join`");
         }
-        Notice::WishNotRepeated => {
+        Notice::PromotionNotRequested => {
             warn!(
                 server,
                 term,
@@ -145,7 +145,7 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
 /// Logs a notice about the disk.
 fn log_disk(server: u64, term: u64, notice: &Notice) {
     match notice {
-        Notice::Damaged { damage, abstains_until: Some(until) } => {
+        Notice::Damaged { damage, repair_until: Some(until) } => {
             let damage = damage.join("; ");
             let until = match *until {
                 REACH_UNKNOWN => "the end of the leader's log".to_owned(),
@@ -159,7 +159,7 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
                 "part of the log is damaged; this server does not vote until a leader has sent the lost entries again"
             );
         }
-        Notice::Damaged { damage, abstains_until: None } => {
+        Notice::Damaged { damage, repair_until: None } => {
             warn!(server, term, damage = damage.join("; "), "a file is damaged, but no data is lost")
         }
         Notice::Repaired(index) => {

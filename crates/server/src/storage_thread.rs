@@ -254,7 +254,7 @@ fn open(storage: &mut dyn Storage) -> Result<Opened, StorageError> {
         identity: found.identity,
         hard_state: found.hard_state,
         configuration: found.configuration,
-        abstention: found.abstention,
+        repair_until: found.abstention,
         damage: found.damage,
         may_be_a_copy: storage.may_be_a_copy(),
         snapshot,

@@ -50,7 +50,8 @@ pub use session::{Completion, EventSink, Session, SessionEnd, SessionState, Subs
 pub use sessions::{ClientState, Guard, Renewal, Renewing, Sessions};
 pub use shared::{Clock, CoreSession, Due, SharedCore};
 pub use state_machine::{
-    Context, Mark, Publication, Published, QueryContext, RestoreError, Slice, SnapshotSource, StateMachine,
+    Context, Publication, Published, QueryContext, RestoreError, Savepoint, Slice, SnapshotSource,
+    StateMachine,
 };
 pub use timers::{TimerId, Timers};
 pub use traced::Traced;

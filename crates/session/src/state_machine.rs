@@ -152,7 +152,7 @@ pub struct Context<'a> {
 
 /// Timers and events of a state machine at one moment of a call. See [`Context::undo`].
 #[derive(Clone, Debug)]
-pub struct Mark {
+pub struct Savepoint {
     timers: Timers,
     events: usize,
     atomic: bool,
@@ -193,28 +193,33 @@ impl<'a> Context<'a> {
         Context { outboxes: Some(outboxes), ..self }
     }
 
-    /// Returns a mark for [`Context::undo`].
+    /// Returns a savepoint for [`Context::undo`].
     #[must_use]
-    pub fn mark(&self) -> Mark {
+    pub fn savepoint(&self) -> Savepoint {
         let Published { events, atomic, holds_reply } = &*self.published;
-        Mark { timers: self.timers.clone(), events: events.len(), atomic: *atomic, holds_reply: *holds_reply }
+        Savepoint {
+            timers: self.timers.clone(),
+            events: events.len(),
+            atomic: *atomic,
+            holds_reply: *holds_reply,
+        }
     }
 
-    /// Reverts all timers and events since a mark.
-    pub fn undo(&mut self, mark: Mark) {
-        *self.timers = mark.timers;
-        self.published.events.truncate(mark.events);
-        self.published.atomic = mark.atomic;
-        self.published.holds_reply = mark.holds_reply;
+    /// Reverts all timers and events since a savepoint.
+    pub fn undo(&mut self, savepoint: Savepoint) {
+        *self.timers = savepoint.timers;
+        self.published.events.truncate(savepoint.events);
+        self.published.atomic = savepoint.atomic;
+        self.published.holds_reply = savepoint.holds_reply;
     }
 
-    /// Encodes the events and timer changes since a mark. All replicas get the same bytes, which are hashed to compare
+    /// Encodes the events and timer changes since a savepoint. All replicas get the same bytes, which are hashed to compare
     /// them.
     #[must_use]
-    pub fn done_since(&self, mark: &Mark) -> Bytes {
-        let events = self.published.events.get(mark.events..).unwrap_or_default();
+    pub fn done_since(&self, savepoint: &Savepoint) -> Bytes {
+        let events = self.published.events.get(savepoint.events..).unwrap_or_default();
         let events: Vec<_> = events.iter().map(|event| (&event.to, &event.body)).collect();
-        codec::to_bytes(&(events, self.published.atomic, self.timers.changes_since(&mark.timers)))
+        codec::to_bytes(&(events, self.published.atomic, self.timers.changes_since(&savepoint.timers)))
     }
 
     /// Returns the index of the current entry.

@@ -39,7 +39,10 @@ use atomix_protocol::Index;
 use atomix_storage::StorageError;
 
 use self::records::Holds;
-pub use self::records::{Record, RecordKind, Standing};
+// A type alias would break `use Standing::Served`.
+#[deprecated(note = "use `RecordState`")]
+pub use self::records::RecordState as Standing;
+pub use self::records::{Record, RecordKind, RecordState};
 pub use self::report::{ManifestCopy, Part, Place, Report, SegmentFile, SnapshotFile, SnapshotState};
 use crate::disk::failed;
 use crate::folder::LOCK;

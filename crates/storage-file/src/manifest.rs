@@ -22,7 +22,7 @@ pub(crate) struct Manifest {
     pub(crate) identity: Option<Identity>,
     pub(crate) hard_state: HardState,
     pub(crate) configuration: Option<Configuration>,
-    pub(crate) abstention: Option<Index>,
+    pub(crate) repair_until: Option<Index>,
     /// Newest segment of the log; zero without a log. It is written after the segment itself, so a missing segment
     /// means that it was lost.
     pub(crate) segment: u64,
@@ -42,7 +42,7 @@ impl Manifest {
             identity: batch.identity.or(self.identity),
             hard_state: batch.hard_state.unwrap_or(self.hard_state),
             configuration: batch.configuration.clone().or_else(|| self.configuration.clone()),
-            abstention: batch.abstention.unwrap_or(self.abstention),
+            repair_until: batch.abstention.unwrap_or(self.repair_until),
             ..*self
         }
     }

@@ -110,18 +110,18 @@ impl FileStorage {
         } else {
             open.note_newest(disk)?;
         }
-        if open.manifests.current().abstention.is_none() {
+        if open.manifests.current().repair_until.is_none() {
             open.log.remove_abandoned(disk)?;
         }
         open.log.fill_reserve(disk)?;
         if matches!(facts.fit, Fit::Joined | Fit::Short) {
             scanned.kept.into_iter().for_each(entry);
         }
-        let Manifest { identity, hard_state, configuration, abstention, .. } =
+        let Manifest { identity, hard_state, configuration, repair_until, .. } =
             open.manifests.current().clone();
         let snapshot = open.snapshots.newest().cloned();
         self.open = Some(open);
-        Ok(Recovered { identity, hard_state, configuration, abstention, snapshot, damage })
+        Ok(Recovered { identity, hard_state, configuration, abstention: repair_until, snapshot, damage })
     }
 }
 
@@ -133,7 +133,7 @@ fn recover_manifest(disk: &mut dyn Disk, survey: &mut Survey) -> Result<Manifest
     if survey.verdict == Verdict::Fresh {
         return Ok(manifests);
     }
-    let manifest = Manifest { abstention: survey.abstention(), ..manifests.current().clone() };
+    let manifest = Manifest { repair_until: survey.repair_until(), ..manifests.current().clone() };
     let mut stored = manifests.store(disk, manifest.clone());
     for (name, length) in
         [(names::SPARE, &mut survey.listing.spare), (names::RESERVE, &mut survey.listing.reserve)]

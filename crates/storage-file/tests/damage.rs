@@ -13,7 +13,7 @@ use atomix_protocol::{Entry, WriteBatch};
 use atomix_storage::{Storage, StorageError};
 use atomix_storage_file::Disk;
 use crash_disk::workload::{
-    self, Model, SEGMENT, Step, abstain, after, append, describe, entries, entry, id, identify, index,
+    self, Model, SEGMENT, Step, after, append, describe, entries, entry, id, identify, index, repair_until,
     replace, run, term, vote,
 };
 use crash_disk::{CrashDisk, Fate, Image, Opened, open};
@@ -41,7 +41,7 @@ fn written(steps: &[Step]) -> Written {
 /// The usual log, on a server that has no vote because of earlier damage.
 fn log() -> Vec<Step> {
     let mut log = workload::log();
-    log.insert(4, abstain(Some(index(3))));
+    log.insert(4, repair_until(Some(index(3))));
     log
 }
 
@@ -58,7 +58,7 @@ fn snapshots(image: &Image) -> Vec<String> {
 enum Found {
     Refused,
     /// Some entries are missing, and the server has no vote until they are repaired.
-    Abstains,
+    NeedsRepair,
     /// All data is found, and damage is reported.
     Mended,
     Unchanged,
@@ -94,7 +94,7 @@ fn repair(before: &Image, written: &Written, text: &str) {
         run(&mut storage, step).unwrap_or_else(|error| panic!("{text}: {error}"));
     }
     let repaired = disk.operations().len();
-    run(&mut storage, &abstain(None)).unwrap();
+    run(&mut storage, &repair_until(None)).unwrap();
     drop(storage);
     model.recovered.abstention = None;
     let whole = |found: &Opened| {
@@ -184,13 +184,13 @@ fn find(image: Image, written: &Written, text: &str) -> Found {
         (&recovered.abstention, &found.entries),
         "{text}: again"
     );
-    Found::Abstains
+    Found::NeedsRepair
 }
 
 #[derive(Debug, Default)]
 struct Tally {
     refused: usize,
-    abstains: usize,
+    needs_repair: usize,
     mended: usize,
     unchanged: usize,
 }
@@ -199,7 +199,7 @@ impl Tally {
     fn count(&mut self, found: &Found) {
         *match found {
             Found::Refused => &mut self.refused,
-            Found::Abstains => &mut self.abstains,
+            Found::NeedsRepair => &mut self.needs_repair,
             Found::Mended => &mut self.mended,
             Found::Unchanged => &mut self.unchanged,
         } += 1;
@@ -219,13 +219,13 @@ fn flipped_bits_in_the_log() {
             let text = format!("{name} at {at}");
             let found = find(damaged.clone(), &written, &text);
             tally.count(&found);
-            if found == Found::Abstains && at % 7 == 0 {
+            if found == Found::NeedsRepair && at % 7 == 0 {
                 repair(&damaged, &written, &text);
             }
         }
     }
     // Only the zeros that align records may change without effect.
-    assert!(tally.abstains > 1_200 && tally.unchanged < tally.abstains / 20, "{tally:?}");
+    assert!(tally.needs_repair > 1_200 && tally.unchanged < tally.needs_repair / 20, "{tally:?}");
     assert_eq!((tally.refused, tally.mended), (0, 0), "{tally:?}");
 }
 
@@ -239,7 +239,7 @@ fn damage_of_several_bytes_in_the_log() {
                 let mut damaged = written.image.clone();
                 damaged.file_mut(&name)[at..used.min(at + 64)].fill(fill);
                 let text = format!("{name} at {at}");
-                assert_eq!(find(damaged.clone(), &written, &text), Found::Abstains, "{text}");
+                assert_eq!(find(damaged.clone(), &written, &text), Found::NeedsRepair, "{text}");
                 repair(&damaged, &written, &text);
             }
         }
@@ -247,7 +247,7 @@ fn damage_of_several_bytes_in_the_log() {
             let mut damaged = written.image.clone();
             damaged.file_mut(&name).truncate(length);
             let text = format!("{name} cut at {length}");
-            assert_eq!(find(damaged.clone(), &written, &text), Found::Abstains, "{text}");
+            assert_eq!(find(damaged.clone(), &written, &text), Found::NeedsRepair, "{text}");
             repair(&damaged, &written, &text);
         }
     }
@@ -273,7 +273,7 @@ fn flipped_bits_without_a_mark() {
             }
         }
     }
-    assert!(tally.abstains > 1_200 && torn < 300, "{tally:?}, {torn} torn");
+    assert!(tally.needs_repair > 1_200 && torn < 300, "{tally:?}, {torn} torn");
 }
 
 #[test]
@@ -301,7 +301,7 @@ fn recovery_renews_the_mark() {
     let name = segments(&damaged).pop().unwrap();
     let last = damaged.used(&name) - 1;
     damaged.file_mut(&name)[last] ^= 1;
-    assert_eq!(find(damaged, &written, "the last byte"), Found::Abstains);
+    assert_eq!(find(damaged, &written, "the last byte"), Found::NeedsRepair);
 }
 
 /// One valid copy of the manifest is enough, and is copied again. Without a valid copy, identity and vote are lost.
@@ -361,12 +361,16 @@ fn lost_segments() {
     for name in segments(&written.image) {
         let mut damaged = written.image.clone();
         damaged.remove(&name);
-        assert_eq!(find(damaged.clone(), &written, &name), Found::Abstains, "{name} lost");
+        assert_eq!(find(damaged.clone(), &written, &name), Found::NeedsRepair, "{name} lost");
         repair(&damaged, &written, &name);
     }
     let mut damaged = written.image.clone();
     segments(&written.image).iter().for_each(|name| damaged.remove(name));
-    assert_eq!(find(damaged.clone(), &written, "all"), Found::Abstains, "a lost log is no fresh directory");
+    assert_eq!(
+        find(damaged.clone(), &written, "all"),
+        Found::NeedsRepair,
+        "a lost log is no fresh directory"
+    );
     repair(&damaged, &written, "all");
     // The mark may be lost too, or be old. The manifest names the newest segment.
     let mut damaged = written.image.clone();
@@ -383,11 +387,11 @@ fn exchanged_segments() {
     let (first, second) = (written.image.file(&names[0]).to_vec(), written.image.file(&names[1]).to_vec());
     let mut damaged = written.image.clone();
     damaged.add(&names[0], second.clone());
-    assert_eq!(find(damaged.clone(), &written, "the second twice"), Found::Abstains);
+    assert_eq!(find(damaged.clone(), &written, "the second twice"), Found::NeedsRepair);
     repair(&damaged, &written, "the second twice");
     let mut damaged = written.image.clone();
     damaged.add(&names[1], first);
-    assert_eq!(find(damaged.clone(), &written, "the first twice"), Found::Abstains);
+    assert_eq!(find(damaged.clone(), &written, "the first twice"), Found::NeedsRepair);
     repair(&damaged, &written, "the first twice");
 }
 
@@ -418,7 +422,7 @@ fn misdirected_and_lost_writes() {
             }
         }
     }
-    assert!(tally.abstains > 300 && tally.refused + tally.mended == 0, "{tally:?}");
+    assert!(tally.needs_repair > 300 && tally.refused + tally.mended == 0, "{tally:?}");
 }
 
 /// Two snapshots, and the log from the older one on.
@@ -477,14 +481,14 @@ fn a_damaged_snapshot_that_nothing_covers() {
             let mut damaged = written.image.clone();
             damaged.file_mut(name)[at] ^= 0x80;
             let text = format!("{name} at {at}");
-            assert_eq!(find(damaged.clone(), &written, &text), Found::Abstains, "{text}");
+            assert_eq!(find(damaged.clone(), &written, &text), Found::NeedsRepair, "{text}");
             if at % 31 == 0 {
                 repair(&damaged, &written, &text);
             }
         }
         let mut damaged = written.image.clone();
         damaged.remove(name);
-        assert_eq!(find(damaged.clone(), &written, "lost"), Found::Abstains, "lost");
+        assert_eq!(find(damaged.clone(), &written, "lost"), Found::NeedsRepair, "lost");
         repair(&damaged, &written, "lost");
     }
 }
@@ -493,7 +497,7 @@ fn a_damaged_snapshot_that_nothing_covers() {
 #[test]
 fn damage_before_a_snapshot() {
     let mut steps = with_snapshots(false);
-    steps.push(abstain(None));
+    steps.push(repair_until(None));
     let written = written(&steps);
     let first = &segments(&written.image)[0];
     let mut tally = Tally::default();
@@ -509,14 +513,14 @@ fn damage_before_a_snapshot() {
             assert_eq!(find(disk.image(), &written, "again"), Found::Unchanged);
         }
     }
-    assert!(tally.mended > 500 && tally.abstains + tally.refused == 0, "{tally:?}");
+    assert!(tally.mended > 500 && tally.needs_repair + tally.refused == 0, "{tally:?}");
 }
 
 #[test]
 fn snapshots_without_a_log() {
     let mut written = written(&with_snapshots(false));
     segments(&written.image).iter().for_each(|name| written.image.remove(name));
-    assert_eq!(find(written.image.clone(), &written, "no log"), Found::Abstains);
+    assert_eq!(find(written.image.clone(), &written, "no log"), Found::NeedsRepair);
     repair(&written.image, &written, "no log");
 }
 
@@ -539,7 +543,7 @@ fn damage_during_a_repair() {
     run(&mut found.storage, &Step::Write(agree)).unwrap();
     drop(found);
     let half = disk.image();
-    let mut abstains = 0;
+    let mut needs_repair = 0;
     for name in segments(&half) {
         for at in (0..half.used(&name)).step_by(5) {
             let mut twice = half.clone();
@@ -548,16 +552,16 @@ fn damage_during_a_repair() {
             assert!(found.recovered.abstention >= until, "{name} at {at}: {:?}", found.recovered);
             assert!(found.entries.iter().all(|entry| written.ever.contains(entry)), "{name} at {at}");
             repair(&twice, &written, &format!("{name} at {at}"));
-            abstains += 1;
+            needs_repair += 1;
         }
     }
-    assert!(abstains > 300, "{abstains}");
+    assert!(needs_repair > 300, "{needs_repair}");
 }
 
 /// The damaged part may have contained no missing entry. After a leader has confirmed that, no later start reports a
 /// loss.
 #[test]
-fn an_abstention_that_ended_without_a_write_does_not_come_back() {
+fn a_repair_that_ended_without_a_write_does_not_come_back() {
     let last = id(term(1), index(3));
     let written = written(&[identify(), append(entries(1, 1..=3, 20)), replace(last, Vec::new())]);
     let mut damaged = written.image.clone();
@@ -568,20 +572,20 @@ fn an_abstention_that_ended_without_a_write_does_not_come_back() {
     let mut found = open(&disk, SEGMENT).unwrap();
     assert_eq!((found.entries.len(), found.recovered.abstention), (3, Some(index(3))));
     let opened = disk.operations().len();
-    run(&mut found.storage, &abstain(None)).unwrap();
+    run(&mut found.storage, &repair_until(None)).unwrap();
     drop(found);
     for prefix in opened..=disk.operations().len() {
         for fate in [Fate::Kept, Fate::Dropped, Fate::FirstSectors(1)] {
             let found = open(&CrashDisk::new(disk.crash(prefix, |_| fate)), SEGMENT).unwrap();
             assert_eq!(found.entries.len(), 3, "{prefix}, {fate:?}");
-            let abstains = found.recovered.abstention.is_some();
+            let needs_repair = found.recovered.abstention.is_some();
             assert!(
-                abstains || found.recovered.damage.is_empty(),
+                needs_repair || found.recovered.damage.is_empty(),
                 "{prefix}, {fate:?}: {:?}",
                 found.recovered
             );
             let ended = prefix == disk.operations().len();
-            assert!(!ended || !abstains, "{fate:?}: {:?}", found.recovered);
+            assert!(!ended || !needs_repair, "{fate:?}: {:?}", found.recovered);
         }
     }
 }

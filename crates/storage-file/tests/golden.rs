@@ -8,7 +8,8 @@ mod crash_disk;
 use std::fmt::Write;
 
 use crash_disk::workload::{
-    Model, SEGMENT, Step, abstain, after, append, configure, entry, id, identify, index, replace, term, vote,
+    Model, SEGMENT, Step, after, append, configure, entry, id, identify, index, repair_until, replace, term,
+    vote,
 };
 use crash_disk::{CrashDisk, Image, open};
 
@@ -26,7 +27,7 @@ fn steps() -> Vec<Step> {
     vec![
         identify(),
         configure(index(0)),
-        abstain(Some(index(4))),
+        repair_until(Some(index(4))),
         vote(term(1)),
         append(vec![entry(term(1), index(1), 0), entry(term(1), index(2), 5)]),
         append(vec![entry(term(1), index(3), 600)]),

@@ -7,9 +7,9 @@ mod crash_disk;
 
 use atomix_protocol::{Entry, Index};
 use atomix_storage::{Recovered, StorageError};
-use atomix_storage_file::inspect::{Inspection, Part, Record, RecordKind, Report, Standing, Verdict};
+use atomix_storage_file::inspect::{Inspection, Part, Record, RecordKind, RecordState, Report, Verdict};
 use crash_disk::workload::{
-    SEGMENT, Step, abstain, after, append, entries, id, identify, index, log, replace, run, term,
+    SEGMENT, Step, after, append, entries, id, identify, index, log, repair_until, replace, run, term,
 };
 use crash_disk::{CrashDisk, Fate, Image, open};
 
@@ -61,7 +61,7 @@ fn check(image: &Image, text: &str) -> Report {
                 !report.findings.is_empty() && report.next_start.starts_with("refused"),
                 "{text}: {report:?}"
             );
-            assert!(records.iter().all(|record| record.standing == Standing::NotServed), "{text}");
+            assert!(records.iter().all(|record| record.standing == RecordState::NotServed), "{text}");
             return report;
         }
     };
@@ -84,7 +84,7 @@ fn check(image: &Image, text: &str) -> Report {
     let after = snapshot.map_or(index(0), |meta| meta.last.index);
     let served: Vec<Entry> = records
         .iter()
-        .filter(|record| record.standing == Standing::Served && record.id.index > after)
+        .filter(|record| record.standing == RecordState::Served && record.id.index > after)
         .filter_map(|record| match record.kind {
             RecordKind::Entry(kind) => {
                 let payload = record.payload.clone().expect("served records are valid");
@@ -297,10 +297,10 @@ fn everything_is_checked() {
     let lost = row(&without(&image, &["mark"]), "clean", &["the file `mark`"]);
     assert_eq!(lost.findings.len(), 0, "a crash can take the mark");
     let mut steps = log();
-    steps.push(abstain(Some(index(99))));
-    let abstaining =
+    steps.push(repair_until(Some(index(99))));
+    let repairing =
         row(&written(&steps), "clean", &["has no vote until", "up to index 99", "an earlier start"]);
-    assert_eq!((abstaining.findings.len(), abstaining.verdict), (1, Verdict::Serve));
+    assert_eq!((repairing.findings.len(), repairing.verdict), (1, Verdict::Serve));
 }
 
 /// Damages one byte at each place in turn, in a directory with snapshots and one without, with the mark and without
@@ -377,15 +377,15 @@ fn an_older_manifest() {
 }
 
 #[test]
-fn records_and_their_standing() {
+fn records_and_their_state() {
     let image = written(&log());
-    let standing = |image: &Image, wanted: Index| -> Vec<(u64, Standing)> {
+    let state = |image: &Image, wanted: Index| -> Vec<(u64, RecordState)> {
         let (_, records) = look(image, "records").unwrap();
         let entries = records.iter().filter(|record| matches!(record.kind, RecordKind::Entry(_)));
         let wanted = entries.filter(|record| record.id.index == wanted);
         wanted.map(|record| (record.id.term.0, record.standing)).collect()
     };
-    assert_eq!(standing(&image, index(4)), [(1, Standing::Replaced), (2, Standing::Served)]);
+    assert_eq!(state(&image, index(4)), [(1, RecordState::Replaced), (2, RecordState::Served)]);
     let (_, records) = look(&image, "records").unwrap();
     let kinds: Vec<String> = records.iter().map(|record| record.kind.to_string()).collect();
     assert_eq!(kinds.iter().filter(|kind| *kind == "truncate-after").count(), 1);
@@ -394,24 +394,24 @@ fn records_and_their_standing() {
     // Records behind damage are found too, and are marked as not served.
     let first = &image.named("log-")[0];
     let damaged = flipped(&image, first, 64 + 64 + 3);
-    assert_eq!(standing(&damaged, index(1)), [(1, Standing::NotServed)]);
+    assert_eq!(state(&damaged, index(1)), [(1, RecordState::NotServed)]);
     let (_, records) = look(&damaged, "records").unwrap();
     let whole: Vec<bool> = records.iter().map(|record| record.payload.is_some()).collect();
     assert!(!whole[0] && whole[1..].iter().all(|whole| *whole), "{records:?}");
     let headerless = flipped(&image, first, 64 + 3);
-    assert_eq!(standing(&headerless, index(1)), []);
-    assert_eq!(standing(&headerless, index(10)), [(2, Standing::NotServed)]);
+    assert_eq!(state(&headerless, index(1)), []);
+    assert_eq!(state(&headerless, index(10)), [(2, RecordState::NotServed)]);
     // An entry was truncated, and the same one was written again.
     let twice = written(&[
         identify(),
         append(entries(1, 1..=4, 10)),
         replace(id(term(1), index(2)), entries(1, 3..=4, 10)),
     ]);
-    assert_eq!(standing(&twice, index(4)), [(1, Standing::Replaced), (1, Standing::Served)]);
+    assert_eq!(state(&twice, index(4)), [(1, RecordState::Replaced), (1, RecordState::Served)]);
     let torn = without(&image, &["mark"]);
     let last = torn.named("log-").pop().unwrap();
     let torn = flipped(&torn, &last, torn.used(&last) - 1);
-    assert_eq!(standing(&torn, index(10)), [(2, Standing::Torn)]);
+    assert_eq!(state(&torn, index(10)), [(2, RecordState::Torn)]);
 }
 
 #[test]

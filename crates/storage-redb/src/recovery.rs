@@ -14,7 +14,7 @@ use crate::database::{Problem, Shared};
 use crate::reader::read_pieces;
 use crate::snapshot::{SnapshotList, remove_pieces};
 use crate::tables::{
-    ABSTENTION, BASE, CONFIGURATION, HARD_STATE, IDENTITY, LOG, META, PIECES, SNAPSHOTS, StoredSnapshot,
+    BASE, CONFIGURATION, HARD_STATE, IDENTITY, LOG, META, PIECES, REPAIR_UNTIL, SNAPSHOTS, StoredSnapshot,
     decode, decode_entry, key_of, put,
 };
 
@@ -48,8 +48,8 @@ impl Repair {
 pub(crate) fn recover(shared: &Shared, entry: &mut dyn FnMut(Entry)) -> Result<Found, StorageError> {
     let (mut found, repair) = shared.read(examine)?;
     if !repair.is_empty() {
-        let abstention = found.recovered.abstention;
-        shared.write(0, |transaction| apply_repair(transaction, &repair, abstention))?;
+        let repair_until = found.recovered.abstention;
+        shared.write(0, |transaction| apply_repair(transaction, &repair, repair_until))?;
     }
     let start = found.recovered.snapshot.as_ref().map_or(EntryId::ZERO, |meta| meta.last);
     let mut intact = start;
@@ -58,9 +58,9 @@ pub(crate) fn recover(shared: &Shared, entry: &mut dyn FnMut(Entry)) -> Result<F
     if let Some(damage) = damage {
         found.recovered.damage.push(damage);
         found.recovered.abstention = found.recovered.abstention.max(Some(lost));
-        let abstention = found.recovered.abstention;
+        let repair_until = found.recovered.abstention;
         shared.write(0, |transaction| {
-            put(transaction, ABSTENTION, &abstention)?;
+            put(transaction, REPAIR_UNTIL, &repair_until)?;
             let mut log = transaction.open_table(LOG)?;
             Ok(log.retain_in(intact.index.0 + 1.., |_, _| false)?)
         })?;
@@ -73,7 +73,7 @@ fn examine(transaction: &ReadTransaction) -> Result<(Found, Repair), Problem> {
         identity: field(transaction, IDENTITY)?,
         hard_state: field(transaction, HARD_STATE)?.unwrap_or_default(),
         configuration: field(transaction, CONFIGURATION)?,
-        abstention: field::<Option<Index>>(transaction, ABSTENTION)?.flatten(),
+        abstention: field::<Option<Index>>(transaction, REPAIR_UNTIL)?.flatten(),
         ..Recovered::default()
     };
     let mut repair = Repair::default();
@@ -182,9 +182,9 @@ fn field<T: DeserializeOwned>(transaction: &ReadTransaction, name: &str) -> Resu
 fn apply_repair(
     transaction: &WriteTransaction,
     repair: &Repair,
-    abstention: Option<Index>,
+    repair_until: Option<Index>,
 ) -> Result<(), Problem> {
-    put(transaction, ABSTENTION, &abstention)?;
+    put(transaction, REPAIR_UNTIL, &repair_until)?;
     let mut snapshots = transaction.open_table(SNAPSHOTS)?;
     for key in &repair.snapshots {
         snapshots.remove(key)?;

@@ -17,7 +17,8 @@ use crate::reader::RedbReader;
 use crate::recovery::{self, Found};
 use crate::snapshot::{self, RedbSnapshotWriter, SnapshotList};
 use crate::tables::{
-    ABSTENTION, BASE, CONFIGURATION, HARD_STATE, IDENTITY, LOG, META, decode, decode_entry, encode_entry, put,
+    BASE, CONFIGURATION, HARD_STATE, IDENTITY, LOG, META, REPAIR_UNTIL, decode, decode_entry, encode_entry,
+    put,
 };
 
 /// Entries that compaction removes in one transaction. A write waits for at most one such transaction.
@@ -110,7 +111,7 @@ fn write_fields(transaction: &WriteTransaction, batch: &WriteBatch) -> Result<()
         put(transaction, CONFIGURATION, configuration)?;
     }
     if let Some(abstention) = &batch.abstention {
-        put(transaction, ABSTENTION, abstention)?;
+        put(transaction, REPAIR_UNTIL, abstention)?;
     }
     if let Some(hard_state) = &batch.hard_state {
         put(transaction, HARD_STATE, hard_state)?;

@@ -27,7 +27,7 @@ pub(crate) const FORMAT: &str = "format";
 pub(crate) const IDENTITY: &str = "identity";
 pub(crate) const HARD_STATE: &str = "hard state";
 pub(crate) const CONFIGURATION: &str = "configuration";
-pub(crate) const ABSTENTION: &str = "abstention";
+pub(crate) const REPAIR_UNTIL: &str = "abstention";
 /// The entry before the first one in [`LOG`].
 pub(crate) const BASE: &str = "base";
 

@@ -41,19 +41,19 @@ impl Panel<'_> {
         let most = self.points.iter().map(|(_, value)| *value).fold(f64::MIN_POSITIVE, f64::max);
         let (start, middle, width) = (left + MARGIN, left + PANEL_WIDTH / 2.0, PANEL_WIDTH - 2.0 * MARGIN);
         let axis = format!("{}{}", self.quantity, if self.logarithmic { " (logarithmic)" } else { "" });
-        let mut marks = label(middle, 52.0, self.title) + &label(middle, BOTTOM + 38.0, &axis);
-        marks += &label(start - 28.0, BOTTOM + 4.0, "0");
+        let mut shapes = label(middle, 52.0, self.title) + &label(middle, BOTTOM + 38.0, &axis);
+        shapes += &label(start - 28.0, BOTTOM + 4.0, "0");
         let mut line = String::new();
         for &(size, value) in &self.points {
             let x = start + width * (scale(size) - first) / (last - first);
             let y = BOTTOM - (BOTTOM - TOP) * value / most;
             line += &format!("{x:.0},{y:.0} ");
-            marks += &format!("<circle cx='{x:.0}' cy='{y:.0}' r='3' fill='{colour}'/>\n");
-            marks += &(label(x, y - 10.0, &figure(value)) + &label(x, BOTTOM + 18.0, &integer(size)));
+            shapes += &format!("<circle cx='{x:.0}' cy='{y:.0}' r='3' fill='{colour}'/>\n");
+            shapes += &(label(x, y - 10.0, &figure(value)) + &label(x, BOTTOM + 18.0, &integer(size)));
         }
         format!(
             "<path d='M{} {BOTTOM}h{}' stroke='gray'/>\n\
-             <polyline points='{line}' fill='none' stroke='{colour}' stroke-width='2' opacity='0.5'/>\n{marks}",
+             <polyline points='{line}' fill='none' stroke='{colour}' stroke-width='2' opacity='0.5'/>\n{shapes}",
             start - 20.0,
             width + 40.0
         )

@@ -82,7 +82,7 @@ pub(super) enum Effect {
     /// snapshot.
     Mended,
     /// The server reports the damage, and does not vote until the leader has replaced the data.
-    Abstains,
+    NeedsRepair,
 }
 
 /// Position of a log record, compared with the snapshot from which a start begins.
@@ -220,7 +220,7 @@ impl Layout {
             parts.push(part(&older.name, 0..older.length, Class::OlderSnapshot, Effect::None));
         }
         let fallback = older.iter().rposition(|older| older.whole);
-        let effect = if self.gap(0, fallback) { Effect::Abstains } else { Effect::Mended };
+        let effect = if self.gap(0, fallback) { Effect::NeedsRepair } else { Effect::Mended };
         parts.push(part(name, 0..HEADER, Class::SnapshotHeader, effect));
         parts.push(part(name, HEADER..HEADER + size, Class::SnapshotData, effect));
         parts.push(part(name, HEADER + size..*length, Class::SnapshotDescription, effect));
@@ -233,7 +233,7 @@ impl Layout {
             // A start drops the log up to the damage if the snapshot covers that part.
             let covered = self.log.get(place + 1).is_some_and(|next| next.base.0 <= snapshot);
             let effect =
-                if covered && !self.gap(place + 1, usable) { Effect::Mended } else { Effect::Abstains };
+                if covered && !self.gap(place + 1, usable) { Effect::Mended } else { Effect::NeedsRepair };
             let batch = file.records.last().map(|record| record.batch);
             let part = |bytes, class, effect| part(&file.name, bytes, class, effect);
             parts.push(Part { side: side(file.base.0), ..part(0..HEADER, Class::SegmentHeader, effect) });

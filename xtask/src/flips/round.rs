@@ -63,8 +63,8 @@ impl Cluster {
         let by_snapshot = self.servers.status(server).counters.snapshots_installed > 0;
         let mut tally = self.tally.lock();
         tally.flips.entry((class, side)).or_default()[effect as usize] += 1;
-        tally.by_snapshot += u64::from(effect == Effect::Abstains && by_snapshot);
-        tally.by_entries += u64::from(effect == Effect::Abstains && !by_snapshot);
+        tally.by_snapshot += u64::from(effect == Effect::NeedsRepair && by_snapshot);
+        tally.by_entries += u64::from(effect == Effect::NeedsRepair && !by_snapshot);
         Ok(())
     }
 
@@ -86,18 +86,18 @@ impl Cluster {
     /// `hit` is `None` if the server has overwritten the flipped byte.
     pub(super) async fn recover(&mut self, reader: Reader, layout: Layout, hit: Option<&Part>) -> Result<()> {
         let (server, directory) = (reader.server, self.servers.directory(reader.server));
-        let abstains = hit.is_some_and(|part| part.effect == Effect::Abstains);
+        let needs_repair = hit.is_some_and(|part| part.effect == Effect::NeedsRepair);
         self.evidence = Image::of(&directory)?;
         let meant = hit.filter(|part| part.class.means_something()).map(|part| part.file.as_str());
         verify::look(&directory, &layout, meant).await.context("atomix log verify")?;
         self.tally.lock().verified += u64::from(meant.is_some());
         // A server that is cut off can't be repaired before its status is checked.
-        self.servers.cut_off((abstains || self.draw.random_ratio(1, 3)).then_some(server));
+        self.servers.cut_off((needs_repair || self.draw.random_ratio(1, 3)).then_some(server));
         self.servers.start(server, false).await.context("does not start")?;
         self.check_reported(server, &layout, hit.filter(|part| part.effect != Effect::None))?;
         let Status { abstains_until, notice, damage, .. } = self.servers.status(server);
-        ensure!(abstains_until.is_some() == abstains, "abstains until {abstains_until:?}; {damage:?}");
-        if abstains {
+        ensure!(abstains_until.is_some() == needs_repair, "repairs until {abstains_until:?}; {damage:?}");
+        if needs_repair {
             ensure!(notice.contains("damaged"), "does not vote, and its notice is {notice:?}");
             self.try_without_vote(server, layout.last()).await?;
         }
@@ -106,7 +106,7 @@ impl Cluster {
         let well = |status: &Status| status.abstains_until.is_none() && status.leader.is_some();
         let status = self.servers.until(server, "does not recover", well).await?;
         ensure!(status.votes, "has no vote: {}", status.notice);
-        self.tally.lock().without_vote.extend(abstains.then(|| begin.elapsed()));
+        self.tally.lock().without_vote.extend(needs_repair.then(|| begin.elapsed()));
         self.end_reader(reader).await?;
         self.all_run().await?;
         self.evidence = Image::default();

@@ -56,7 +56,7 @@ impl Tally {
         println!("{table}");
         let Tally { by_entries, by_snapshot, alone, pairs, twice, verified, .. } = self;
         let mended = self.with(Effect::Mended, true);
-        let detected = mended + self.with(Effect::Abstains, true);
+        let detected = mended + self.with(Effect::NeedsRepair, true);
         let longest = self.without_vote.iter().max().map_or(0, Duration::as_millis);
         println!("flips: {detected} flips in bytes that a start reads: all detected; 0 served, 0 lost");
         println!("  {mended} mended by the server, {by_entries} by entries, {by_snapshot} by a snapshot");
@@ -74,7 +74,7 @@ impl Tally {
 
     /// Checks that each effect, repair and class of bytes has occurred.
     pub(super) fn check_variety(&self) -> Result<()> {
-        for effect in [Effect::None, Effect::Mended, Effect::Abstains] {
+        for effect in [Effect::None, Effect::Mended, Effect::NeedsRepair] {
             ensure!(self.with(effect, true) + self.with(effect, false) > 0, "no effect {effect:?}");
         }
         ensure!(self.by_entries > 0, "no repair by entries");

@@ -4,7 +4,7 @@ use atomix::inspect::{Finding, ManifestCopy, Report, SegmentFile, SnapshotFile};
 use atomix::{Member, REACH_UNKNOWN};
 use serde_json::{Value, json};
 
-use crate::status::{abstention_as_json, kind_in_words, member_as_json};
+use crate::status::{kind_in_words, member_as_json, repair_until_as_json};
 use crate::table::{Table, or_dash};
 
 fn generation(copy: ManifestCopy) -> Option<u64> {
@@ -33,9 +33,9 @@ pub(super) fn as_json(report: &Report) -> Value {
         "term": report.hard_state.term.0,
         "voted_for": report.hard_state.voted_for.map(|id| id.0),
         "configuration": configuration,
-        "abstention": abstention_as_json(report.abstention),
+        "abstention": repair_until_as_json(report.abstention),
         "abstains": report.abstains_until.is_some(),
-        "abstains_until": abstention_as_json(report.abstains_until),
+        "abstains_until": repair_until_as_json(report.abstains_until),
         "manifests": report.manifests.iter().map(manifest).collect::<Vec<_>>(),
         "log": { "base": report.log_base, "last": report.log_last },
         "mark": report.mark.map(|mark| json!({

@@ -154,9 +154,9 @@ fn a1_a_follower_applies_the_rules_to_reads() {
     let follower = (world.leader().expect("a leader") + 1) % 3;
     let team = world.client(Some(follower));
     world.run(Duration::from_secs(2));
-    let before = world.engine(follower).marks().denied;
+    let before = world.engine(follower).stats().denied;
     assert_eq!(world.query(team, Envelope::Exists("/b".into()).encode(), Consistency::Causal), FORBIDDEN);
-    assert_eq!(world.engine(follower).marks().denied, before + 1);
+    assert_eq!(world.engine(follower).stats().denied, before + 1);
 }
 
 #[test]

@@ -104,7 +104,7 @@ fn interrupted(victims: &[usize]) {
         }
         world.until("one cluster", is_one_cluster);
         world.until("a leader", |world| world.leader().is_some());
-        resumed += (0..3).map(|index| world.engine(index).marks().bootstrap_resumed).sum::<u64>();
+        resumed += (0..3).map(|index| world.engine(index).stats().bootstrap_resumed).sum::<u64>();
     }
     assert!(resumed > 0, "no interruption hit the moment between forming and taking");
 }

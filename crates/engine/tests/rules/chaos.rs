@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atomix_engine::Marks;
+use atomix_engine::Stats;
 use atomix_protocol::client::Consistency;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
@@ -34,7 +34,7 @@ pub(crate) fn mend(world: &mut World) {
     }
 }
 
-fn run(seed: u64) -> Vec<Marks> {
+fn run(seed: u64) -> Vec<Stats> {
     let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
     let mut world = World::new(if seed.is_multiple_of(2) { 3 } else { 5 }).seeded(seed + 1);
     world.options = |options| {
@@ -44,7 +44,7 @@ fn run(seed: u64) -> Vec<Marks> {
     };
     world.start_all();
     let clients: Vec<usize> = (0..2).map(|number| world.client((number == 1).then_some(0))).collect();
-    let mut marks = Vec::new();
+    let mut stats = Vec::new();
     let mut written = [0u64; 2];
     for _ in 0..50 {
         disturb(&mut world, &mut random);
@@ -56,8 +56,8 @@ fn run(seed: u64) -> Vec<Marks> {
             let consistency = [Consistency::Linearizable, Consistency::Sequential, Consistency::Causal];
             world.ask(*client, consistency[random.next_u64() as usize % 3]);
         }
-        marks.extend(
-            world.servers.iter().filter_map(|server| server.engine.as_ref()).map(|engine| *engine.marks()),
+        stats.extend(
+            world.servers.iter().filter_map(|server| server.engine.as_ref()).map(|engine| *engine.stats()),
         );
         world.run(Duration::from_micros(random.next_u64() % 200_000));
     }
@@ -76,21 +76,21 @@ fn run(seed: u64) -> Vec<Marks> {
         let expected: Vec<String> = (1..=written[client]).map(|number| number.to_string()).collect();
         assert_eq!(own, expected, "seed {seed}: once, in order, none lost");
     }
-    marks.extend(marks_of(&world));
-    marks
+    stats.extend(stats_of(&world));
+    stats
 }
 
-fn marks_of(world: &World) -> impl Iterator<Item = Marks> {
-    world.servers.iter().filter_map(|server| Some(*server.engine.as_ref()?.marks()))
+fn stats_of(world: &World) -> impl Iterator<Item = Stats> {
+    world.servers.iter().filter_map(|server| Some(*server.engine.as_ref()?.stats()))
 }
 
 #[test]
 fn s3_once_and_in_order_through_everything() {
-    let marks: Vec<Marks> = (0..40).flat_map(run).collect();
-    let met = |mark: fn(&Marks) -> u64| marks.iter().any(|marks| mark(marks) > 0);
-    assert!(met(|marks| marks.retries_after_failover), "vacuous");
-    assert!(met(|marks| marks.retries_after_restart), "vacuous");
-    assert!(met(|marks| marks.deposed_in_flight), "vacuous");
-    assert!(met(|marks| marks.reads_waited), "vacuous");
-    assert!(met(|marks| marks.reads_redirected), "vacuous");
+    let stats: Vec<Stats> = (0..40).flat_map(run).collect();
+    let met = |counter: fn(&Stats) -> u64| stats.iter().any(|stats| counter(stats) > 0);
+    assert!(met(|stats| stats.retries_after_failover), "vacuous");
+    assert!(met(|stats| stats.retries_after_restart), "vacuous");
+    assert!(met(|stats| stats.deposed_in_flight), "vacuous");
+    assert!(met(|stats| stats.reads_waited), "vacuous");
+    assert!(met(|stats| stats.reads_redirected), "vacuous");
 }

@@ -96,7 +96,7 @@ fn s1_a_retry_of_an_attempt_finds_its_session() {
     assert_eq!(solo.opened(second), Some(session));
     assert_eq!(solo.engine.status(solo.now).last_index, last, "nothing is logged for it");
     assert!(solo.is_closed(first), "the earlier link is of no use any more");
-    assert_eq!(solo.engine.marks().links_replaced, 1);
+    assert_eq!(solo.engine.stats().links_replaced, 1);
 
     let thief = solo.greeted_by(client(None));
     solo.ask(thief, ClientRequest::Open(OpenSession { key: SessionKey(1), ..open(1) }));
@@ -252,7 +252,7 @@ fn q1_a_read_waits_for_its_sequence_and_not_for_ever() {
     assert!(
         matches!(solo.told(link).last(), Some(ClientResponse::Answer(h, b)) if h.ticket == 7 && b == "x")
     );
-    assert_eq!(solo.engine.marks().reads_waited, 1);
+    assert_eq!(solo.engine.stats().reads_waited, 1);
 
     solo.ask(link, query(9, Consistency::Sequential, 99));
     for _ in 0..12 {
@@ -278,7 +278,7 @@ fn q1_a_read_waits_for_its_index() {
             panic!("{:?}", solo.told(link))
         };
         assert_eq!((answer.ticket, answer.index, &body[..]), (1, after_index, &b"x"[..]));
-        assert_eq!(solo.engine.marks().reads_waited, 1);
+        assert_eq!(solo.engine.stats().reads_waited, 1);
     }
 }
 
@@ -306,7 +306,7 @@ fn r5_a_full_log_has_room_for_the_leaders_time_entries() {
         solo.hear(link, &command(session, sequence));
     }
     solo.wait(Duration::from_millis(200));
-    assert_eq!(solo.engine.marks().time_entries, 1);
+    assert_eq!(solo.engine.stats().time_entries, 1);
 }
 
 #[test]

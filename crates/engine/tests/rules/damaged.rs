@@ -32,7 +32,7 @@ fn d4_a_server_with_a_damaged_log_says_so_and_votes_when_it_is_whole_again() {
         if leads {
             world.until("another leader", |world| world.leader().is_some());
         }
-        let until = world.servers[server].disk.abstention.expect("it lost something");
+        let until = world.servers[server].disk.repair_until.expect("it lost something");
         world.start(server);
         let status = world.status(server);
         assert_eq!(
@@ -44,7 +44,7 @@ fn d4_a_server_with_a_damaged_log_says_so_and_votes_when_it_is_whole_again() {
             "no vote: part of the log was damaged; repaired through 2 of {until}; no leader is known"
         );
         assert!(status.notice.starts_with(&notice), "{}", status.notice);
-        let told = Notice::Damaged { damage: vec![DAMAGE.into()], abstains_until: Some(until) };
+        let told = Notice::Damaged { damage: vec![DAMAGE.into()], repair_until: Some(until) };
         assert!(world.servers[server].notices.contains(&told));
         assert_eq!(world.write(client, "g"), "7");
         world.until("its vote", |world| world.status(server).votes);
@@ -52,7 +52,7 @@ fn d4_a_server_with_a_damaged_log_says_so_and_votes_when_it_is_whole_again() {
         assert_eq!((status.abstains_until, status.notice.as_str()), (None, ""));
         assert_eq!(status.damage, [DAMAGE], "what was found stays to be seen");
         assert!(world.servers[server].notices.contains(&Notice::Repaired(until)));
-        assert_eq!(world.servers[server].disk.abstention, None);
+        assert_eq!(world.servers[server].disk.repair_until, None);
         // The repaired server counts again: without one of the others, it elects a leader or is elected.
         let leader = world.leader().expect("one");
         world.crash(leader);
@@ -111,7 +111,7 @@ fn d4_the_only_voter_stops_for_nobody_can_repair_it() {
         );
     }
     world.crash(0);
-    world.servers[0].disk.abstention = Some(REACH_UNKNOWN);
+    world.servers[0].disk.repair_until = Some(REACH_UNKNOWN);
     world.start(0);
     let Some(StopReason::Damaged(why)) = world.servers[0].stopped.clone() else { panic!("it runs") };
     assert!(why.contains("may be lost, nobody knows how much, and no other"), "{why}");
@@ -121,7 +121,7 @@ fn d4_the_only_voter_stops_for_nobody_can_repair_it() {
 #[test]
 fn d4_what_is_lost_and_nobody_knows_how_much_is_said_in_words() {
     let (mut world, server, _) = damaged(false);
-    world.servers[server].disk.abstention = Some(REACH_UNKNOWN);
+    world.servers[server].disk.repair_until = Some(REACH_UNKNOWN);
     world.start(server);
     let status = world.status(server);
     assert_eq!(status.abstains_until, Some(REACH_UNKNOWN));
@@ -183,7 +183,7 @@ fn d4_a_follower_whose_directory_is_an_older_copy_is_named() {
         });
         named.collect::<Vec<_>>()
     };
-    // This server knows of its damage and abstains, so no other one has to report it.
+    // This server knows of its damage and is repairing, so no other one has to report it.
     world.start(server);
     world.until("its vote", |world| world.status(server).votes);
     // The leader has the entries itself.
@@ -191,7 +191,7 @@ fn d4_a_follower_whose_directory_is_an_older_copy_is_named() {
     assert_eq!(told(&world), []);
     world.crash(server);
     world.servers[server].disk.lose(2);
-    (world.servers[server].disk.abstention, world.servers[server].disk.damage) = (None, vec![]);
+    (world.servers[server].disk.repair_until, world.servers[server].disk.damage) = (None, vec![]);
     world.start(server);
     assert_eq!(world.write(client, "g"), "7");
     world.until("all of it", |world| world.lines(server) == "a,b,c,d,e,f,g");
@@ -215,8 +215,8 @@ fn d4_only_the_only_voter_stops() {
             member.kind = if place <= voters { MemberKind::Voter } else { MemberKind::Learner };
         }
         configuration.members[0].kind = own_kind;
-        let abstention = Some(Index(7));
-        let recovered = Recovered { configuration: Some(configuration), abstention, ..on_disk(3) };
+        let repair_until = Some(Index(7));
+        let recovered = Recovered { configuration: Some(configuration), repair_until, ..on_disk(3) };
         let mut solo = Solo::recovered(recovered, vec![]);
         solo.wait(Duration::from_secs(5));
         let stopped = solo.outputs.iter().any(|output| matches!(output, atomix_engine::Output::Stop(_)));
@@ -233,10 +233,11 @@ fn d4_who_is_no_member_is_none_with_damage_either() {
         let mut configuration = configuration(4);
         configuration.members.remove(0);
         configuration.index = Index(index);
-        let (abstention, configuration) = (Some(Index(9)), Some(configuration));
-        Recovered { configuration, abstention, damage: damage(), ..on_disk(3) }
+        let (repair_until, configuration) = (Some(Index(9)), Some(configuration));
+        Recovered { configuration, repair_until, damage: damage(), ..on_disk(3) }
     };
-    let empty = Recovered { configuration: None, damage: damage(), abstention: Some(Index(9)), ..on_disk(3) };
+    let empty =
+        Recovered { configuration: None, damage: damage(), repair_until: Some(Index(9)), ..on_disk(3) };
     for (recovered, role) in [(removed(3), "removed"), (removed(0), "joiner"), (empty, "forming")] {
         let mut solo = Solo::recovered(recovered, vec![address(1), address(2)]);
         solo.wait(Duration::from_secs(5));
@@ -260,7 +261,7 @@ fn d4_a_damaged_log_does_not_show_that_a_server_never_was_what_it_wants_to_be() 
         let says_not = solo
             .outputs
             .iter()
-            .any(|output| matches!(output, atomix_engine::Output::Notice(Notice::WishNotRepeated)));
+            .any(|output| matches!(output, atomix_engine::Output::Notice(Notice::PromotionNotRequested)));
         assert_eq!(!says_not, asks);
     }
 }

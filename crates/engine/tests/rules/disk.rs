@@ -18,7 +18,7 @@ pub(crate) struct Disk {
     pub(crate) configuration: Option<Configuration>,
     pub(crate) entries: Vec<Entry>,
     pub(crate) snapshot: Option<(SnapshotMeta, Bytes)>,
-    pub(crate) abstention: Option<Index>,
+    pub(crate) repair_until: Option<Index>,
     /// Damage that the next start finds.
     pub(crate) damage: Vec<String>,
     receiving: Vec<u8>,
@@ -32,7 +32,7 @@ impl Disk {
             identity: self.identity,
             hard_state: self.hard_state,
             configuration: self.configuration.clone(),
-            abstention: self.abstention,
+            repair_until: self.repair_until,
             damage: self.damage.clone(),
             snapshot: self.snapshot.clone(),
             entries: self.entries.iter().filter(|entry| entry.id.index > after.index).cloned().collect(),
@@ -42,7 +42,7 @@ impl Disk {
 
     /// Damages the log after its first `keep` entries.
     pub(crate) fn lose(&mut self, keep: usize) {
-        self.abstention = self.abstention.max(self.entries.last().map(|entry| entry.id.index));
+        self.repair_until = self.repair_until.max(self.entries.last().map(|entry| entry.id.index));
         self.entries.truncate(keep);
         self.damage = vec![DAMAGE.into()];
     }
@@ -50,7 +50,7 @@ impl Disk {
     fn write(&mut self, batch: WriteBatch) {
         self.identity = batch.identity.or(self.identity);
         self.configuration = batch.configuration.or(self.configuration.take());
-        self.abstention = batch.abstention.unwrap_or(self.abstention);
+        self.repair_until = batch.abstention.unwrap_or(self.repair_until);
         self.hard_state = batch.hard_state.unwrap_or(self.hard_state);
         if let Some(after) = batch.truncate_after {
             let holds = after == EntryId::ZERO || self.entries.iter().any(|entry| entry.id == after);

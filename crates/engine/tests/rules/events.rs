@@ -25,7 +25,7 @@ fn e5_events_of_an_index_come_before_its_reply_on_the_same_link() {
     lone.command(user, 4, "x");
     let expected = format!("r1@0 e{first}<0:a r2@{first} e{second}<{first}:b r3@{second} r4@{second}");
     assert_eq!(lone.told(user), expected);
-    assert_eq!((lone.marks().events_sent, lone.marks().events_resent), (2, 0));
+    assert_eq!((lone.stats().events_sent, lone.stats().events_resent), (2, 0));
 }
 
 #[test]
@@ -59,13 +59,13 @@ fn e4_a_link_that_takes_over_goes_on_behind_what_the_client_has() {
     let d = lone.command(other, 4, "tell b");
     lone.attach(&mut watcher, a);
     assert_eq!(lone.told(watcher), format!("attached e{b}<{a}:a e{c}<{b}:a e{d}<{c}:b"));
-    assert_eq!(lone.marks().events_resent, 3);
+    assert_eq!(lone.stats().events_resent, 3);
     let e = lone.command(other, 5, "tell c");
     assert!(lone.told(watcher).ends_with(&format!(" e{e}<{d}:c")));
     // The new link replaces an open one. Events on their way on the old link may be lost.
     lone.attach(&mut watcher, d);
     assert_eq!(lone.told(watcher), format!("attached e{e}<{d}:c"));
-    assert_eq!(lone.marks().events_resent, 4);
+    assert_eq!(lone.stats().events_resent, 4);
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn e2_acknowledgements_are_folded_into_the_log_when_they_pile_up() {
     assert_eq!(lone.outbox(watcher), events, "only the log trims");
     lone.acknowledge(watcher, events[2]);
     assert_eq!(lone.outbox(watcher), events[3..]);
-    assert_eq!(lone.marks().acknowledge_entries, 1);
+    assert_eq!(lone.stats().acknowledge_entries, 1);
     let last = lone.last_index();
     lone.acknowledge(watcher, events[3]);
     lone.pass(Duration::from_millis(300), &[watcher, other]);
@@ -120,7 +120,7 @@ fn e2_acknowledgements_are_folded_into_the_log_when_they_pile_up() {
     // A command carries the acknowledgement into the log by itself.
     lone.command_having(watcher, 2, events[3], "x");
     assert_eq!(lone.outbox(watcher), [0; 0]);
-    assert_eq!(lone.marks().acknowledge_entries, 1);
+    assert_eq!(lone.stats().acknowledge_entries, 1);
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn e2_acknowledgements_are_folded_before_a_snapshot() {
         sequence += 1;
         lone.command(other, sequence, "a line that makes the log longer");
     }
-    assert_eq!((lone.outbox(watcher).len(), lone.marks().acknowledge_entries), (0, 1));
+    assert_eq!((lone.outbox(watcher).len(), lone.stats().acknowledge_entries), (0, 1));
     let (meta, bytes) = lone.disk.snapshot.clone().expect("just seen");
     assert_eq!(meta.last.index.0, lone.last_index(), "it waited for that entry and for nothing else");
     assert!(bytes.len() < 1_500);
@@ -155,7 +155,7 @@ fn d5_a_snapshot_of_a_full_server_waits_for_no_acknowledgements() {
     lone.solo.step(Input::Room(false));
     lone.work();
     assert!(lone.disk.snapshot.is_some());
-    assert_eq!(lone.marks().acknowledge_entries, 0);
+    assert_eq!(lone.stats().acknowledge_entries, 0);
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn e2_a_follower_trims_what_the_log_says_and_tells_nobody() {
     let outbox: Vec<u64> =
         solo.engine.table().events(session, Index::ZERO).map(|(index, _)| index.0).collect();
     assert_eq!(outbox, [5]);
-    assert_eq!((solo.engine.marks().events_sent, solo.engine.marks().acknowledge_entries), (0, 0));
+    assert_eq!((solo.engine.stats().events_sent, solo.engine.stats().acknowledge_entries), (0, 0));
 }
 
 #[test]
@@ -216,11 +216,11 @@ fn e3_a_full_outbox_ends_the_session_in_two_steps() {
     lone.keep_alive(watcher, 1, 0);
     lone.pass(Duration::from_millis(200), &[other]);
     assert_eq!(lone.confirmed(watcher), Some(1));
-    assert_eq!((lone.outbox(watcher).len(), lone.marks().overflows), (8, 0));
+    assert_eq!((lone.outbox(watcher).len(), lone.stats().overflows), (8, 0));
     lone.command(other, 9, "tell a");
     let info = lone.solo.engine.table().session(watcher.session).expect("open");
     assert!(info.given_up && lone.outbox(watcher).is_empty());
-    assert_eq!(lone.marks().overflows, 1);
+    assert_eq!(lone.stats().overflows, 1);
     let (before, start) = (lone.told(watcher), lone.solo.now);
     // Its contacts no longer count. Its commands still work, but their replies wait for events that never arrive.
     lone.keep_alive(watcher, 2, info.event_index.0);
@@ -244,7 +244,7 @@ fn e3_another_leader_goes_on_letting_it_fall_silent() {
     for sequence in 1..=9 {
         lone.command(other, sequence, "tell a");
     }
-    assert_eq!(lone.marks().overflows, 1);
+    assert_eq!(lone.stats().overflows, 1);
     let last_event = lone.solo.engine.table().session(watcher.session).expect("open").event_index;
     lone.restart();
     lone.attach(&mut watcher, last_event.0);
@@ -264,8 +264,8 @@ fn e3_what_is_acknowledged_in_time_is_no_overflow() {
             lone.acknowledge(watcher, event);
         }
     }
-    assert_eq!(lone.marks().overflows, 0);
-    assert!(lone.marks().acknowledge_entries >= 5);
+    assert_eq!(lone.stats().overflows, 0);
+    assert!(lone.stats().acknowledge_entries >= 5);
     assert!(lone.outbox(watcher).len() <= 8);
 }
 
@@ -279,9 +279,9 @@ fn e3_an_outbox_is_given_up_also_if_its_client_never_came_to_this_leader() {
     for sequence in 2..=12 {
         lone.command(other, sequence, "tell a");
     }
-    assert_eq!(lone.marks().overflows, 0, "it may have acknowledged some of them to the leader before");
+    assert_eq!(lone.stats().overflows, 0, "it may have acknowledged some of them to the leader before");
     lone.command(other, 13, "tell a");
-    assert_eq!(lone.marks().overflows, 1);
+    assert_eq!(lone.stats().overflows, 1);
     assert!(lone.outbox(watcher).is_empty());
 }
 
@@ -297,7 +297,7 @@ fn e6_a_reply_waits_for_all_that_were_told() {
     assert_eq!(lone.told(other), "r2@0");
     lone.acknowledge(two, event);
     assert_eq!(lone.told(other), "r2@0 r1@0");
-    assert_eq!(lone.marks().replies_held, 1);
+    assert_eq!(lone.stats().replies_held, 1);
     // A session has to acknowledge its own event too. Any frame can carry the acknowledgement.
     let event = lone.command(one, 2, "!tell b");
     lone.command_having(two, 2, event, "x");
@@ -310,7 +310,7 @@ fn e6_a_reply_waits_for_all_that_were_told() {
     }
     lone.command(other, 3, "!tell c");
     assert!(lone.told(other).ends_with(" r3@0"));
-    assert_eq!(lone.marks().replies_held, 2);
+    assert_eq!(lone.stats().replies_held, 2);
 }
 
 /// Asks whether the events of an index have arrived.
@@ -428,7 +428,7 @@ fn e6_an_acknowledgement_makes_contacts_count_again() {
         lone.pass(Duration::from_millis(100), &[other]);
         assert_ne!(lone.confirmed(slow), before, "also the contact that carries it");
     }
-    assert_eq!(lone.marks().sessions_expired, 0);
+    assert_eq!(lone.stats().sessions_expired, 0);
 }
 
 #[test]

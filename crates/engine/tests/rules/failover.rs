@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atomix_engine::Marks;
+use atomix_engine::Stats;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
@@ -44,13 +44,13 @@ fn disturb(world: &mut World, random: &mut Xoshiro256PlusPlus, watchers: &[usize
     }
 }
 
-fn run(seed: u64) -> Vec<Marks> {
+fn run(seed: u64) -> Vec<Stats> {
     let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
     let (mut world, writer, watchers) = world(seed);
-    let mut marks = Vec::new();
+    let mut stats = Vec::new();
     let mut told = 0;
     for _ in 0..30 {
-        marks.extend(world.servers.iter().filter_map(|server| Some(*server.engine.as_ref()?.marks())));
+        stats.extend(world.servers.iter().filter_map(|server| Some(*server.engine.as_ref()?.stats())));
         disturb(&mut world, &mut random, &watchers);
         for _ in 0..random.next_u64() % 20 {
             told += 1;
@@ -78,16 +78,16 @@ fn run(seed: u64) -> Vec<Marks> {
     }
     let digest = |world: &World, index: usize| world.engine(index).table().digest();
     world.until("one state", |world| (1..3).all(|index| digest(world, index) == digest(world, 0)));
-    marks.extend((0..3).map(|index| *world.engine(index).marks()));
-    marks
+    stats.extend((0..3).map(|index| *world.engine(index).stats()));
+    stats
 }
 
 #[test]
 fn e4_each_event_once_and_in_order_through_everything() {
-    let marks: Vec<Marks> = (0..25).flat_map(run).collect();
-    let met = |mark: fn(&Marks) -> u64| marks.iter().any(|marks| mark(marks) > 0);
-    assert!(met(|marks| marks.events_resent), "vacuous");
-    assert!(met(|marks| marks.acknowledge_entries), "vacuous");
-    assert!(met(|marks| marks.replies_held), "vacuous");
-    assert!(!met(|marks| marks.overflows) && !met(|marks| marks.sessions_expired));
+    let stats: Vec<Stats> = (0..25).flat_map(run).collect();
+    let met = |counter: fn(&Stats) -> u64| stats.iter().any(|stats| counter(stats) > 0);
+    assert!(met(|stats| stats.events_resent), "vacuous");
+    assert!(met(|stats| stats.acknowledge_entries), "vacuous");
+    assert!(met(|stats| stats.replies_held), "vacuous");
+    assert!(!met(|stats| stats.overflows) && !met(|stats| stats.sessions_expired));
 }

@@ -54,7 +54,7 @@ fn d5_commands_go_to_a_server_with_room() {
         assert_eq!(world.write(client, "more"), number.to_string());
     }
     assert_ne!(world.leader(), Some(leader));
-    assert!((0..3).all(|server| world.engine(server).marks().not_logged == 0), "none was refused");
+    assert!((0..3).all(|server| world.engine(server).stats().not_logged == 0), "none was refused");
     let status = world.status(leader);
     assert!(status.full && status.notice.contains("the disk is full"), "{}", status.notice);
     assert!(!world.status((leader + 2) % 3).full);
@@ -91,7 +91,7 @@ fn d5_where_none_has_room_commands_are_refused_and_reads_are_not() {
         assert_eq!(world.write(client, "b"), FULL);
     }
     assert_eq!(world.read(client, Consistency::Linearizable), "a");
-    assert_eq!(world.engine(leader).marks().full_refused, 5);
+    assert_eq!(world.engine(leader).stats().full_refused, 5);
     let notice = world.status(leader).notice;
     assert!(notice.contains("no commands are taken"), "{notice}");
     assert_eq!(world.status(leader).last_index.since(before), 5, "a skip for each, and nothing else");
@@ -144,7 +144,7 @@ fn d5_clients_come_to_read_until_their_share_of_the_reserve_is_used_up() {
     let sessions = world.status(leader).sessions;
     world.until("an expiry", |world| world.status(leader).sessions < sessions);
     assert!(world.clients[waiting].core.session().is_none());
-    assert!(world.engine(leader).marks().full_refused > 0);
+    assert!(world.engine(leader).stats().full_refused > 0);
     empty_two(&mut world, leader);
     world.session(waiting);
     assert!(world.write(waiting, "c").parse::<u64>().is_ok());

@@ -75,7 +75,7 @@ fn commands_during_a_hand_over_wait_for_the_next_leader() {
     assert_ne!(next, leader);
     assert_eq!(world.lines(next), expected.join(","));
     assert!(world.clients[client].endings.values().all(Result::is_ok));
-    assert_eq!(world.engine(leader).marks().not_logged, 0, "none was refused");
+    assert_eq!(world.engine(leader).stats().not_logged, 0, "none was refused");
 }
 
 #[test]
@@ -104,9 +104,9 @@ fn commands_during_a_hand_over_that_fails_are_done_afterwards() {
     assert_eq!((world.lines(leader), world.leader()), (expected.join(","), Some(leader)));
     assert!(world.clients[client].endings.values().all(Result::is_ok));
     assert_eq!(world.clients[client].core.state(), SessionState::Connected);
-    let marks = world.engine(leader).marks();
+    let stats = world.engine(leader).stats();
     assert_eq!(
-        (marks.not_logged, marks.resumed_after_hand_over),
+        (stats.not_logged, stats.resumed_after_hand_over),
         (0, 1),
         "one answer for all that was dropped"
     );

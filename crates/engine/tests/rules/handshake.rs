@@ -185,7 +185,7 @@ fn i5_the_later_of_two_live_processes_is_refused() {
         matches!(&solo.sent(newer)[..], [Frame::Refusal(r)] if r.reason == RefusalReason::DuplicateIdentity)
     );
     assert!(solo.is_closed(newer) && !solo.is_closed(older));
-    assert_eq!(solo.engine.marks().duplicate_refused, 1);
+    assert_eq!(solo.engine.stats().duplicate_refused, 1);
 }
 
 #[test]

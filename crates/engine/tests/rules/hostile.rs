@@ -347,18 +347,24 @@ fn r7_no_client_makes_a_configuration_that_no_frame_can_carry() {
 fn r7_no_stranger_makes_a_configuration_that_no_frame_can_carry() {
     let mut world = World::formed(3);
     let leader = world.leader().expect("one");
-    let wish = newcomer_as_long_as_a_frame();
-    let long_for_clients =
-        NewMember { peer_address: "y".into(), client_address: wish.peer_address.clone(), ..wish.clone() };
-    for wish in [wish, long_for_clients] {
-        let hello =
-            Hello { role: Role::Peer, incarnation: wish.incarnation, ..Hello::of_client(None, BootNonce(7)) };
+    let newcomer = newcomer_as_long_as_a_frame();
+    let long_for_clients = NewMember {
+        peer_address: "y".into(),
+        client_address: newcomer.peer_address.clone(),
+        ..newcomer.clone()
+    };
+    for newcomer in [newcomer, long_for_clients] {
+        let hello = Hello {
+            role: Role::Peer,
+            incarnation: newcomer.incarnation,
+            ..Hello::of_client(None, BootNonce(7))
+        };
         let desk = world.desk_of(leader, hello);
-        let frame = Frame::Bootstrap(BootstrapMessage::Join(wish));
+        let frame = Frame::Bootstrap(BootstrapMessage::Join(newcomer));
         assert!(frame.encode(GroupId::DEFAULT).len() <= limits::FRAME_BYTES);
         world.say(desk, &frame);
         world.run(Duration::from_secs(1));
-        assert_eq!((world.status(leader).members.len(), world.engine(leader).marks().joins), (3, 0));
+        assert_eq!((world.status(leader).members.len(), world.engine(leader).stats().joins), (3, 0));
     }
     for notice in &world.servers[leader].notices {
         assert!(format!("{notice:?}").len() < 1_000, "it is not repeated");

@@ -224,7 +224,7 @@ fn i5_of_two_directories_under_an_unknown_id_none_is_a_duplicate() {
     let (mut solo, stranger, owner, probe) = contested();
     solo.hear(stranger, &Frame::Pong(probe));
     let [Frame::Refusal(refusal)] = &solo.sent(owner)[..] else { panic!("{:?}", solo.sent(owner)) };
-    assert_eq!((refusal.reason, solo.engine.marks().duplicate_refused), (RefusalReason::NotAMember, 0));
+    assert_eq!((refusal.reason, solo.engine.stats().duplicate_refused), (RefusalReason::NotAMember, 0));
     // The record arrives while one of them waits. The one without the id is disconnected.
     let (mut solo, stranger, owner, _) = contested();
     let member = solo.greeted_by(peer(2));

@@ -37,9 +37,9 @@ fn r7_a_fresh_server_joins_catches_up_and_votes() {
     world.until("one configuration", |world| world.agree(&[0, 1, 2, 3], &[1, 2, 3, 4]));
     assert_eq!((world.id(fourth), world.lines(fourth)), (ServerId(4), "a".into()));
     let leader = world.leader().expect("one");
-    let marks = world.engine(leader).marks();
-    assert_eq!((marks.joins, marks.promotions, marks.replacements), (1, 1, 0));
-    assert_eq!(world.engine(fourth).marks().taken_in, 1);
+    let stats = world.engine(leader).stats();
+    assert_eq!((stats.joins, stats.promotions, stats.replacements), (1, 1, 0));
+    assert_eq!(world.engine(fourth).stats().taken_in, 1);
     assert_eq!(world.status(fourth).notice, "");
     // The new voter counts: without one of the others, four voters still have a quorum.
     world.crash(follower);
@@ -96,11 +96,11 @@ fn r7_a_server_becomes_what_it_wants_to_be_and_no_more() {
         assert_eq!((record.kind, record.priority, status.votes), (wanted, 2, false));
         let holds = world.lines(fourth) == "a";
         assert_eq!(holds, wanted == MemberKind::Learner, "a reserve holds no log");
-        let (leader, marks) = (world.leader().expect("one"), |world: &World, server: usize| {
-            let marks = world.engine(server).marks();
-            (marks.joins, marks.promotions)
+        let (leader, stats) = (world.leader().expect("one"), |world: &World, server: usize| {
+            let stats = world.engine(server).stats();
+            (stats.joins, stats.promotions)
         });
-        assert_eq!(marks(&world, leader), (1, 0));
+        assert_eq!(stats(&world, leader), (1, 0));
         // The role that an operator gives counts.
         if wanted == MemberKind::Reserve {
             world.changed(|change| change.set_kind = vec![(ServerId(4), MemberKind::Learner)]);
@@ -175,7 +175,7 @@ fn r7_nobody_asks_who_can_not_tell_whether_he_had_a_vote() {
     world.until("a snapshot", |world| world.status(fourth).snapshot_index > demoted);
     world.crash(fourth);
     world.start(fourth);
-    assert!(world.servers[fourth].notices.contains(&Notice::WishNotRepeated));
+    assert!(world.servers[fourth].notices.contains(&Notice::PromotionNotRequested));
     world.run(Duration::from_secs(5));
     assert_eq!(kind(&world, fourth, 4), Some(MemberKind::Learner));
     assert!(world.status(fourth).notice.contains("an operator may promote it"));
@@ -245,19 +245,19 @@ fn i3_a_removed_server_that_still_wants_a_vote_does_not_come_back() {
     world.changed(|change| change.remove = vec![ServerId(4)]);
     // It may connect for a while to learn of its removal. Its join request was in flight already.
     let leader = world.leader().expect("one");
-    let wish = world.newcomer(fourth, MemberKind::Voter);
+    let newcomer = world.newcomer(fourth, MemberKind::Voter);
     let cluster = world.status(leader).cluster;
     let hello = Hello {
         role: Role::Peer,
         server: Some(ServerId(4)),
-        incarnation: wish.incarnation,
+        incarnation: newcomer.incarnation,
         ..Hello::of_client(cluster, BootNonce(4))
     };
     let desk = world.desk_of(leader, hello);
-    world.say(desk, &Frame::Bootstrap(BootstrapMessage::Join(wish)));
+    world.say(desk, &Frame::Bootstrap(BootstrapMessage::Join(newcomer)));
     world.run(Duration::from_secs(1));
     let status = world.status(leader);
-    assert_eq!((status.members.len(), world.engine(leader).marks().joins), (3, 1), "{status:?}");
+    assert_eq!((status.members.len(), world.engine(leader).stats().joins), (3, 1), "{status:?}");
     world.heal();
     world.until("its end", |world| world.status(fourth).role == "removed");
     world.run(Duration::from_secs(10));
@@ -267,22 +267,22 @@ fn i3_a_removed_server_that_still_wants_a_vote_does_not_come_back() {
 /// Found by the simulator (full, seed 10354): an old join request arrived after the server had been added and removed again. It
 /// was added once more, under an id that its directory did not have, and never used that id.
 #[test]
-fn i3_a_wish_from_before_a_removal_is_void() {
+fn i3_a_join_request_from_before_a_removal_is_void() {
     let mut world = formed();
     let fourth = world.joiner(&[0]);
     world.start(fourth);
     world.until("a learner", |world| world.status(fourth).server.is_some());
     let leader = world.leader().expect("one");
-    let wish = world.newcomer(fourth, MemberKind::Voter);
+    let newcomer = world.newcomer(fourth, MemberKind::Voter);
     let hello =
-        Hello { role: Role::Peer, incarnation: wish.incarnation, ..Hello::of_client(None, BootNonce(4)) };
+        Hello { role: Role::Peer, incarnation: newcomer.incarnation, ..Hello::of_client(None, BootNonce(4)) };
     let desk = world.desk_of(leader, hello);
     world.isolate(fourth);
     world.changed(|change| change.remove = vec![ServerId(4)]);
-    world.say(desk, &Frame::Bootstrap(BootstrapMessage::Join(wish)));
+    world.say(desk, &Frame::Bootstrap(BootstrapMessage::Join(newcomer)));
     world.run(Duration::from_secs(1));
     let status = world.status(leader);
-    assert_eq!((status.members.len(), world.engine(leader).marks().joins), (3, 1), "{status:?}");
+    assert_eq!((status.members.len(), world.engine(leader).stats().joins), (3, 1), "{status:?}");
 }
 
 /// Found by the simulator (full, seed 17079): while a joining server was being added again, a server with an old configuration
@@ -371,7 +371,7 @@ fn i3_a_wiped_server_joins_again_in_the_place_of_its_old_self() {
     world.until("one configuration", |world| world.agree(&[0, 1, 2], &expected));
     let leader = world.leader().expect("one");
     assert_eq!(world.status(leader).members.len(), 3, "in one change");
-    assert_eq!(world.engine(leader).marks().replacements, 1);
+    assert_eq!(world.engine(leader).stats().replacements, 1);
     assert_eq!(world.lines(victim), "a");
     // The new server and one other have a quorum.
     let other = others.into_iter().find(|server| *server != leader).expect("another");
@@ -474,14 +474,14 @@ fn r7_a_server_that_is_behind_does_not_hang_up_on_a_newer_member() {
     let mut behind = Solo::member(3);
     let link = behind.greeted_by(solo::peer(4));
     assert!(!behind.is_closed(link), "a newer member is let in");
-    let wish = NewMember {
+    let newcomer = NewMember {
         incarnation: solo::incarnation(4),
         peer_address: solo::address(4),
         client_address: solo::address(4),
         kind: MemberKind::Voter,
         priority: 0,
     };
-    behind.hear(link, &Frame::Bootstrap(BootstrapMessage::Join(wish)));
+    behind.hear(link, &Frame::Bootstrap(BootstrapMessage::Join(newcomer)));
     assert!(!behind.is_closed(link));
 }
 

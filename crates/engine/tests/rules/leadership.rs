@@ -98,5 +98,5 @@ fn a_deposed_leader_sends_its_clients_away() {
     let other = world.leader().expect("another");
     assert_ne!(other, leader);
     assert_eq!(world.lines(other), "a,b");
-    assert_eq!(world.engine(leader).marks().deposed_in_flight, 1);
+    assert_eq!(world.engine(leader).stats().deposed_in_flight, 1);
 }

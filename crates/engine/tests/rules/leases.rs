@@ -54,7 +54,7 @@ fn r3_an_answer_by_lease_names_the_time_at_which_it_is_too_late() {
     assert_eq!((ticket, answered(&solo, link), solo.outputs.len()), (7, vec![], before + 1));
     let left = not_after - solo.now;
     assert!(Duration::from_millis(100) < left && left <= Duration::from_millis(190), "{left:?}");
-    assert_eq!(solo.engine.marks().reads_by_lease, 1);
+    assert_eq!(solo.engine.stats().reads_by_lease, 1);
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn r3_an_answer_that_was_too_late_is_given_after_a_round() {
     solo.now = not_after + Duration::from_millis(1);
     solo.step(Input::TooLate(late.clone()));
     assert_eq!((answered(&solo, link), by_lease(&solo).len()), (vec![7], 1));
-    assert_eq!(solo.engine.marks().reads_too_late, 1);
+    assert_eq!(solo.engine.stats().reads_too_late, 1);
     // The client has disconnected.
     solo.step(Input::Closed(link));
     solo.step(Input::TooLate(late));
@@ -83,5 +83,5 @@ fn r3_a_read_that_waited_for_longer_than_the_lease_is_confirmed_again() {
     solo.now = solo.now + Duration::from_millis(300);
     solo.write();
     assert_eq!((answered(&solo, link), by_lease(&solo).len()), (vec![7], 0));
-    assert_eq!((solo.engine.marks().reads_too_late, solo.engine.marks().reads_by_lease), (1, 0));
+    assert_eq!((solo.engine.stats().reads_too_late, solo.engine.stats().reads_by_lease), (1, 0));
 }

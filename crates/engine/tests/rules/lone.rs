@@ -147,8 +147,8 @@ impl Lone {
         self.solo.engine.status(self.solo.now).last_index.0
     }
 
-    pub(crate) fn marks(&self) -> atomix_engine::Marks {
-        *self.solo.engine.marks()
+    pub(crate) fn stats(&self) -> atomix_engine::Stats {
+        *self.solo.engine.stats()
     }
 
     /// Indexes of the events in a session's outbox.

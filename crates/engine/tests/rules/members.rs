@@ -125,7 +125,7 @@ fn r7_a_leader_removes_itself() {
     let voters: Vec<u64> = others.iter().map(|server| world.id(*server).0).collect();
     world.until("one configuration", |world| world.agree(&others, &voters));
     assert_eq!(world.status(others[0]).term, term.next(), "it handed over");
-    assert_eq!(world.engine(leader).marks().left, 1);
+    assert_eq!(world.engine(leader).stats().left, 1);
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn r7_a_server_that_was_down_when_it_was_removed_is_refused_and_says_why() {
     let status = world.status(victim);
     assert!(status.leader.is_none() && status.notice.contains("it was removed"), "{}", status.notice);
     assert_eq!((world.leader(), world.status(leader).term), (Some(leader), term), "it disturbs nobody");
-    assert!(world.engine(leader).marks().removed_refused > 0);
+    assert!(world.engine(leader).stats().removed_refused > 0);
 }
 
 /// Found with the real binary: after a rolling replacement, clients looked for the next leader at addresses without a server.

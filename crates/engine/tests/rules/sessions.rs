@@ -83,10 +83,10 @@ fn s3_a_retry_is_answered_from_the_table_of_the_next_leader() {
         assert_eq!(world.lines(leader), "line-1,line-2,line-3,line-4,line-5");
         let replies: Vec<String> = world.clients[client].endings.values().map(words).collect();
         assert_eq!(replies, ["1", "2", "3", "4", "5"]);
-        let marks = *world.engine(leader).marks();
-        after_failover += marks.retries_after_failover;
-        after_restart += marks.retries_after_restart;
-        assert_eq!(world.status(leader).counters.answered_from_table, marks.retries_after_failover);
+        let stats = *world.engine(leader).stats();
+        after_failover += stats.retries_after_failover;
+        after_restart += stats.retries_after_restart;
+        assert_eq!(world.status(leader).counters.answered_from_table, stats.retries_after_failover);
     }
     assert!(after_failover > 0 && after_restart > 0, "nothing was answered from the table");
 }
@@ -134,8 +134,8 @@ fn s7_a_silent_session_is_expired_by_a_committed_entry_and_cleaned_up_s9() {
     assert!(world.now.since(start) <= Duration::from_secs(6), "{:?}", world.now.since(start));
     let leader = world.leader().expect("one");
     assert!(matches!(world.servers[leader].notices.last(), Some(Notice::Expired(_))));
-    assert_eq!(world.engine(leader).marks().sessions_expired, 1);
-    assert!(world.engine(leader).marks().time_entries >= 1, "the second slice needs an entry");
+    assert_eq!(world.engine(leader).stats().sessions_expired, 1);
+    assert!(world.engine(leader).stats().time_entries >= 1, "the second slice needs an entry");
     assert!(!world.engine(leader).table().is_cleaning());
 }
 
@@ -200,7 +200,7 @@ fn s9_a_closed_session_is_over_everywhere() {
         (0..3).all(|index| world.status(index).sessions == 0 && world.lines(index) == "a,left")
     });
     assert_eq!(world.clients[client].core.state(), SessionState::Closed);
-    assert!((0..3).all(|index| world.engine(index).marks().sessions_expired == 0));
+    assert!((0..3).all(|index| world.engine(index).stats().sessions_expired == 0));
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn s4_a_command_above_the_limit_is_not_done_and_the_rest_is() {
     assert_eq!(endings, ["1", "not done: too large", "2"]);
     let leader = world.leader().expect("one");
     assert_eq!(world.lines(leader), "a,b");
-    assert!(world.engine(leader).marks().not_logged > 0 && world.engine(leader).marks().gaps > 0);
+    assert!(world.engine(leader).stats().not_logged > 0 && world.engine(leader).stats().gaps > 0);
 }
 
 #[test]
@@ -247,11 +247,11 @@ fn t2_while_a_timer_is_pending_time_is_logged_every_minute() {
     let mut world = World::formed(1);
     let client = world.client(None);
     assert_eq!(world.write(client, "timer 150000"), "1");
-    let before = world.engine(0).marks().time_entries;
+    let before = world.engine(0).stats().time_entries;
     world.run(Duration::from_secs(149));
-    assert_eq!(world.engine(0).marks().time_entries - before, 2);
+    assert_eq!(world.engine(0).stats().time_entries - before, 2);
     world.run(Duration::from_secs(2));
     assert_eq!(world.lines(0), "timer 150000,fired");
     world.run(Duration::from_secs(120));
-    assert_eq!(world.engine(0).marks().time_entries - before, 3, "none without a timer");
+    assert_eq!(world.engine(0).stats().time_entries - before, 3, "none without a timer");
 }

@@ -114,7 +114,7 @@ fn s3_a_retry_is_answered_with_a_reply_that_came_in_a_snapshot() {
             .until("its reply", |world| world.clients[client].endings.len() == 1 && world.leader().is_some());
         let leader = world.leader().expect("one");
         assert_eq!(world.lines(leader).matches("once").count(), 1);
-        answered += world.engine(leader).marks().retries_after_snapshot;
+        answered += world.engine(leader).stats().retries_after_snapshot;
     }
     assert!(answered > 0, "no snapshot held the reply that was asked for again");
 }
@@ -195,7 +195,7 @@ fn r6_a_follower_a_little_behind_gets_entries_though_a_snapshot_covers_them() {
     world.until("the same state", |world| world.lines(follower) == world.lines(leader));
     assert_eq!(world.status(follower).counters.snapshots_installed, 0);
     let raft = world.engine(leader).raft().expect("a member");
-    assert!(raft.marks().served_from_tail > 0);
+    assert!(raft.stats().served_from_tail > 0);
 }
 
 /// A follower whose log has outgrown its snapshot, and the link from its leader.
@@ -269,7 +269,7 @@ fn r6_an_own_snapshot_gives_way_to_a_received_one() {
     assert!(position(&solo, WRITE_CHUNK).is_some());
     solo.step(Input::SnapshotTaken(meta));
     assert_eq!(position(&solo, PUBLISH), None, "what the writer dropped is not published");
-    assert_eq!(solo.engine.marks().snapshots_abandoned, 1);
+    assert_eq!(solo.engine.stats().snapshots_abandoned, 1);
 }
 
 /// Entries that no snapshot covers can't be compacted. On a full disk only that makes room, and no command comes that would make

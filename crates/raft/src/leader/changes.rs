@@ -81,9 +81,9 @@ impl Leading<'_> {
             return !configuration.is_voter(self.server.id) && self.leave();
         };
         let adopted = self.server.log.term(configuration.index) != Some(self.server.hard_state.term);
-        self.server.marks.change_completed_by_another += u64::from(adopted);
+        self.server.stats.change_completed_by_another += u64::from(adopted);
         let new = configuration.voters().filter(|id| !outgoing.contains(id)).count();
-        self.server.marks.learner_promoted += new as u64;
+        self.server.stats.learner_promoted += new as u64;
         let next = completed(configuration);
         self.append_configuration(next);
         false
@@ -95,7 +95,7 @@ impl Leading<'_> {
     /// nothing more. It steps down right after the TimeoutNow, since the new leader does not inform it.
     fn leave(&mut self) -> bool {
         let first = !core::mem::replace(&mut self.leader.is_removed, true);
-        self.server.marks.leader_removed_itself += u64::from(first);
+        self.server.stats.leader_removed_itself += u64::from(first);
         let mut ends = false;
         if self.leader.hand_over.is_none() {
             self.leader.begin_round(self.now);

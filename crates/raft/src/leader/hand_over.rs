@@ -84,7 +84,7 @@ impl Leading<'_> {
         members.filter(|m| m.kind == MemberKind::Voter && m.id != self.server.id).filter_map(move |m| {
             let progress = self.leader.progress.get(&m.id)?;
             let (durable, room) = (progress.match_index(), progress.room);
-            let eligible = self.leader.answers(self.server, self.now, m.id) && !progress.abstains;
+            let eligible = self.leader.answers(self.server, self.now, m.id) && !progress.repairing;
             eligible.then_some(Successor { id: m.id, priority: m.priority, durable, room })
         })
     }
@@ -92,7 +92,7 @@ impl Leading<'_> {
     fn hand_over(&mut self, to: ServerId, requested: bool) {
         let until = self.now + self.server.config.election_timeout.1;
         self.leader.hand_over = Some(HandOver { to, until, requested, sent: false });
-        self.server.marks.hand_over_begun += 1;
+        self.server.stats.hand_over_begun += 1;
         self.pursue_hand_over();
     }
 
@@ -117,7 +117,7 @@ impl Leading<'_> {
     /// Ends a transfer whose successor was not elected in time.
     pub(super) fn end_late_hand_over(&mut self) {
         let Some(late) = self.leader.hand_over.take_if(|late| self.now >= late.until) else { return };
-        self.server.marks.hand_over_failed += 1;
+        self.server.stats.hand_over_failed += 1;
         if late.requested {
             self.server.outputs.push(Output::TransferFailed { to: late.to });
         }
@@ -136,12 +136,12 @@ impl Leading<'_> {
         }
         let since = *self.leader.stalled.get_or_insert(self.now);
         if self.now.since(since) >= self.server.config.election_timeout.1 {
-            self.server.marks.stalled_step_down += 1;
+            self.server.stats.stalled_step_down += 1;
             return true;
         }
         let best = self.successors().max_by_key(Successor::at_once);
         if let Some(best) = best.filter(|_| self.leader.hand_over.is_none()) {
-            self.server.marks.stalled_hand_over += 1;
+            self.server.stats.stalled_hand_over += 1;
             self.hand_over(best.id, false);
         }
         false
@@ -160,7 +160,7 @@ impl Leading<'_> {
         let roomy = self.successors().filter(|other| other.room && other.durable >= self.server.commit_index);
         let Some(best) = roomy.max_by_key(Successor::for_long) else { return };
         self.server.yield_full_at = self.now + self.server.config.election_timeout.1 * PAUSE;
-        self.server.marks.full_hand_over += 1;
+        self.server.stats.full_hand_over += 1;
         self.hand_over(best.id, false);
     }
 
@@ -184,7 +184,7 @@ impl Leading<'_> {
         });
         let Some(best) = caught_up.max_by_key(Successor::for_long) else { return };
         self.leader.yield_at = self.now + longest * PAUSE;
-        self.server.marks.priority_hand_over += 1;
+        self.server.stats.priority_hand_over += 1;
         self.hand_over(best.id, false);
     }
 

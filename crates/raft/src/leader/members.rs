@@ -55,7 +55,7 @@ impl Leader {
         let may_vote = |progress: &Progress| {
             // A server that repairs its log would add to the voters without voting. After a pause of this leader or of the link,
             // the last reply may be old, and the server may have lost its log since.
-            !progress.abstains && self.is_recent(now, progress.round, longest)
+            !progress.repairing && self.is_recent(now, progress.round, longest)
         };
         let holds = matched >= self.last_before(shortest);
         if holds && progress.is_some_and(may_vote) && self.answers(server, now, id) {

@@ -110,7 +110,7 @@ impl Leading<'_> {
             return;
         }
         if self.server.commit_index < self.leader.first {
-            self.server.marks.read_waited_for_own_term += (reads.waiting.len() - reads.counted) as u64;
+            self.server.stats.read_waited_for_own_term += (reads.waiting.len() - reads.counted) as u64;
             reads.counted = reads.waiting.len();
             return;
         }
@@ -119,7 +119,7 @@ impl Leading<'_> {
         if leases && !reads.waiting.is_empty() {
             let reads = core::mem::take(&mut reads.waiting);
             self.server.counters.reads_confirmed += reads.len() as u64;
-            self.server.marks.read_by_lease += reads.len() as u64;
+            self.server.stats.read_by_lease += reads.len() as u64;
             self.server.outputs.push(Output::ReadsReady { reads, index, lease: true });
         }
         let mut batch = core::mem::take(&mut reads.need_round);

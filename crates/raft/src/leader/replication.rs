@@ -56,7 +56,7 @@ impl Leading<'_> {
             }
             if !progress.may_send(&self.server.config) {
                 let full = matches!(progress.mode, Mode::Replicate) && progress.is_full(&self.server.config);
-                self.server.marks.window_full += u64::from(full);
+                self.server.stats.window_full += u64::from(full);
                 return sent;
             }
             let Some(prev) = self.server.log.id(next.previous()) else {
@@ -79,7 +79,7 @@ impl Leading<'_> {
         let Some(progress) = self.leader.progress.get_mut(&to) else { return };
         let Some(last) = entries.last() else { return };
         progress.sent(last.id.index, entries.iter().map(Entry::weight).sum());
-        self.server.marks.served_from_tail += u64::from(prev.index < self.server.snapshots.published_index());
+        self.server.stats.served_from_tail += u64::from(prev.index < self.server.snapshots.published_index());
         let counters = &mut self.server.counters;
         counters.appends_sent += 1;
         counters.entries_sent += entries.len() as u64;
@@ -157,7 +157,7 @@ impl Leading<'_> {
     pub(crate) fn on_append_entries_reply(&mut self, from: ServerId, reply: &AppendEntriesReply) {
         let current = self.leader.reads.round;
         let Some(progress) = self.leader.on_answer(self.now, from, reply.round) else { return };
-        (progress.room, progress.abstains) = (reply.room, reply.abstains);
+        (progress.room, progress.repairing) = (reply.room, reply.abstains);
         let durable = matches!(reply.outcome, AppendOutcome::Durable(_));
         // A reply to a round that was not begun is invalid.
         if durable && reply.round <= current {
@@ -175,7 +175,7 @@ impl Leading<'_> {
                 let before = progress.match_index();
                 progress.mismatch(prev, hint, reply.round, &self.server.log);
                 let lost = progress.match_index() < before;
-                self.server.marks.match_went_back += u64::from(lost);
+                self.server.stats.match_went_back += u64::from(lost);
                 self.leader.forgetful = self.leader.forgetful.or((lost && !reply.abstains).then_some(from));
             }
             AppendOutcome::StaleTerm | AppendOutcome::Unpromised => {}
@@ -195,9 +195,9 @@ impl Leading<'_> {
         if self.server.log.term(index) == Some(self.server.hard_state.term) {
             self.server.commit_index = index;
             let joint = self.server.log.configuration().outgoing_voters.is_some();
-            self.server.marks.committed_while_joint += u64::from(joint);
+            self.server.stats.committed_while_joint += u64::from(joint);
         } else {
-            self.server.marks.old_term_entry_on_majority_uncommitted += 1;
+            self.server.stats.old_term_entry_on_majority_uncommitted += 1;
         }
     }
 }

@@ -160,7 +160,7 @@ impl Leading<'_> {
             InstallOutcome::Restart => transfer.restart(reply.round, self.now, retry),
             InstallOutcome::Installed | InstallOutcome::StaleTerm => return,
         };
-        self.server.marks.transfer_resumed += u64::from(reaction == Reaction::Resumed);
+        self.server.stats.transfer_resumed += u64::from(reaction == Reaction::Resumed);
         self.read_chunk(from);
     }
 

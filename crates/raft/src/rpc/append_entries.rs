@@ -13,7 +13,7 @@ use crate::server::Server;
 impl Raft {
     pub(crate) fn on_append_entries(&mut self, now: LocalTime, from: ServerId, message: AppendEntries) {
         if !is_well_formed(&message) {
-            self.server.marks.hostile_refused += 1;
+            self.server.stats.hostile_refused += 1;
             return;
         }
         if message.term < self.server.hard_state.term {
@@ -53,7 +53,7 @@ impl Server {
     fn make_promise(&mut self, now: LocalTime, leader: ServerId, round: Round, millis: u32) {
         let requested = Duration::from_millis(millis.into());
         if requested > self.config.election_timeout.0 {
-            self.marks.promise_too_long += 1;
+            self.stats.promise_too_long += 1;
             if round > self.following.answered {
                 self.reply_append(leader, AppendOutcome::Unpromised);
             }
@@ -90,7 +90,7 @@ impl Server {
                 // could delay that commit forever. A server that waits for a new state commits nothing, so there they count too.
                 let waiting = if self.snapshots.waits { self.commit_index } else { self.durability.index() };
                 if self.log.bytes_behind(waiting) >= self.config.log_memory_bytes {
-                    self.marks.busy += 1;
+                    self.stats.busy += 1;
                     break;
                 }
                 self.log.append(entry);
@@ -109,8 +109,8 @@ impl Server {
             after.next(),
             self.commit_index
         );
-        self.marks.suffix_truncated += 1;
-        self.marks.configuration_rolled_back += u64::from(self.log.configuration().index > after);
+        self.stats.suffix_truncated += 1;
+        self.stats.configuration_rolled_back += u64::from(self.log.configuration().index > after);
         self.log.truncate_after(after);
         self.durability.truncated(self.log.last());
         self.following.matched = self.following.matched.min(after);

@@ -32,7 +32,7 @@ impl Raft {
     pub(crate) fn on_configure(&mut self, now: LocalTime, message: Configure) {
         let Configure { term, configuration } = message;
         if !could_be_configuration(&configuration) {
-            self.server.marks.hostile_refused += 1;
+            self.server.stats.hostile_refused += 1;
             return;
         }
         if term < self.server.hard_state.term || self.as_leader().is_some() {

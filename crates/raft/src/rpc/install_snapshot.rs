@@ -14,7 +14,7 @@ const UNWRITTEN_WINDOWS: u64 = 4;
 impl Raft {
     pub(crate) fn on_install_snapshot(&mut self, now: LocalTime, from: ServerId, message: InstallSnapshot) {
         if !is_well_formed(&message) {
-            self.server.marks.hostile_refused += 1;
+            self.server.stats.hostile_refused += 1;
             return;
         }
         let last = message.meta.last;
@@ -68,7 +68,7 @@ impl Server {
         }
         if let Some(held) = &mut held {
             // This also applies during verification: the new sender then gets the reply.
-            self.marks.install_taken_over += u64::from(held.from != from);
+            self.stats.install_taken_over += u64::from(held.from != from);
             (held.from, held.term, held.stage) = (from, term, Stage::Gathering);
         }
         let (next, written, ended) = held.map_or((0, 0, false), |held| (held.next, held.written, held.ended));

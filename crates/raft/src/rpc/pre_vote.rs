@@ -43,11 +43,11 @@ impl Raft {
         let server = &mut self.server;
         let eligible = message.term > server.hard_state.term && server.is_up_to_date(message.last);
         if eligible && sticky {
-            server.marks.prevote_refused_sticky += 1;
-            server.marks.promise_kept += u64::from(bound);
+            server.stats.prevote_refused_sticky += 1;
+            server.stats.promise_kept += u64::from(bound);
         }
         let granted = eligible && !sticky && !server.is_repairing();
-        server.marks.vote_abstained += u64::from(eligible && !sticky && !granted);
+        server.stats.vote_abstained += u64::from(eligible && !sticky && !granted);
         if granted {
             server.timers.postpone_fast(now, &mut server.rng);
         }

@@ -55,8 +55,8 @@ impl Raft {
         let sticky = bound || (lifted.is_none() && self.is_sticky(now, from));
         if sticky && message.term > self.server.hard_state.term {
             // While a leader is alive, this server does not even adopt a later term (§4.2.3).
-            self.server.marks.prevote_refused_sticky += 1;
-            self.server.marks.promise_kept += u64::from(bound);
+            self.server.stats.prevote_refused_sticky += 1;
+            self.server.stats.promise_kept += u64::from(bound);
         } else {
             self.adopt_term(now, message.term);
         }
@@ -64,7 +64,7 @@ impl Raft {
         let free = server.hard_state.voted_for.is_none_or(|candidate| candidate == from) && !bound;
         let would = message.term == server.hard_state.term && free && server.is_up_to_date(message.last);
         let granted = would && !server.is_repairing();
-        server.marks.vote_abstained += u64::from(would && !granted);
+        server.stats.vote_abstained += u64::from(would && !granted);
         if granted {
             server.hard_state.voted_for = Some(from);
             server.timers.stop_fast();

@@ -42,7 +42,7 @@ fn figure_8() {
     (0..2).for_each(|_| cluster.exchange(1, 3));
     let leader = cluster.raft(1);
     let on_majority =
-        leader.marks().old_term_entry_on_majority_uncommitted > 0 || leader.commit_index() >= Index(2);
+        leader.stats().old_term_entry_on_majority_uncommitted > 0 || leader.commit_index() >= Index(2);
     assert!(on_majority && leader.entry_term(Index(2)) == Some(Term(2)), "the old entry is on a majority");
     // (d) Server 1 crashes. Server 5 leads term 5 and overwrites index 2 everywhere.
     cluster.crash(1, 0);

@@ -83,7 +83,7 @@ fn d5_full_disks_do_not_pass_leadership_around() {
             machine.hear(follower, durable(1, round, last));
         }
         machine.input(Input::Room(beat % 2 == 0));
-        begun.push(machine.raft.marks().full_hand_over);
+        begun.push(machine.raft.stats().full_hand_over);
     }
     assert_eq!(begun.last(), Some(&5), "five attempts in fifty seconds, since no successor is elected");
 }
@@ -192,7 +192,7 @@ fn d5_a_server_without_room_lets_the_others_lead() {
             gone(&mut cluster, 1);
             assert_eq!(cluster.elect_but(1), Some(5 - full), "case {case}");
             assert_eq!(
-                cluster.raft(full).marks().full_hand_over,
+                cluster.raft(full).stats().full_hand_over,
                 0,
                 "case {case}: the server with the full disk never led"
             );

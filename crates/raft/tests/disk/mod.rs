@@ -1,6 +1,6 @@
 //! Consensus with damaged, full and failed disks.
 
-mod abstaining;
+mod damaged;
 mod failed;
 mod full;
 mod repairing;

@@ -39,7 +39,7 @@ fn d4_a_follower_that_has_less_than_it_said_is_sent_the_rest_again() {
         let sent = appends(&machine.hear(3, mismatch(1, 2, id(1, 6), hint)));
         assert_eq!(machine.matched(3), 0, "the leader forgets what server 3 had acknowledged");
         assert_eq!(sent[0].entries.first().unwrap().id, id(1, from));
-        assert_eq!(machine.raft.marks().match_went_back, 1);
+        assert_eq!(machine.raft.stats().match_went_back, 1);
         machine.hear(3, durable(1, 2, 6));
         assert_eq!(machine.matched(3), 6);
     }
@@ -98,12 +98,12 @@ fn d4_a_damaged_log_is_repaired_by_entries_or_by_a_snapshot() {
     for (config, installs) in [(Config::default(), 0), (small, 1)] {
         for keep in [0, 3, 6] {
             let mut cluster = cluster(config.clone(), keep);
-            assert!(cluster.server(DAMAGED).is_damaged() && cluster.raft(DAMAGED).abstains_until().is_some());
+            assert!(cluster.server(DAMAGED).is_damaged() && cluster.raft(DAMAGED).repair_until().is_some());
             agree(&mut cluster);
             assert_eq!(cluster.leader(), Some(LEADER), "the leader stays the same");
             assert!(!cluster.server(DAMAGED).is_damaged(), "server 3 votes again");
-            assert_eq!(cluster.raft(DAMAGED).marks().snapshot_installed, installs, "keep {keep}");
-            assert!(cluster.raft(LEADER).marks().match_went_back > 0);
+            assert_eq!(cluster.raft(DAMAGED).stats().snapshot_installed, installs, "keep {keep}");
+            assert!(cluster.raft(LEADER).stats().match_went_back > 0);
         }
     }
 }
@@ -139,7 +139,7 @@ fn d4_what_was_committed_by_a_copy_that_is_lost_is_not_lost() {
 
 /// Leadership is not handed to a server that could not win an election.
 #[test]
-fn d4_nobody_who_abstains_is_to_take_over() {
+fn d4_a_repairing_server_does_not_take_over() {
     let mut cluster = Cluster::of_voters(3, &[0, 0, 9], Config::default());
     cluster.elect_first(1);
     cluster.propose(1, "command").unwrap();
@@ -151,7 +151,7 @@ fn d4_nobody_who_abstains_is_to_take_over() {
     cluster.restart(3);
     cluster.hang(3, true);
     cluster.run(400);
-    assert_eq!(cluster.raft(3).abstains_until(), Some(Index(2)));
+    assert_eq!(cluster.raft(3).repair_until(), Some(Index(2)));
     assert_eq!(cluster.leader(), Some(1), "server 3 answers, and forms a quorum with the leader");
     for to in [None, Some(3)] {
         assert_eq!(cluster.transfer(1, to), Err(TransferRefused::Nobody));
@@ -162,12 +162,12 @@ fn d4_nobody_who_abstains_is_to_take_over() {
     cluster.heal();
     cluster.hang(3, false);
     cluster.run(20_000);
-    assert_eq!((cluster.leader(), cluster.raft(3).abstains_until()), (Some(3), None));
+    assert_eq!((cluster.leader(), cluster.raft(3).repair_until()), (Some(3), None));
 }
 
 /// A learner that repairs its log would add to the voters without voting.
 #[test]
-fn d4_a_learner_that_abstains_is_not_promoted() {
+fn d4_a_repairing_learner_is_not_promoted() {
     let mut cluster = Cluster::new(Settings { voters: 2, learners: 1, ..Settings::default() });
     cluster.campaign(LEADER);
     cluster.settle();
@@ -194,9 +194,7 @@ fn d4_a_learner_that_abstains_is_not_promoted() {
     // The learner has acknowledged the whole log. Its disk is still recording the end of the repair.
     let (raft, last) = (cluster.raft(DAMAGED), cluster.raft(LEADER).last().index);
     assert!(
-        raft.durable_index() == last
-            && raft.abstains_until().is_some()
-            && cluster.server(DAMAGED).is_writing()
+        raft.durable_index() == last && raft.repair_until().is_some() && cluster.server(DAMAGED).is_writing()
     );
     let refused = promote(&mut cluster);
     assert_eq!(refused, Err(ChangeRefused::NotCaughtUp { server: ServerId(DAMAGED), behind: 0 }));

@@ -304,7 +304,10 @@ impl Cluster {
         if batch.abstention == Some(None) {
             for lost in std::mem::take(&mut self.server_mut(id).lost) {
                 let is_missing = self.checker.is_committed(lost) && !self.server(id).holds(lost);
-                assert!(!is_missing, "repair: {id} abstains no more, and lacks the committed entry {lost}");
+                assert!(
+                    !is_missing,
+                    "repair: {id} has ended its repair, and lacks the committed entry {lost}"
+                );
             }
         }
     }

@@ -24,7 +24,7 @@ pub(crate) struct Server {
     pub(super) state: Vec<u8>,
     /// Indexes of committed configurations that Raft has reported since its start.
     pub(crate) followed: Vec<Index>,
-    /// Entries that the disk has lost, while the server abstains from votes for that reason.
+    /// Entries that the disk has lost, while the server is repairing its log.
     pub(super) lost: Vec<EntryId>,
 }
 
@@ -101,7 +101,7 @@ impl Server {
         true
     }
 
-    /// Whether the server has lost entries and abstains from votes until it has them again.
+    /// Whether the server has lost entries and does not vote until it has them again.
     pub(crate) fn is_damaged(&self) -> bool {
         !self.lost.is_empty()
     }
@@ -161,7 +161,7 @@ impl Server {
     }
 
     /// Whether a copy of the entry counts for a quorum. That is so if the disk has the entry. It is also so if the
-    /// disk has lost it, while the server abstains from votes for that reason.
+    /// disk has lost it, while the server is repairing its log.
     pub(super) fn stands_for(&self, id: EntryId) -> bool {
         self.holds(id) || self.lost.contains(&id)
     }

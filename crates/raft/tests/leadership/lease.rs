@@ -35,7 +35,7 @@ fn a_read_by_lease_costs_no_message() {
         cluster.read_next(1).unwrap();
     }
     assert_eq!((by_lease(&cluster), cluster.take_sent()), (vec![true; 100], vec![]));
-    assert_eq!(cluster.raft(1).marks().read_by_lease, 100);
+    assert_eq!(cluster.raft(1).stats().read_by_lease, 100);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn within_a_promise_nobody_gets_a_vote_or_a_pre_vote() {
         machine.input(Input::LinkClosed { from: ServerId(1) });
         machine.pass(299);
         assert!(!granted(&machine.hear(from, message.clone())), "{from} {message:?}");
-        assert_eq!((machine.raft.term(), machine.raft.marks().promise_kept), (Term(3), 1));
+        assert_eq!((machine.raft.term(), machine.raft.stats().promise_kept), (Term(3), 1));
         machine.pass(1);
         assert!(granted(&machine.hear(from, message.clone())), "{from} {message:?}");
     }
@@ -216,7 +216,7 @@ fn a_promise_that_could_not_be_kept_across_a_restart_is_not_made() {
         "the follower still confirms the round"
     );
     assert_eq!(machine.hear(1, append(3, 6, 301)), [answer(5, durable)], "the round was confirmed before");
-    assert_eq!(machine.raft.marks().promise_too_long, 2);
+    assert_eq!(machine.raft.stats().promise_too_long, 2);
     let config = Config { promise: Duration::from_millis(301), ..Config::default() };
     assert_eq!(config.validate(), Err(ConfigError::PromiseTooLong));
     let config = Config { drift_ppm: 1_000_000, ..Config::default() };

@@ -22,8 +22,8 @@ fn hashicorp_raft_503_a_leader_whose_disk_hangs_hands_over() {
     assert_eq!(cluster.committed(), last, "the followers' copies are enough (§10.2.1)");
     cluster.run(150);
     assert!(cluster.leader().is_some_and(|leader| leader != 1));
-    let marks = *cluster.raft(1).marks();
-    assert_eq!((marks.stalled_hand_over, marks.stalled_step_down), (1, 0));
+    let stats = *cluster.raft(1).stats();
+    assert_eq!((stats.stalled_hand_over, stats.stalled_step_down), (1, 0));
     // The old leader starts no new elections, although it is cut off and hears no leader.
     cluster.isolate(1);
     cluster.run(5_000);
@@ -45,7 +45,7 @@ fn d6_it_stops_leading_if_nobody_takes_over() {
     assert_eq!(cluster.leader(), Some(1));
     cluster.run(800);
     assert_eq!((cluster.leader(), told_to_campaign(&mut cluster)), (None, vec![]));
-    assert_eq!(cluster.raft(1).marks().stalled_step_down, 1);
+    assert_eq!(cluster.raft(1).stats().stalled_step_down, 1);
     cluster.run(3_000);
     assert_eq!(cluster.leader(), None, "no server can make a vote durable");
     (1..=3).for_each(|id| cluster.hang(id, false));
@@ -64,7 +64,7 @@ fn d6_a_disk_that_works_again_in_time_changes_nothing() {
         cluster.run(1);
     }
     assert_eq!((cluster.leader(), term(&cluster, 1)), (Some(1), before));
-    assert_eq!(cluster.raft(1).marks().hand_over_begun, 0);
+    assert_eq!(cluster.raft(1).stats().hand_over_begun, 0);
 }
 
 #[test]

@@ -268,11 +268,11 @@ fn a_voter_that_lags_or_is_silent_gets_no_leadership_for_its_priority() {
     cluster.hang(2, true);
     cluster.propose(1, "command").unwrap();
     cluster.run(10_000);
-    assert_eq!((cluster.leader(), cluster.raft(1).marks().hand_over_begun), (Some(1), 0));
+    assert_eq!((cluster.leader(), cluster.raft(1).stats().hand_over_begun), (Some(1), 0));
     cluster.isolate(2);
     cluster.hang(2, false);
     cluster.run(10_000);
-    assert_eq!((cluster.leader(), cluster.raft(1).marks().hand_over_begun), (Some(1), 0));
+    assert_eq!((cluster.leader(), cluster.raft(1).stats().hand_over_begun), (Some(1), 0));
 }
 
 #[test]
@@ -291,9 +291,9 @@ fn priority_is_tried_at_a_bounded_rate() {
         [2, 3].into_iter().for_each(|from| leader.answer(from, last));
     }
     assert_eq!(leader.raft.role(), Role::Leader);
-    let marks = leader.raft.marks();
-    assert!((4..=6).contains(&marks.priority_hand_over), "{marks:?}");
-    assert_eq!(marks.hand_over_failed, marks.priority_hand_over);
+    let stats = leader.raft.stats();
+    assert!((4..=6).contains(&stats.priority_hand_over), "{stats:?}");
+    assert_eq!(stats.hand_over_failed, stats.priority_hand_over);
     assert!(
         leader.raft.propose(leader.now, EntryKind::Session, Bytes::new(), None).is_ok(),
         "and continues to lead"

@@ -97,7 +97,7 @@ fn a_snapshot_brings_the_configuration_along() {
     // it.
     cluster.join(6, 1);
     cluster.run(700);
-    assert_eq!(cluster.raft(6).marks().snapshot_installed, 1);
+    assert_eq!(cluster.raft(6).stats().snapshot_installed, 1);
     assert_eq!((in_use(&cluster, 6).index, latest > begun), (latest, true));
     let change = make(&cluster, 1, &[(6, Voter)]);
     complete(&mut cluster, &change);

@@ -64,7 +64,7 @@ fn configuration_in_a_snapshot() {
     assert!(cluster.raft(1).snapshot_index() > begun.index, "no snapshot was taken");
     cluster.heal();
     cluster.run(500);
-    assert!(cluster.raft(3).marks().snapshot_installed == 1, "no snapshot was installed");
+    assert!(cluster.raft(3).stats().snapshot_installed == 1, "no snapshot was installed");
     let used = cluster.raft(3).configuration();
     assert!(*used == *cluster.raft(1).configuration(), "the configuration is another");
 }

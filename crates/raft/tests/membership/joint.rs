@@ -24,8 +24,8 @@ fn voters_change_through_a_joint_configuration() {
         );
         assert!(!cluster.raft(id).is_change_pending());
     }
-    assert_eq!(cluster.raft(1).marks().learner_promoted, 1);
-    assert!(cluster.raft(1).marks().committed_while_joint > 0);
+    assert_eq!(cluster.raft(1).stats().learner_promoted, 1);
+    assert!(cluster.raft(1).stats().committed_while_joint > 0);
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn the_next_leader_completes_a_change() {
         cluster.campaign(2);
         cluster.run(700);
         let leader = cluster.leader().unwrap();
-        assert_eq!(cluster.raft(leader).marks().change_completed_by_another, 1);
+        assert_eq!(cluster.raft(leader).stats().change_completed_by_another, 1);
         for id in 2..=4 {
             let used = in_use(&cluster, id);
             assert_eq!((voters(used), &used.outgoing_voters), (vec![1, 2, 3, 4], &None));
@@ -135,7 +135,7 @@ fn a_configuration_that_is_overwritten_is_left_again() {
     cluster.settle();
     cluster.heal();
     cluster.run(700);
-    assert_eq!(cluster.raft(1).marks().configuration_rolled_back, 1);
+    assert_eq!(cluster.raft(1).stats().configuration_rolled_back, 1);
     assert_eq!((in_use(&cluster, 1).index, committed(&cluster, 1)), (Index(0), Index(0)));
     assert_eq!(voters(in_use(&cluster, 1)), [1, 2, 3]);
     assert!(cluster.agreed().unwrap() >= begun.index);

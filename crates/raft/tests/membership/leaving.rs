@@ -30,7 +30,7 @@ fn a_leader_that_leaves_leads_until_that_is_committed_and_hands_over() {
     let leader = cluster.leader().unwrap();
     assert!([2, 3].contains(&leader), "{leader}");
     assert_eq!(cluster.raft(1).role(), Role::Follower);
-    assert_eq!(cluster.raft(1).marks().leader_removed_itself, 1);
+    assert_eq!(cluster.raft(1).stats().leader_removed_itself, 1);
     assert_eq!(committed(&cluster, 1), begun.index.next(), "it knows of its removal");
     let term = cluster.raft(leader).term();
     assert_eq!(term, first.next(), "one election, by the successor");
@@ -107,7 +107,7 @@ fn a_removed_server_disturbs_nobody_and_its_id_never_comes_back() {
                 cluster.input(id, Input::Received { from: server(4), message });
             }
         }
-        assert_eq!(cluster.raft(id).marks().removed_ignored, 9);
+        assert_eq!(cluster.raft(id).stats().removed_ignored, 9);
     }
     cluster.run(3_000);
     assert_eq!((cluster.leader(), cluster.raft(1).term()), (Some(1), term));

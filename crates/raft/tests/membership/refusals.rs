@@ -35,7 +35,7 @@ fn not_before_an_entry_of_its_own_term_is_committed() {
     }
     let change = add(&cluster, 1, Learner);
     refuses(&mut cluster, 1, &change, ChangeRefused::NotEstablished);
-    assert_eq!(cluster.raft(1).marks().change_refused_early, 1);
+    assert_eq!(cluster.raft(1).stats().change_refused_early, 1);
     cluster.settle();
     cluster.run(100);
     assert!(cluster.change(1, &change).is_ok());
@@ -65,7 +65,7 @@ fn not_for_a_configuration_that_is_not_in_use() {
     let mut cluster = led_by_1(3, 0);
     let change = Change { expected: Index(9), ..add(&cluster, 1, Learner) };
     refuses(&mut cluster, 1, &change, ChangeRefused::Changed(Index(0)));
-    assert_eq!(cluster.raft(1).marks().change_refused_changed, 1);
+    assert_eq!(cluster.raft(1).stats().change_refused_changed, 1);
 }
 
 #[test]
@@ -270,6 +270,6 @@ fn the_first_reason_is_given() {
     refuses(&mut cluster, 1, &nonsense, ChangeRefused::Pending(pending));
     cluster.run(200);
     refuses(&mut cluster, 1, &nonsense, ChangeRefused::Changed(pending.next()));
-    assert_eq!(cluster.raft(1).marks().change_refused, 2);
-    assert_eq!(cluster.raft(1).marks().change_refused_pending, 1);
+    assert_eq!(cluster.raft(1).stats().change_refused, 2);
+    assert_eq!(cluster.raft(1).stats().change_refused_pending, 1);
 }

@@ -119,7 +119,7 @@ fn step(cluster: &mut Cluster, from: u64) -> Option<u64> {
 fn finish(cluster: &mut Cluster, from: u64) -> Vec<u64> {
     let mut sent = Vec::new();
     for _ in 0..400 {
-        if cluster.raft(AWAY).marks().snapshot_installed > 0 {
+        if cluster.raft(AWAY).stats().snapshot_installed > 0 {
             agree(cluster);
             return sent;
         }
@@ -215,8 +215,8 @@ fn fault_m9_a_leader_that_restarted_goes_on_where_it_was() {
         begin(&mut cluster, LEADER);
         let sent = finish(&mut cluster, LEADER);
         assert_eq!(sent[..2], [0, cut * CHUNK], "the reply to the first chunk names the follower's position");
-        assert_eq!(cluster.raft(LEADER).marks().transfer_resumed, 1);
-        assert_eq!(cluster.raft(AWAY).marks().install_aborted, 1);
+        assert_eq!(cluster.raft(LEADER).stats().transfer_resumed, 1);
+        assert_eq!(cluster.raft(AWAY).stats().install_aborted, 1);
     }
 }
 
@@ -234,7 +234,7 @@ fn fault_m9_another_leader_with_the_same_snapshot_goes_on_where_the_first_was() 
         begin(&mut cluster, OTHER);
         let sent = finish(&mut cluster, OTHER);
         assert_eq!(sent[..2], [0, cut * CHUNK]);
-        assert_eq!(cluster.raft(AWAY).marks().install_taken_over, 1);
+        assert_eq!(cluster.raft(AWAY).stats().install_taken_over, 1);
     }
 }
 
@@ -265,11 +265,11 @@ fn fault_m9_chunks_of_a_deposed_leader_are_refused_and_its_transfer_does_not_ret
     cluster.heal();
     begin(&mut cluster, OTHER);
     step(&mut cluster, OTHER);
-    let marks = *cluster.raft(AWAY).marks();
+    let stats = *cluster.raft(AWAY).stats();
     for message in late {
         cluster.input(AWAY, Input::Received { from: ServerId(LEADER), message });
     }
-    assert_eq!(*cluster.raft(AWAY).marks(), marks);
+    assert_eq!(*cluster.raft(AWAY).stats(), stats);
     let answers = cluster.queued(AWAY, LEADER);
     let stale = |message: &PeerMessage| matches!(message, PeerMessage::InstallSnapshotReply(reply) if reply.outcome == InstallOutcome::StaleTerm);
     assert!(!answers.is_empty() && answers.iter().all(stale), "{answers:?}");
@@ -319,11 +319,11 @@ fn fault_m11_writes_that_outrun_every_install_do_not_make_it_endless() {
             cluster.tick_one(LEADER);
         }
         let behind = cluster.raft(LEADER).last().index.since(cluster.raft(AWAY).applied_index());
-        if cluster.raft(AWAY).marks().snapshot_installed > 0 && behind < 5 {
+        if cluster.raft(AWAY).stats().snapshot_installed > 0 && behind < 5 {
             break;
         }
     }
-    assert_eq!(cluster.raft(AWAY).marks().snapshot_installed, 1);
+    assert_eq!(cluster.raft(AWAY).stats().snapshot_installed, 1);
     agree(&mut cluster);
 }
 
@@ -390,7 +390,7 @@ fn r6_a_follower_a_little_behind_gets_entries_of_the_tail_instead_of_a_snapshot(
         (1, 2_000, 1, false),
     ] {
         let cluster = a_little_behind(memory, tail, more);
-        let (leader, follower) = (cluster.raft(LEADER).marks(), cluster.raft(AWAY).marks());
+        let (leader, follower) = (cluster.raft(LEADER).stats(), cluster.raft(AWAY).stats());
         let case = format!("memory {memory}, tail {tail}, {more} more: {leader:?}");
         assert_eq!(follower.snapshot_installed, u64::from(!served), "{case}");
         assert_eq!(leader.served_from_tail > 0, served, "{case}");
@@ -408,7 +408,7 @@ fn fault_n11_a_full_pipeline_under_which_the_log_is_compacted_ends_in_a_snapshot
         propose(&mut cluster, 5);
         cluster.snapshot(LEADER);
     }
-    assert!(cluster.raft(LEADER).marks().window_full > 0);
+    assert!(cluster.raft(LEADER).stats().window_full > 0);
     cluster.heal();
     begin(&mut cluster, LEADER);
     finish(&mut cluster, LEADER);

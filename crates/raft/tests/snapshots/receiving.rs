@@ -65,7 +65,7 @@ fn r6_whoever_sends_the_very_same_next_is_answered() {
     let outputs = written(&mut machine, ChunkOutcome::Next(2));
     assert!(matches!(&outputs[..], [Output::Send { to, .. }] if to.0 == 3), "{outputs:?}");
     assert_eq!(outcomes(&said(&outputs)), [InstallOutcome::Next(2)]);
-    assert_eq!(machine.raft.marks().install_taken_over, 1);
+    assert_eq!(machine.raft.stats().install_taken_over, 1);
 }
 
 /// The leader fails while the snapshot is verified. The next leader sends a chunk of it, which shows that it is still
@@ -111,7 +111,7 @@ fn r6_chunks_that_no_server_sends_are_ignored() {
         let what = format!("{absurd:?}");
         assert_eq!(hear(&mut machine, 2, absurd), [], "{what}");
         assert_eq!(
-            (machine.raft.is_installing(), machine.raft.marks().hostile_refused),
+            (machine.raft.is_installing(), machine.raft.stats().hostile_refused),
             (false, 1),
             "{what}"
         );

@@ -514,7 +514,7 @@ impl Model {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
     #[test]
-    fn the_table_is_what_its_naive_twin_is(steps in proptest::collection::vec(step(), 1..120)) {
+    fn the_table_matches_its_reference_model(steps in proptest::collection::vec(step(), 1..120)) {
         let (mut replica, mut model) = (Replica::small(), Model::default());
         for step in steps {
             let index = replica.table.applied().0.next().0;

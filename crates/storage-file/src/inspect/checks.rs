@@ -47,8 +47,8 @@ pub(super) fn mark(disk: &mut dyn Disk, survey: &Survey) -> Result<Vec<Finding>,
 }
 
 /// Reports damage that an earlier start found and that is not repaired yet.
-pub(super) fn abstention(survey: &Survey) -> Option<Finding> {
-    let until = survey.manifest().abstention.filter(|_| survey.verdict != Verdict::Abstain)?;
+pub(super) fn pending_repair(survey: &Survey) -> Option<Finding> {
+    let until = survey.manifest().repair_until.filter(|_| survey.verdict != Verdict::Abstain)?;
     let what = format!(
         "an earlier start found damage: the server has no vote until a leader has sent again {}",
         up_to(until)
@@ -87,7 +87,7 @@ pub(super) fn reason(survey: &Survey) -> String {
 
 /// Describes what a server does when it starts with the directory.
 pub(super) fn next_start(survey: &Survey) -> String {
-    let abstains = |until| format!("has no vote until a leader has sent again {}", up_to(until));
+    let no_vote = |until| format!("has no vote until a leader has sent again {}", up_to(until));
     let mut does = match survey.verdict {
         Verdict::Foreign => {
             return "refused: this version can't read the directory, and changes nothing".into();
@@ -104,7 +104,7 @@ pub(super) fn next_start(survey: &Survey) -> String {
         }
         Verdict::Abstain => vec!["serves what is whole, and leaves damaged files unchanged".to_owned()],
     };
-    does.extend(survey.abstention().map(abstains));
+    does.extend(survey.repair_until().map(no_vote));
     if survey.is_conflicting() {
         does.push(format!(
             "empties the log, which continues after the snapshot that ends at {}",
@@ -143,7 +143,7 @@ pub(super) fn notes(survey: &Survey, segments: &[SegmentFile]) -> Vec<String> {
                 .into(),
         );
     }
-    if starts && survey.abstention().is_none() {
+    if starts && survey.repair_until().is_none() {
         let abandoned = segments.iter().filter(|segment| segment.part == Part::GivenUp);
         notes.extend(abandoned.map(|segment| {
             format!("{}: no longer part of the log; the next start removes it", segment.file)

@@ -37,7 +37,7 @@ pub struct Record {
     /// The payload; `None` if its checksum does not match.
     pub payload: Option<Bytes>,
     /// Whether the record is part of the log.
-    pub standing: Standing,
+    pub standing: RecordState,
 }
 
 impl Record {
@@ -78,7 +78,7 @@ impl fmt::Display for RecordKind {
 /// Whether a record is part of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Standing {
+pub enum RecordState {
     /// The record is part of the log.
     Served,
     /// A later truncation removed the entry, or a snapshot of the leader replaced it.
@@ -89,13 +89,13 @@ pub enum Standing {
     NotServed,
 }
 
-impl fmt::Display for Standing {
+impl fmt::Display for RecordState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Standing::Served => "served",
-            Standing::Replaced => "replaced",
-            Standing::Torn => "torn",
-            Standing::NotServed => "not served",
+            RecordState::Served => "served",
+            RecordState::Replaced => "replaced",
+            RecordState::Torn => "torn",
+            RecordState::NotServed => "not served",
         })
     }
 }
@@ -128,7 +128,7 @@ pub(super) fn summary(
                 RecordKind::Entry(_) | RecordKind::UnknownEntry(_) => {
                     holds.entries = Some((holds.entries.map_or(record.id, |(first, _)| first), record.id));
                 }
-                RecordKind::TruncateAfter if record.standing == Standing::Served => {
+                RecordKind::TruncateAfter if record.standing == RecordState::Served => {
                     lowest =
                         Some(lowest.map_or(record.id.index, |lowest: Index| lowest.min(record.id.index)));
                 }
@@ -218,7 +218,7 @@ fn walk_segment(
             time: header.time,
             length: header.length,
             payload: if whole { Some(window.payload(at, header.length)?) } else { None },
-            standing: standing(survey, served, &header, at, limit),
+            standing: state(survey, served, &header, at, limit),
         };
         at = record.end();
         each(record);
@@ -234,21 +234,21 @@ fn kind(header: &RecordHeader) -> RecordKind {
     }
 }
 
-fn standing(survey: &Survey, served: &Catalog, header: &RecordHeader, at: u64, limit: u64) -> Standing {
+fn state(survey: &Survey, served: &Catalog, header: &RecordHeader, at: u64, limit: u64) -> RecordState {
     if at < limit {
         // An entry may have been written, truncated and written again. Only its last record is at the position in the
         // catalog.
         let there = served.locate(header.id.index);
         let holds = served.id_at(header.id.index) == Some(header.id)
             && there.is_some_and(|there| there.segment == header.segment && there.offset <= at);
-        return if header.kind != Kind::Entry || holds { Standing::Served } else { Standing::Replaced };
+        return if header.kind != Kind::Entry || holds { RecordState::Served } else { RecordState::Replaced };
     }
     let failing = survey.scanned.tail.map_or(1, |tail| tail.next_batch);
     let behind = survey.scanned.tail.is_some_and(|tail| tail.segment == header.segment)
         || survey.ending.remains_in.contains(&header.segment);
     if survey.verdict == Verdict::Truncate && behind && header.batch == failing {
-        Standing::Torn
+        RecordState::Torn
     } else {
-        Standing::NotServed
+        RecordState::NotServed
     }
 }

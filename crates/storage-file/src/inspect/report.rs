@@ -209,7 +209,7 @@ impl Report {
         let mut findings = survey.findings.clone();
         findings.extend(checks::snapshots(survey, &snapshots));
         findings.extend(checks::mark(disk, survey)?);
-        findings.extend(checks::abstention(survey));
+        findings.extend(checks::pending_repair(survey));
         let member =
             manifest.identity.zip(manifest.configuration.as_ref()).and_then(|(own, configuration)| {
                 configuration.member_by_incarnation(own.incarnation).map(|member| member.id)
@@ -224,8 +224,8 @@ impl Report {
             server: member,
             hard_state: manifest.hard_state,
             configuration: manifest.configuration,
-            abstention: manifest.abstention,
-            abstains_until: survey.abstention(),
+            abstention: manifest.repair_until,
+            abstains_until: survey.repair_until(),
             manifests: survey.copies.0.each_ref().map(copy),
             log_base: catalog.base(),
             log_last: catalog.last(),

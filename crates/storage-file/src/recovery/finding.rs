@@ -156,7 +156,7 @@ pub(crate) fn up_to(until: Index) -> String {
 }
 
 fn of_missing(survey: &Survey) -> Vec<Finding> {
-    let until = up_to(survey.abstention().unwrap_or(REACH_UNKNOWN));
+    let until = up_to(survey.repair_until().unwrap_or(REACH_UNKNOWN));
     let follows = format!("the server has no vote until a leader has sent again {until}");
     let mut findings = Vec::new();
     let scanned = &survey.scanned;

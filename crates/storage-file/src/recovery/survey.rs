@@ -85,7 +85,7 @@ impl Survey {
         let certain = usable == newest
             && format == Format::Ours
             && copies.newest().is_some()
-            && manifest.abstention.is_none();
+            && manifest.repair_until.is_none();
         let lasting = manifest.truncated.map_or(Index(u64::MAX), |(_, lowest)| lowest);
         let lasting = if certain { lasting } else { Index::ZERO };
         let (mut none, start) = (|_| (), usable.unwrap_or_default());
@@ -174,12 +174,12 @@ impl Survey {
 
     /// Returns the index that the log must reach before the server may vote: the highest one that may have been
     /// acknowledged, or an earlier value if that is higher.
-    pub(crate) fn abstention(&self) -> Option<Index> {
+    pub(crate) fn repair_until(&self) -> Option<Index> {
         let missing = (self.verdict == Verdict::Abstain).then(|| {
             let snapshot = self.newest_snapshot().map_or(Index::ZERO, |last| last.index);
             self.ending.reach.max(self.scanned.catalog.last().index).max(snapshot)
         });
-        self.manifest().abstention.into_iter().chain(missing).max()
+        self.manifest().repair_until.into_iter().chain(missing).max()
     }
 
     /// Returns what is damaged, for the status of a starting server. The status itself reports the progress of

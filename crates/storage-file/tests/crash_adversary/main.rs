@@ -21,7 +21,7 @@ use proptest::test_runner::{RngSeed, TestRunner};
 /// Counts of the situations that a run covered.
 #[derive(Debug, Default)]
 struct Met {
-    abstained: usize,
+    repairs_begun: usize,
     repaired: usize,
     mended: usize,
     unfinished: usize,
@@ -34,7 +34,7 @@ struct Met {
 
 impl Met {
     fn add(&mut self, other: &Met) {
-        self.abstained += other.abstained;
+        self.repairs_begun += other.repairs_begun;
         self.repaired += other.repaired;
         self.mended += other.mended;
         self.unfinished += other.unfinished;
@@ -68,7 +68,7 @@ fn nothing_is_lost_in_silence() {
     result.unwrap_or_else(|error| panic!("{error}"));
     let met = met.into_inner();
     println!("{met:?}");
-    assert!(met.abstained.min(met.repaired).min(met.unfinished).min(met.recycled) > 1_000);
+    assert!(met.repairs_begun.min(met.repaired).min(met.unfinished).min(met.recycled) > 1_000);
     assert!(met.read > 300);
     assert!(met.mended > 30 && met.owed > 10);
 }

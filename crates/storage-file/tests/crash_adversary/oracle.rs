@@ -58,7 +58,7 @@ impl Player {
         let undurable = found.recovered.abstention != durable.recovered.abstention;
         self.owed = (undurable && self.lacks_a_copy()).then_some(durable);
         self.met.owed += usize::from(self.owed.is_some());
-        if !self.abstains() {
+        if !self.is_repairing() {
             self.truth = self.held.clone();
         }
         self.begin(vec![self.held.clone()]);
@@ -87,19 +87,19 @@ impl Player {
         // A durable loss of the vote must remain. Every acknowledged entry must be found, or the server must have no
         // vote up to its index.
         let durable = |model: &Model| recovered.abstention >= model.recovered.abstention;
-        let abstains = |model: &Model| recovered.abstention >= Some(model.last().index);
+        let needs_repair = |model: &Model| recovered.abstention >= Some(model.last().index);
         assert!(
             allowed
                 .iter()
-                .any(|model| durable(model) && (abstains(model) || complete(model, start, entries))),
+                .any(|model| durable(model) && (needs_repair(model) || complete(model, start, entries))),
             "lost without a report: {recovered:?} {entries:?}, {allowed:#?}"
         );
-        let abstained = allowed.iter().any(|model| model.recovered.abstention.is_some());
-        assert!(abstained || !recovered.damage.is_empty(), "in silence: {recovered:?}");
+        let was_repairing = allowed.iter().any(|model| model.recovered.abstention.is_some());
+        assert!(was_repairing || !recovered.damage.is_empty(), "in silence: {recovered:?}");
         if recovered.abstention.is_none() {
             self.met.mended += 1;
-        } else if !abstained && !self.abstains() {
-            self.met.abstained += 1;
+        } else if !was_repairing && !self.is_repairing() {
+            self.met.repairs_begun += 1;
             // The leader may lack other entries, so from here on only acknowledged ones count.
             self.truth = allowed[allowed.len() - 1].clone();
         }
@@ -111,7 +111,7 @@ impl Player {
     pub(crate) fn ends(&mut self) {
         self.disk.fill(false);
         self.full = false;
-        if self.abstains() {
+        if self.is_repairing() {
             self.play(&Move::RepairAll);
         }
         let wanted = self.held.clone();

@@ -62,7 +62,7 @@ fn it_stands_on_what_shows_the_damage() {
         let mut player = owing();
         lost.iter().for_each(|next| player.play(next));
         player.play(&damage([Damage { file: 500, at: 0, how: Cut }]));
-        assert!(player.abstains());
+        assert!(player.is_repairing());
         player.ends();
     }
 }
@@ -72,14 +72,14 @@ fn it_stands_on_what_shows_the_damage() {
 fn it_is_durable_at_the_next_start_with_room() {
     let mut player = owing();
     for next in [HasRoom, Restart, Full(false), Restart] {
-        assert!(player.abstains());
+        assert!(player.is_repairing());
         player.play(&next);
     }
     assert!(player.owed.is_none() && !player.lacks_a_copy());
     let mark = player.disk.image().names().iter().position(|name| name == "mark").unwrap();
     let names = player.disk.image().names().len();
     player.play(&damage([Damage { file: (mark * 1_000).div_ceil(names), at: 0, how: Lose }]));
-    assert!(player.abstains());
+    assert!(player.is_repairing());
     player.ends();
 }
 
@@ -98,5 +98,5 @@ fn it_outlives_a_repair_that_is_broken_off() {
         Crash { back: 7, fates: 0 },
     ];
     let met = check(2_080, &moves);
-    assert_eq!((met.owed, met.abstained), (1, 1), "{met:?}");
+    assert_eq!((met.owed, met.repairs_begun), (1, 1), "{met:?}");
 }

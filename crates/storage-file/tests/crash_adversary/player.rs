@@ -8,7 +8,7 @@ use atomix_storage_file::FileStorage;
 
 use crate::Met;
 use crate::crash_disk::workload::{
-    Model, Step, abstain, append, configure, entry, id, identify, index, replace, run, term, vote,
+    Model, Step, append, configure, entry, id, identify, index, repair_until, replace, run, term, vote,
 };
 use crate::crash_disk::{CrashDisk, Fate, Image, Operation};
 use crate::moves::{BESIDE_THE_MARK, Move, inflict, lacks_a_copy};
@@ -68,7 +68,7 @@ impl Player {
         player
     }
 
-    pub(crate) fn abstains(&self) -> bool {
+    pub(crate) fn is_repairing(&self) -> bool {
         self.held.recovered.abstention.is_some()
     }
 
@@ -98,7 +98,7 @@ impl Player {
         }
         self.owed = self.owed.take().filter(|_| self.lacks_a_copy());
         self.held.apply(step);
-        if !self.abstains() {
+        if !self.is_repairing() {
             self.truth.apply(step);
         }
     }
@@ -110,7 +110,7 @@ impl Player {
 
     /// Runs a step. On a server without a vote because of damage, only the leader's log changes.
     fn step_or_truth(&mut self, step: &Step) {
-        if self.abstains() { self.truth.apply(step) } else { self.step(step) }
+        if self.is_repairing() { self.truth.apply(step) } else { self.step(step) }
     }
 
     #[expect(clippy::too_many_lines, reason = "one arm per move")]
@@ -130,7 +130,7 @@ impl Player {
                     self.step_or_truth(&replace(kept, self.entries(kept, lengths)));
                 }
             }
-            Move::Both { lengths } if !self.abstains() => {
+            Move::Both { lengths } if !self.is_repairing() => {
                 self.term += 1;
                 let (Step::Write(mut batch), Step::Write(voted)) =
                     (append(self.entries(self.truth.last(), lengths)), vote(term(self.term)))
@@ -140,16 +140,16 @@ impl Player {
                 batch.hard_state = voted.hard_state;
                 self.step(&Step::Write(batch));
             }
-            Move::Vote if !self.abstains() => self.step(&vote(term(self.term))),
-            Move::Configure if !self.abstains() => self.step(&configure(self.truth.last().index)),
-            Move::Snapshot(at) if !self.abstains() => {
+            Move::Vote if !self.is_repairing() => self.step(&vote(term(self.term))),
+            Move::Configure if !self.is_repairing() => self.step(&configure(self.truth.last().index)),
+            Move::Snapshot(at) if !self.is_repairing() => {
                 let from = self.snapshot().index.0;
                 let to = from + (self.truth.last().index.0.saturating_sub(from)) * *at as u64 / 1_000;
                 if let Some(last) = self.truth.id_at(index(to)).filter(|last| last.index.0 > 0) {
                     self.step(&Step::Publish(last));
                 }
             }
-            Move::Install { ahead } if !self.abstains() => {
+            Move::Install { ahead } if !self.is_repairing() => {
                 self.term += 1;
                 let last = id(term(self.term), index(self.truth.last().index.0 + ahead));
                 self.step(&Step::Publish(last));
@@ -194,11 +194,11 @@ impl Player {
                 self.disk.fill(*full);
             }
             Move::HasRoom => drop(self.storage.as_mut().unwrap().has_room().unwrap()),
-            Move::Repair(some) if self.abstains() => self.repair(*some),
-            Move::RepairAll if self.abstains() => {
+            Move::Repair(some) if self.is_repairing() => self.repair(*some),
+            Move::RepairAll if self.is_repairing() => {
                 self.met.repaired += 1;
                 self.repair(usize::MAX);
-                self.step(&abstain(None));
+                self.step(&repair_until(None));
                 // Only the entries after the snapshot are known to be the same.
                 self.truth = Model {
                     base: self.truth.base,
@@ -254,7 +254,7 @@ impl Player {
     fn spared(&self, image: &Image) -> Vec<&'static str> {
         if self.owed.is_some() {
             vec!["mark"]
-        } else if !self.abstains()
+        } else if !self.is_repairing()
             && image.named("mark").iter().all(|mark| image.file(mark).len() < MARK_BYTES)
         {
             // The mark was lost or shortened on a full disk. It is not created again before the next write.

@@ -81,7 +81,7 @@ pub fn populate(index: Index, members: u64) -> Step {
     Step::Write(WriteBatch { configuration, ..WriteBatch::default() })
 }
 
-pub fn abstain(until: Option<Index>) -> Step {
+pub fn repair_until(until: Option<Index>) -> Step {
     Step::Write(WriteBatch { abstention: Some(until), ..WriteBatch::default() })
 }
 

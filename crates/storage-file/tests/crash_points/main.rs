@@ -93,7 +93,7 @@ fn the_workloads_are_not_vacuous() {
         assert!(operations.iter().any(gone), "{}: no segment was removed from the log", workload.name);
     }
     for workload in all() {
-        let twins = all().into_iter().filter(|other| other.name == workload.name).count();
-        assert_eq!(twins, 1, "{}", workload.name);
+        let with_this_name = all().into_iter().filter(|other| other.name == workload.name).count();
+        assert_eq!(with_this_name, 1, "{}", workload.name);
     }
 }

@@ -121,7 +121,7 @@ fn a_damaged_entry_ends_the_log_and_the_vote() {
 }
 
 #[test]
-fn an_earlier_abstention_is_kept_where_it_is_greater() {
+fn an_earlier_repair_index_is_kept_where_it_is_greater() {
     let (device, _) = used();
     let (mut storage, ..) = start(&device);
     storage

@@ -22,7 +22,7 @@ pub fn a_mark_from_before_a_truncation() -> Result<(), String> {
         recover_with_old_mark().map_err(|error| format!("I15: {error}"))?;
     let Recovered { abstention, damage, .. } = recovered;
     if abstention.is_some() || !damage.is_empty() {
-        return Err(format!("L5: abstains until {abstention:?} for {damage:?}, and nothing was damaged"));
+        return Err(format!("L5: repairs until {abstention:?} for {damage:?}, and nothing was damaged"));
     }
     let (last, expected) = (entries.last().map(|entry| entry.id), Some(no_op(2, 3).id));
     if last == expected { Ok(()) } else { Err(format!("I15: the log ends with {last:?}, not {expected:?}")) }

@@ -11,7 +11,7 @@ use atomix_session::{Clock, NotDone, Outcome, SessionEnd, SessionError, SessionS
 use super::check::{Check, Subject};
 use super::client::{Asked, Client, Shared, Submitted};
 use super::contender::Lock;
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::inspect;
 use super::model::{Model, SessionRecord, Told};
 use super::operation::{
@@ -68,7 +68,7 @@ impl Client {
                 self.observe(outcome.index, shared)
             }
             Err(SessionError::NotDone(why)) => {
-                shared.coverage.mark(Mark::FullRefused, u64::from(*why == NotDone::Full));
+                shared.coverage.count(Situation::FullRefused, u64::from(*why == NotDone::Full));
                 // After a restore, other sessions can get the ids that the cluster has forgotten.
                 if self.session.ahead { Ok(()) } else { shared.model.not_done(session, sequence) }
             }
@@ -165,7 +165,7 @@ impl Client {
                 if let LockEvent::Granted { token, .. } = told {
                     let grant = shared.model.grants.get(&(lock.resource, token));
                     check!("I12", grant.is_some(), "the lock has never granted {token}")?;
-                    shared.coverage.mark(Mark::HandOverAcrossLeaders, u64::from(grant == Some(&true)));
+                    shared.coverage.count(Situation::HandOverAcrossLeaders, u64::from(grant == Some(&true)));
                 }
                 self.contender.told(self.shown.now(), Lock::of(&lock), told, shared);
             }
@@ -188,7 +188,7 @@ impl Client {
         let checked = self.check_answer(&asked, outcome, shared.model);
         checked.context(|| format!("{:?} {:?}", asked.consistency, Envelope::decode(&asked.query)))?;
         let refused = is_refusal(&outcome.body, OperationStatus::UnknownOperation);
-        shared.coverage.mark(Mark::LevelRefused, u64::from(refused));
+        shared.coverage.count(Situation::LevelRefused, u64::from(refused));
         shared.coverage.reads += 1;
         self.observe(outcome.index, shared)
     }

@@ -14,7 +14,7 @@ use atomix_raft::{Raft, Role};
 
 use super::check::{Broken, Check};
 use super::contents::Contents;
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::ledger::{Chain, Committed, Known, Ledger, Shadow};
 use super::membership::{Membership, has_quorum};
 use super::versions::Version;
@@ -54,7 +54,7 @@ pub(super) struct Checker {
     /// Hash of the state at an index, and the first server that had it.
     pub(super) digests: BTreeMap<Index, (u64, usize)>,
     pub(super) contents: Contents,
-    pub(super) marks: Vec<Mark>,
+    pub(super) situations: Vec<Situation>,
 }
 
 /// Id of a founding server.
@@ -79,8 +79,8 @@ impl Checker {
     }
 
     /// Takes the situations since the last call.
-    pub(super) fn take_marks(&mut self) -> Vec<Mark> {
-        std::mem::take(&mut self.marks)
+    pub(super) fn take_situations(&mut self) -> Vec<Situation> {
+        std::mem::take(&mut self.situations)
     }
 
     pub(super) fn shadow(&self, server: usize) -> &Shadow {
@@ -103,12 +103,12 @@ impl Checker {
         }
         self.kept.extend(batch.configuration.clone().map(|configuration| (server, configuration)));
         if batch.abstention == Some(None) {
-            self.check_abstention_ends(server)?;
+            self.check_repair_ends(server)?;
         }
         let shadow = &mut self.shadows[self.directories[server]];
         let mut before = batch.truncate_after.unwrap_or(shadow.issued.last());
         let cut = shadow.issue(token, batch, &mut self.known, &self.ledger)?;
-        self.marks.extend((cut > 0).then_some(Mark::SuffixTruncated));
+        self.situations.extend((cut > 0).then_some(Situation::SuffixTruncated));
         for entry in &batch.entries {
             let time = self.known.find(before).map(|(_, entry)| entry.time);
             check!("I6", time <= Some(entry.time), "time runs back: {entry:?} after {before} at {time:?}")?;
@@ -120,12 +120,12 @@ impl Checker {
     /// A write is durable. Durable term and vote never go back.
     pub(super) fn written(&mut self, server: usize, token: u64) -> Check {
         let shadow = &mut self.shadows[self.directories[server]];
-        let (before, abstained) = (shadow.durable_hard_state, shadow.abstains.is_some());
+        let (before, was_repairing) = (shadow.durable_hard_state, shadow.repair_until.is_some());
         shadow.done(token);
         shadow.acknowledged = true;
         let after = shadow.durable_hard_state;
-        if abstained && shadow.abstains.is_none() {
-            self.marks.extend(shadow.repaired());
+        if was_repairing && shadow.repair_until.is_none() {
+            self.situations.extend(shadow.repaired());
         }
         let same_vote = before.voted_for.is_none() || before.voted_for == after.voted_for;
         let kept = after.term > before.term || after.term == before.term && same_vote;
@@ -240,7 +240,7 @@ impl Checker {
             && old < term
             && self.is_durable(raft.configuration(), next, chain)
         {
-            self.marks.push(Mark::OldTermOnMajority);
+            self.situations.push(Situation::OldTermOnMajority);
         }
         Ok(())
     }
@@ -304,11 +304,11 @@ impl Checker {
         let is_durable = counted || self.is_durable(raft.configuration(), id.index, chain);
         check!("I4", is_durable, "commits {id} without a durable quorum of {:?}", raft.configuration())?;
         let joint = raft.configuration().outgoing_voters.is_some() && entry.kind == EntryKind::Session;
-        self.marks.extend(joint.then_some(Mark::CommitWhileJoint));
+        self.situations.extend(joint.then_some(Situation::CommitWhileJoint));
         let follows = super::ledger::chain(self.ledger.last_chain(), &entry) == chain;
         check!("I4", follows, "commits {id}, which does not follow what is committed")?;
         if entry.kind == EntryKind::Configuration {
-            self.membership.commit(&entry, raft.server(), &mut self.marks)?;
+            self.membership.commit(&entry, raft.server(), &mut self.situations)?;
         }
         self.check_raise(&entry)?;
         self.ledger.push(Committed { entry, chain, in_term: raft.term() });

@@ -17,7 +17,7 @@ use super::application::{self, Application};
 use super::check::Check;
 use super::clock::{Clock, Timer};
 use super::contender::Contender;
-use super::coverage::{Coverage, Mark};
+use super::coverage::{Coverage, Situation};
 use super::line::{Line, Shown};
 use super::model::{Model, SessionRecord};
 use super::operation::{Command, Handle, Place, Purpose};
@@ -269,7 +269,7 @@ impl Client {
         let (Some(core), Some(session)) = (&self.core, self.session.id) else { return Ok(()) };
         let line = || Line::new(session, core.clone());
         if let Some(program) = self.survivor.take() {
-            shared.coverage.mark(Mark::ClientRecovered, 1);
+            shared.coverage.count(Situation::ClientRecovered, 1);
             return self.application.insert(program).recover(line());
         }
         // Visitors get no events, because a session with too many events can be given up.

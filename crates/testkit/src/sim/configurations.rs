@@ -8,7 +8,7 @@ use atomix_raft::{Raft, Role};
 
 use super::check::Check;
 use super::checker::{Checker, Seen};
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::membership::configuration_in;
 use super::model::session_entry;
 use super::versions::Version;
@@ -69,7 +69,7 @@ impl Checker {
     fn check_earlier(&mut self, raft: &Raft, before: &Seen, now: &Seen) -> Check {
         let used = &*now.configuration;
         if before.role.is_some() && used.index < before.configuration.index {
-            self.marks.push(Mark::ConfigurationRolledBack);
+            self.situations.push(Situation::ConfigurationRolledBack);
         }
         let committed = self.membership.at(now.commit).cloned().unwrap_or_default();
         let logged = raft.entry(used.index).and_then(configuration_in);

@@ -8,7 +8,7 @@ use atomix_protocol::{BootNonce, GroupId, LinkId, Term};
 use atomix_raft::Raft;
 
 use super::check::Check;
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::faults::Class;
 use super::network::{Node, Told};
 use super::outsiders::Asking;
@@ -123,7 +123,7 @@ impl World {
         }
         match outcome {
             ManageOutcome::Transferred(to) => {
-                self.coverage.mark(Mark::Transferred, 1);
+                self.coverage.count(Situation::Transferred, 1);
                 self.check_transferred(term, to)?;
             }
             ManageOutcome::ChangeRefused(ChangeRefused::NotLeader { leader: Some(address) })
@@ -133,7 +133,7 @@ impl World {
                 let Some(leader) = server_at(&address) else { return Ok(()) };
                 self.dial_console(leader, action, redirections - 1);
             }
-            ManageOutcome::ChangeRefused(_) => self.coverage.mark(Mark::ChangeRefused, 1),
+            ManageOutcome::ChangeRefused(_) => self.coverage.count(Situation::ChangeRefused, 1),
             _ => {}
         }
         Ok(())

@@ -11,7 +11,7 @@ use atomix_protocol::{Index, LocalTime, ResourceId, Sequence};
 use atomix_resource::fencing::FencingToken;
 
 use super::client::Shared;
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::operation::{Handle, LockCommand, Place};
 use super::random::{Component, Random};
 use super::settings::{MILLISECOND, Settings};
@@ -209,7 +209,7 @@ impl Contender {
                 self.end((lock, contender))
             }
             LockEvent::Revoked { token } => {
-                shared.coverage.mark(Mark::LockRevoked, 1);
+                shared.coverage.count(Situation::LockRevoked, 1);
                 self.release(lock, token);
             }
         }
@@ -221,7 +221,7 @@ impl Contender {
                 let hold = self.random.exponential(shared.settings.demand.hold);
                 *stage = Stage::Held { token, until: now + Duration::from_micros(hold) };
             }
-            Some(Stage::Cancelled) => shared.coverage.mark(Mark::GrantCrossedCancel, 1),
+            Some(Stage::Cancelled) => shared.coverage.count(Situation::GrantCrossedCancel, 1),
             Some(Stage::Held { .. }) | None => {}
         }
     }

@@ -13,20 +13,20 @@ const BOTH: &[Profile] = &[Profile::Full, Profile::Core];
 const FULL: &[Profile] = &[Profile::Full];
 const CORE: &[Profile] = &[Profile::Core];
 
-macro_rules! marks {
+macro_rules! situations {
     ($($(#[$meta:meta])* $name:ident $words:literal $profiles:ident;)*) => {
         /// Situations that must occur at least once in a batch.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Mark {
+        pub enum Situation {
             $($(#[$meta])* $name,)*
         }
 
         /// Number of situations.
         const COUNT: usize = [$(stringify!($name)),*].len();
 
-        impl Mark {
+        impl Situation {
             /// All situations.
-            pub const ALL: [Mark; COUNT] = [$(Mark::$name),*];
+            pub const ALL: [Situation; COUNT] = [$(Situation::$name),*];
 
             /// Description.
             #[must_use]
@@ -43,7 +43,7 @@ macro_rules! marks {
     };
 }
 
-marks! {
+situations! {
     /// An entry of an earlier term was durable on a majority and yet uncommitted.
     OldTermOnMajority "old-term entry on a majority uncommitted" BOTH;
     /// A suffix of a log was truncated.
@@ -188,16 +188,16 @@ marks! {
     IdentityLost "identity lost, directory emptied" BOTH;
     /// A running server read damaged data and stopped.
     ReadRefused "damage met by a running server" BOTH;
-    /// A server lost data and began to abstain from votes.
-    AbstentionBegun "abstention begun" BOTH;
-    /// A server still abstained from votes after a restart.
-    AbstentionKept "abstention kept over a start" BOTH;
-    /// The power failed while a server abstained from votes.
+    /// A server lost data and began to repair its log.
+    RepairBegun "repair begun" BOTH;
+    /// A server was still repairing its log after a restart.
+    RepairKept "repair kept over a start" BOTH;
+    /// The power failed while a server was repairing its log.
     CutInRepair "power cut during a repair" BOTH;
-    /// More data was damaged while a server abstained from votes.
+    /// More data was damaged while a server was repairing its log.
     RotAgain "damage during a repair" BOTH;
     /// A server had recovered all lost data.
-    AbstentionEnded "abstention ended" BOTH;
+    RepairEnded "repair ended" BOTH;
     /// It recovered the data with log entries.
     RepairedByEntries "repaired by entries" BOTH;
     /// It recovered the data with a snapshot.
@@ -218,8 +218,8 @@ marks! {
     FullRefused "command refused, disk full" FULL;
     /// A leader whose disk had failed handed over leadership before it stopped.
     LastWord "leadership given away by a failed server" FULL;
-    /// A server that abstains gave no vote.
-    VoteAbstained "vote not given for want of a log" BOTH;
+    /// A repairing server gave no vote.
+    VoteWithheld "vote not given for want of a log" BOTH;
     /// A follower lacked entries that it had acknowledged.
     MatchWentBack "follower that lost what it acknowledged" BOTH;
     /// A server stopped because its data directory belongs to another cluster.
@@ -264,7 +264,7 @@ const EVENTS: [(&str, u8); 13] = [
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
     faults: BTreeMap<Class, u64>,
-    marks: BTreeMap<Mark, u64>,
+    situations: BTreeMap<Situation, u64>,
     /// Number of runs with each use.
     pub(super) uses: BTreeMap<Use, u64>,
     /// Commands that clients have completed.
@@ -298,9 +298,9 @@ impl Coverage {
         }
     }
 
-    pub(super) fn mark(&mut self, mark: Mark, times: u64) {
+    pub(super) fn count(&mut self, situation: Situation, times: u64) {
         if times > 0 {
-            *self.marks.entry(mark).or_default() += times;
+            *self.situations.entry(situation).or_default() += times;
         }
     }
 
@@ -312,8 +312,8 @@ impl Coverage {
 
     /// Number of times that a situation occurred.
     #[must_use]
-    pub fn marks(&self, mark: Mark) -> u64 {
-        self.marks.get(&mark).copied().unwrap_or(0)
+    pub fn occurrences(&self, situation: Situation) -> u64 {
+        self.situations.get(&situation).copied().unwrap_or(0)
     }
 
     /// Each operation and each repeated event, with the number of runs that had it.
@@ -333,7 +333,7 @@ impl Coverage {
     /// Adds the counters of another run.
     pub fn add(&mut self, other: &Coverage) {
         other.faults.iter().for_each(|(class, times)| self.faults_of(*class, *times));
-        other.marks.iter().for_each(|(mark, times)| self.mark(*mark, *times));
+        other.situations.iter().for_each(|(situation, times)| self.count(*situation, *times));
         for (one, n) in &other.uses {
             *self.uses.entry(one.clone()).or_default() += n;
         }

@@ -2,10 +2,10 @@
 
 use atomix_storage::StorageError;
 
-use super::ailments::Armed;
 use super::check::{Check, hold};
 use super::checker::id_of;
-use super::coverage::Mark;
+use super::coverage::Situation;
+use super::fault_state::Armed;
 use super::faults::Class;
 use super::loss::{Loss, Wear};
 use super::network::{Node, Reach};
@@ -36,8 +36,10 @@ impl World {
         if at.process.is_none() {
             return;
         }
-        self.coverage
-            .mark(Mark::CutInRepair, u64::from(loss == Loss::Power && self.checker.abstains(server)));
+        self.coverage.count(
+            Situation::CutInRepair,
+            u64::from(loss == Loss::Power && self.checker.is_repairing(server)),
+        );
         let damage = at.disk.crash(loss, wear, random);
         at.faults.gone();
         at.rising = Some(Random::of(random.next()));
@@ -115,7 +117,7 @@ impl World {
             Err(error @ StorageError::Full(_)) => return hold("L5", false, || failed(&error)),
             Err(error) => return hold("I15", false, || failed(&error)),
         };
-        self.coverage.mark(Mark::TornTail, u64::from(self.servers[server].disk.has_zeroed(job)));
+        self.coverage.count(Situation::TornTail, u64::from(self.servers[server].disk.has_zeroed(job)));
         if let Some(mut random) = self.servers[server].rising.take()
             && self.faults_on
             && random.chance(self.swarm.rate(Class::P2))
@@ -129,8 +131,8 @@ impl World {
         self.servers[server].disk.complete(job);
         let (hard_state, snapshot) = (found.recovered.hard_state, found.recovered.snapshot.clone());
         self.checker.check_found(server, &found)?;
-        for mark in self.checker.take_marks() {
-            self.coverage.mark(mark, 1);
+        for situation in self.checker.take_situations() {
+            self.coverage.count(situation, 1);
         }
         self.trace.change(self.now, || format!("server {id} starts: {hard_state:?} {snapshot:?}"));
         let damage = found.recovered.damage.clone();
@@ -145,7 +147,7 @@ impl World {
         }
         self.after_start(server, &damage);
         let full = self.servers[server].disk.take_refused() && self.servers[server].disk.is_limited();
-        self.coverage.mark(Mark::StartedFull, u64::from(full));
+        self.coverage.count(Situation::StartedFull, u64::from(full));
         // If disks can be full, the server looks for room regularly.
         if self.swarm.has(Class::D12) {
             self.after(0, Event::Room { server, epoch: self.servers[server].epoch, lane: LOG });

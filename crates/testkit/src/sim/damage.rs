@@ -1,14 +1,14 @@
-//! Faults that damage a disk, and what follows. A server that has lost data abstains from votes until a leader has
+//! Faults that damage a disk, and what follows. A server that has lost data does not vote until a leader has
 //! sent the data again. Meanwhile it may crash again or lose more.
 
 use atomix_engine::Output;
 use atomix_storage::StorageError;
 
-use super::ailments::{Armed, Brittle};
 use super::check::Check;
 use super::checker::id_of;
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::decay::{Part, Stray, When};
+use super::fault_state::{Armed, Brittle};
 use super::faults::{Class, Damage};
 use super::file::Harm;
 use super::loss::Loss;
@@ -68,7 +68,7 @@ impl World {
         let Some(what) = what else { return false };
         self.trace.change(self.now, || format!("disk of server {}: {what}", id_of(server)));
         self.coverage.fault(class);
-        self.coverage.mark(Mark::RotAgain, u64::from(self.checker.abstains(server)));
+        self.coverage.count(Situation::RotAgain, u64::from(self.checker.is_repairing(server)));
         self.checker.harmed(server);
         self.servers[server].damage.manifest |= part == Part::Manifest;
         true
@@ -93,13 +93,13 @@ impl World {
         }
         let random = &mut Random::of(seed);
         let loss = if self.faults_on && random.chance(0.6) { Loss::Power } else { Loss::Process };
-        let abstains = self.checker.abstains(server);
-        if abstains {
+        let repairing = self.checker.is_repairing(server);
+        if repairing {
             self.servers[server].disk.let_marks_settle();
         }
         self.crash(server, loss, false, random);
-        // An abstaining server does not count for any quorum, so it may lose more.
-        if abstains && self.faults_on && random.chance(0.3) {
+        // A repairing server does not count for any quorum, so it may lose more.
+        if repairing && self.faults_on && random.chance(0.3) {
             let what = self.servers[server].disk.rot(Part::Log, Harm::Bit, random);
             self.note_harm(Class::D4, server, Part::Log, what);
         }
@@ -112,12 +112,12 @@ impl World {
         disk.looked_over();
         damage.amnesia = false;
         let (manifest, gap) = (std::mem::take(&mut damage.manifest), std::mem::take(&mut damage.gap));
-        self.coverage.mark(Mark::ManifestMended, u64::from(manifest && disk.has_whole_manifest()));
-        self.coverage.mark(Mark::SegmentMissed, u64::from(gap && !reported.is_empty()));
+        self.coverage.count(Situation::ManifestMended, u64::from(manifest && disk.has_whole_manifest()));
+        self.coverage.count(Situation::SegmentMissed, u64::from(gap && !reported.is_empty()));
         for what in reported {
             self.trace.change(self.now, || format!("server {}: {what}", id_of(server)));
         }
-        let relapse = damage.relapse.take().filter(|_| self.faults_on && self.checker.abstains(server));
+        let relapse = damage.relapse.take().filter(|_| self.faults_on && self.checker.is_repairing(server));
         let Some(mut random) = relapse.map(Random::of) else { return };
         let delay = self.settings.write_time(1);
         match random.below(10) {
@@ -139,7 +139,7 @@ impl World {
             return false;
         }
         self.trace.change(self.now, || format!("server {} is begun anew: {error}", id_of(server)));
-        self.coverage.mark(Mark::IdentityLost, 1);
+        self.coverage.count(Situation::IdentityLost, 1);
         self.wipe_directory(server);
         self.after(self.settings.longest_election(), Event::Boot(server));
         true
@@ -181,13 +181,13 @@ impl World {
 
     /// Whether a server is the only voter and has lost data.
     pub(super) fn decides_alone_in_vain(&self, server: Node) -> bool {
-        self.checker.abstains(server) && self.decides_alone(server)
+        self.checker.is_repairing(server) && self.decides_alone(server)
     }
 
     /// The server stops for good. Only an operator could help.
     pub(super) fn stops_for_damage(&mut self, server: Node) {
         self.trace.change(self.now, || format!("server {} can't be repaired by anybody", id_of(server)));
-        self.coverage.mark(Mark::BeyondRepair, 1);
+        self.coverage.count(Situation::BeyondRepair, 1);
         let n = super::random::mix(u64::from(self.servers[server].epoch), server as u64);
         self.crash(server, Loss::Process, false, &mut Random::stream(self.seed, Component::Decay, n));
     }

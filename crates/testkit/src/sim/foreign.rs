@@ -10,10 +10,10 @@ use atomix_storage::Storage;
 use bytes::Bytes;
 
 use super::aged::no_op;
-use super::ailments::Foreign;
 use super::check::Check;
 use super::checker::id_of;
-use super::coverage::Mark;
+use super::coverage::Situation;
+use super::fault_state::Foreign;
 use super::faults::{Class, Target};
 use super::loss::Loss;
 use super::network::Node;
@@ -104,7 +104,7 @@ impl World {
     /// The server has noticed the error.
     pub(super) fn foreign_stops(&mut self, server: Node, why: &str) {
         self.trace.change(self.now, || format!("foreign {} stops: {why}", id_of(server)));
-        self.coverage.mark(Mark::StrangerStopped, 1);
+        self.coverage.count(Situation::StrangerStopped, 1);
         if let Some(foreign) = &mut self.servers[server].foreign {
             foreign.stopped = true;
         }

@@ -7,7 +7,7 @@ use atomix_protocol::codec::Frame;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::check::{Broken, Check};
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::faults::Class;
 use super::network::{Node, Parcel, Told};
 use super::random::Random;
@@ -24,7 +24,7 @@ impl World {
             return Ok(false);
         }
         self.coverage.fault(Class::X2);
-        self.coverage.mark(Mark::DamageRefused, 1);
+        self.coverage.count(Situation::DamageRefused, 1);
         let Parcel { from, to, .. } = *parcel;
         self.after(0, Event::Link { at: to, other: from, up: false });
         for (at, other) in [(from, to), (to, from)] {
@@ -57,7 +57,7 @@ impl World {
         };
         let Some(link) = broken.filter(|_| is_handled) else { return Ok(()) };
         self.coverage.fault(Class::X2);
-        self.coverage.mark(Mark::DamageRefused, 1);
+        self.coverage.count(Situation::DamageRefused, 1);
         let closed = self.network.other_end(node, link).is_none();
         check!("X2", closed, "node {node} got a damaged frame on link {link}, and goes on with it")
     }

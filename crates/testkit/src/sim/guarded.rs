@@ -12,7 +12,7 @@ use atomix_resource::fencing::FencingToken;
 use atomix_storage_file::Disk;
 
 use super::check::{Broken, Check};
-use super::coverage::{Coverage, Mark};
+use super::coverage::{Coverage, Situation};
 use super::disk::SimDisk;
 use super::loss::{Loss, Wear};
 use super::model::Model;
@@ -49,7 +49,7 @@ impl Guarded {
         let FencingToken { lock, token } = guard;
         let remembered = self.remembered.get(&lock).copied().unwrap_or_default();
         if token < remembered {
-            coverage.mark(Mark::StaleWriteRefused, 1);
+            coverage.count(Situation::StaleWriteRefused, 1);
             return Ok(());
         }
         if token > remembered && !self.remember(lock, token)? {

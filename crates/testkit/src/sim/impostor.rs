@@ -15,7 +15,7 @@ use atomix_protocol::{
 use bytes::Bytes;
 
 use super::check::Check;
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::faults::Class;
 use super::foreign::CONSENSUS;
 use super::hostile::absurd;
@@ -136,8 +136,8 @@ impl World {
             }
             Ok(Frame::Refusal(refusal)) => {
                 match refusal.reason {
-                    RefusalReason::ForeignCluster => self.coverage.mark(Mark::ForeignRefused, 1),
-                    RefusalReason::DuplicateIdentity => self.coverage.mark(Mark::DuplicateRefused, 1),
+                    RefusalReason::ForeignCluster => self.coverage.count(Situation::ForeignRefused, 1),
+                    RefusalReason::DuplicateIdentity => self.coverage.count(Situation::DuplicateRefused, 1),
                     _ => {}
                 }
                 self.leave();

@@ -1,8 +1,8 @@
 //! Begins and ends faults.
 
-use super::ailments::Armed;
 use super::check::Check;
 use super::client::Client;
+use super::fault_state::Armed;
 use super::faults::{Class, ClientFault, DiskFault, Fault, Planned, Shape, Target};
 use super::loss::Loss;
 use super::network::Node;

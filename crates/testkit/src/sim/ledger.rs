@@ -74,7 +74,7 @@ pub(super) struct Write {
     pub(super) token: u64,
     pub(super) identity: Option<Identity>,
     pub(super) configuration: Option<Configuration>,
-    pub(super) abstention: Option<Option<Index>>,
+    pub(super) repair_until: Option<Option<Index>>,
     pub(super) hard_state: Option<HardState>,
     pub(super) truncate_after: Option<(EntryId, Chain)>,
     pub(super) entries: Vec<(Term, Chain)>,
@@ -176,9 +176,9 @@ pub(super) struct Shadow {
     pub(super) snapshot: EntryId,
     pub(super) durable_identity: Option<Identity>,
     pub(super) durable_configuration: Option<Configuration>,
-    /// The index up to which the server abstains from votes.
-    pub(super) abstains: Option<Index>,
-    /// Snapshot and log before each loss of data, while the server abstains for that reason. Its copies still count,
+    /// The index through which the server must repair its log before it votes.
+    pub(super) repair_until: Option<Index>,
+    /// Snapshot and log before each loss of data, while the server is repairing its log. Its copies still count,
     /// because it gives no votes.
     pub(super) lost: Vec<(EntryId, LogImage)>,
     /// Whether data may be damaged since the last start.
@@ -187,7 +187,7 @@ pub(super) struct Shadow {
     pub(super) acknowledged: bool,
     /// Hash of each log end that this disk has had or may have had.
     pub(super) ends: BTreeSet<Chain>,
-    /// Whether the server got a snapshot from a leader while it abstained.
+    /// Whether the server got a snapshot from a leader during its repair.
     pub(super) given_snapshot: bool,
 }
 
@@ -215,8 +215,9 @@ impl Shadow {
             self.issued.push(entry.id.term, chain);
             entries.push((entry.id.term, chain));
         }
-        let WriteBatch { identity, configuration, abstention, hard_state, .. } = batch.clone();
-        let write = Write { token, identity, configuration, abstention, hard_state, truncate_after, entries };
+        let WriteBatch { identity, configuration, abstention: repair_until, hard_state, .. } = batch.clone();
+        let write =
+            Write { token, identity, configuration, repair_until, hard_state, truncate_after, entries };
         self.in_flight.push(write);
         Ok(cut)
     }
@@ -232,7 +233,7 @@ impl Shadow {
         self.durable_hard_state = write.hard_state.unwrap_or(self.durable_hard_state);
         self.durable_identity = write.identity.or(self.durable_identity);
         self.durable_configuration = write.configuration.or(self.durable_configuration.take());
-        self.abstains = write.abstention.unwrap_or(self.abstains);
+        self.repair_until = write.repair_until.unwrap_or(self.repair_until);
         self.refused.clear();
     }
 
@@ -257,7 +258,7 @@ impl Shadow {
         held(self.snapshot, &self.durable, index, chain)
     }
 
-    /// Whether a copy of the entry counts for a quorum. It does even after a loss, while the server abstains from
+    /// Whether a copy of the entry counts for a quorum. It does even after a loss, while the server withholds its
     /// votes.
     pub(super) fn answers_for(&self, index: Index, chain: Chain) -> bool {
         self.holds(index, chain) || self.lost.iter().any(|(snapshot, log)| held(*snapshot, log, index, chain))

@@ -7,7 +7,7 @@ use atomix_protocol::{Configuration, Member, MemberKind, ServerId};
 use atomix_raft::Raft;
 
 use super::check::Check;
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::loss::Loss;
 use super::membership::{has_quorum, holds_log, is_joint};
 use super::network::Node;
@@ -28,7 +28,7 @@ impl World {
         };
 
         self.trace.change(self.now, || format!("servers {majority:?} (from 0) are on their own"));
-        self.coverage.mark(Mark::MajorityAlone, 1);
+        self.coverage.count(Situation::MajorityAlone, 1);
         for server in (0..self.servers.len()).filter(|server| !majority.contains(server)) {
             self.leave_out(server, &mut random);
         }

@@ -8,7 +8,7 @@ use atomix_protocol::{
 use atomix_raft::Raft;
 
 use super::check::Check;
-use super::coverage::Mark;
+use super::coverage::Situation;
 use crate::succession::follows;
 
 pub(super) use crate::succession::has_quorum;
@@ -99,7 +99,7 @@ impl Membership {
     }
 
     /// Adds a committed configuration and counts the situations.
-    pub(super) fn commit(&mut self, entry: &Entry, by: ServerId, marks: &mut Vec<Mark>) -> Check {
+    pub(super) fn commit(&mut self, entry: &Entry, by: ServerId, situations: &mut Vec<Situation>) -> Check {
         let Some(next) = configuration_in(entry) else {
             return fail!("I13", "{entry:?} is no configuration");
         };
@@ -107,15 +107,15 @@ impl Membership {
             let allowed = follows(before, &next);
             check!("I13", allowed.is_ok(), "{next:?} follows {before:?}: {allowed:?}")?;
             let was_joint = before.outgoing_voters.is_some();
-            let mut mark = |mark, is: bool| marks.extend(is.then_some(mark));
-            mark(Mark::CompletedByAnother, was_joint && self.last_term != entry.id.term.0);
-            mark(Mark::LeaderRemoved, was_joint && !next.is_voter(by));
+            let mut note = |situation, is: bool| situations.extend(is.then_some(situation));
+            note(Situation::CompletedByAnother, was_joint && self.last_term != entry.id.term.0);
+            note(Situation::LeaderRemoved, was_joint && !next.is_voter(by));
             let promoted =
                 |old: &Member| old.kind == MemberKind::Learner && next.voters().any(|id| id == old.id);
-            mark(Mark::LearnerPromoted, before.members.iter().any(promoted));
+            note(Situation::LearnerPromoted, before.members.iter().any(promoted));
             let replaced =
                 |old: &Member| next.member(old.id).is_none() && self.wiped.contains(&old.incarnation);
-            mark(Mark::WipedReplaced, before.members.iter().any(replaced));
+            note(Situation::WipedReplaced, before.members.iter().any(replaced));
         }
         self.last_term = entry.id.term.0;
         self.proposed.retain(|configuration| configuration.index > next.index);

@@ -113,9 +113,9 @@ impl World {
         }
         // The handshake refuses a server whose id has changed.
         let is_refused = self.servers[to].raft().is_none_or(|raft| raft.server() != receiver);
-        // An abstaining server relies on a leader's knowledge of its log. Messages to an earlier process don't count,
+        // A repairing server relies on a leader's knowledge of its log. Messages to an earlier process don't count,
         // because its links have closed.
-        let is_outdated = self.checker.abstains(to) && self.servers[to].epoch != parcel.epoch;
+        let is_outdated = self.checker.is_repairing(to) && self.servers[to].epoch != parcel.epoch;
         if is_refused || is_outdated || self.is_damaged(&parcel)? {
             return Ok(());
         }

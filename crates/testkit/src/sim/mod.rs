@@ -14,7 +14,7 @@
 //! | 1. Basics | violations, random streams, and what is simulated | `check` `random` `profile` `versions` |
 //! | 2. Parts, which do not know the world | what a run does, and its record | `options` `settings` `faults` `plan` `numbers` `coverage` `trace` |
 //! | | devices | `network` `clock` `disk` `file` `loss` `decay` `strays` `storage` `aged` |
-//! | | servers, the console and the impostor | `server` `bare` `ailments` `outsiders` |
+//! | | servers, the console and the impostor | `server` `bare` `fault_state` `outsiders` |
 //! | | clients and their users | `client` `requests` `answers` `operation` `contender` `watcher` `proposals` |
 //! | | programs with real handles | `application` `workload` `line` `raw` |
 //! | | invariants of servers | `checker` `ledger` `recoveries` `contents` `membership` `configurations` |
@@ -24,7 +24,7 @@
 //! | | the effects of faults | `inject` `cuts` `crashes` `server_faults` `damage` `room` `foreign` `lost_leader` `leases` `situations` `flood` `slips` |
 //! | | operators, upgrades and restores | `operator` `operator_requests` `members` `console` `asked` `upgrades` `restored` |
 //! | | invalid messages, false identities and damaged frames | `hostile` `impostor` `rivals` `frames` |
-//! | | checks and counters across nodes | `states` `fresh` `promises` `recoverability` `majority` `marks` |
+//! | | checks and counters across nodes | `states` `fresh` `promises` `recoverability` `majority` `stats` |
 //! | 5. Runs | one seed and its phases: begin to read here | `run` `phases` |
 //! | | many runs: resources of other programs, and shorter plans | `program` `shrink` |
 
@@ -32,7 +32,6 @@
 mod check;
 
 mod aged;
-mod ailments;
 mod answers;
 mod application;
 mod asked;
@@ -50,6 +49,7 @@ mod cuts;
 mod damage;
 mod decay;
 mod disk;
+mod fault_state;
 mod faults;
 mod file;
 mod flood;
@@ -67,7 +67,6 @@ mod line;
 mod loss;
 mod lost_leader;
 mod majority;
-mod marks;
 mod members;
 mod membership;
 mod messages;
@@ -102,6 +101,7 @@ mod shrink;
 mod situations;
 mod slips;
 mod states;
+mod stats;
 mod steps;
 mod storage;
 mod strays;
@@ -114,7 +114,7 @@ mod workload;
 mod world;
 
 pub use aged::a_mark_from_before_a_truncation;
-pub use coverage::{Coverage, Mark, Slips};
+pub use coverage::{Coverage, Situation, Slips};
 pub use faults::Class;
 pub use options::Options;
 pub use plan::{NoPlan, Plan};

@@ -19,7 +19,7 @@ use atomix_session::table::Limits;
 use bytes::Bytes;
 
 use super::check::{Broken, Check, Subject};
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::inspect;
 use super::operation::{is_refusal, read_reply};
 use super::reference::{Done, Reference};
@@ -108,7 +108,7 @@ pub(super) struct Model {
     waiting: BTreeMap<Request, Term>,
     pub(super) reference: Reference,
     /// Situations that are not counted yet.
-    pub(super) marks: Vec<Mark>,
+    pub(super) situations: Vec<Situation>,
 }
 
 impl Model {
@@ -124,7 +124,7 @@ impl Model {
             grants: BTreeMap::new(),
             waiting: BTreeMap::new(),
             reference: Reference::new(limits, settings.program.as_ref()),
-            marks: Vec::new(),
+            situations: Vec::new(),
         }
     }
 
@@ -167,7 +167,7 @@ impl Model {
                 ended = self.end(expire.session, EndReason::Expired);
             }
             Some(SessionEntry::Acknowledge(list)) => {
-                self.marks.extend((!list.is_empty()).then_some(Mark::AcknowledgeFolded));
+                self.situations.extend((!list.is_empty()).then_some(Situation::AcknowledgeFolded));
                 for one in list {
                     let Some(record) = self.sessions.get_mut(&one.session) else { continue };
                     record.acknowledge(one.lowest_unanswered);
@@ -176,12 +176,13 @@ impl Model {
             Some(SessionEntry::Overflow(overflow)) if overflow.decided_in == term => {
                 if let Some(record) = self.receiver(overflow.session) {
                     record.given_up = Some(entry.id.index);
-                    self.marks.push(Mark::OutboxOverflow);
+                    self.situations.push(Situation::OutboxOverflow);
                 }
             }
             Some(SessionEntry::RaiseLevel(raise)) if raise.decided_in == term => {
                 let before = self.reference.levels_at(self.applied.previous()).of(&raise.kind);
-                self.marks.extend((0 < before && before < raise.level).then_some(Mark::LevelRaised));
+                self.situations
+                    .extend((0 < before && before < raise.level).then_some(Situation::LevelRaised));
             }
             _ => {}
         }
@@ -239,10 +240,13 @@ impl Model {
         let before = self.reference.registry_at(self.applied.previous())?;
         let held = inspect::holders(before).iter().any(|request| request.session == session);
         let waited = inspect::waiters(before).iter().any(|request| request.session == session);
-        self.marks.extend((reason == EndReason::Expired && held).then_some(Mark::ExpiredWhileHolding));
-        self.marks.extend((reason == EndReason::Expired && waited).then_some(Mark::ExpiredWhileWaiting));
-        self.marks
-            .extend((reason == EndReason::TakenOver && (held || waited)).then_some(Mark::GhostTakenOver));
+        self.situations
+            .extend((reason == EndReason::Expired && held).then_some(Situation::ExpiredWhileHolding));
+        self.situations
+            .extend((reason == EndReason::Expired && waited).then_some(Situation::ExpiredWhileWaiting));
+        self.situations.extend(
+            (reason == EndReason::TakenOver && (held || waited)).then_some(Situation::GhostTakenOver),
+        );
         Some((session, reason))
     }
 
@@ -263,8 +267,8 @@ impl Model {
         let submitted = self.submitted.get(&request);
         check!("I7", submitted == Some(body), "it is {body:?}, submitted was {submitted:?}")?;
         let Some(reply) = reply else { return fail!("I7", "the reference copy has not executed it") };
-        self.marks
-            .extend(is_refusal(&reply, OperationStatus::UnknownOperation).then_some(Mark::LevelRefused));
+        self.situations
+            .extend(is_refusal(&reply, OperationStatus::UnknownOperation).then_some(Situation::LevelRefused));
         if let Ok(Envelope::Operation(operation, _)) = Envelope::decode(body)
             && operation.number == Acquire::NUMBER
             && let Some(lock) = self.reference.lock_of(operation.instance)

@@ -9,7 +9,7 @@ use atomix_protocol::client::ManageAction;
 use atomix_protocol::{MemberKind, ServerId};
 
 use super::check::Check;
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::faults::{Class, Fault};
 use super::loss::Loss;
 use super::membership::{has_quorum, holds_log};
@@ -103,7 +103,7 @@ impl World {
                 let agree = plan.refused.as_ref() == answer.as_ref().err();
                 check!("I13", agree, "{change:?} is planned as {plan:?}, and answered {answer:?}")?;
                 self.coverage.faults_of(Class::M1, u64::from(early));
-                self.coverage.mark(Mark::ChangeRefused, u64::from(answer.is_err()));
+                self.coverage.count(Situation::ChangeRefused, u64::from(answer.is_err()));
                 if answer.is_ok() {
                     self.checker.membership.check_planned(&change, &plan.configuration)?;
                     self.change_begins(leader, &change)?;
@@ -123,7 +123,7 @@ impl World {
     pub(super) fn count_change(&mut self, leader: Node, change: &Change) {
         let leaves = self.servers[leader].id.is_some_and(|id| change.remove.contains(&id));
         self.coverage.faults_of(Class::M4, u64::from(leaves && self.swarm.has(Class::M4)));
-        self.coverage.mark(Mark::ChangeBegun, 1);
+        self.coverage.count(Situation::ChangeBegun, 1);
     }
 
     /// A leader has begun a change. It may be cut off before its first message, or lost later.

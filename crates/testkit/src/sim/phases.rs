@@ -12,7 +12,7 @@ use super::application::Application;
 use super::check::{Check, Subject};
 use super::checker::{id_of, name_of};
 use super::client::Client;
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::faults::Class;
 use super::inspect;
 use super::loss::Loss;
@@ -255,7 +255,7 @@ impl World {
             self.expect("L4", self.progress_deadline(), &problem, is_idle(number))?;
             if owes(&self.clients[number], &self.model) {
                 self.clients[number].check_left(&self.model)?;
-                self.coverage.mark(Mark::HandlesLeft, 1);
+                self.coverage.count(Situation::HandlesLeft, 1);
             }
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Decides which disks may be damaged, so that the cluster can always recover.
 //!
 //! A data directory is *sound* if it has all that its server acknowledged. It is not sound after damage until the next
-//! start, nor while the server abstains from votes. In every configuration that a server may use, a majority of voters
+//! start, nor while the server is repairing its log. In every configuration that a server may use, a majority of voters
 //! stays sound. Faults that would break this are skipped, and so are changes by operators.
 //!
 //! A few seeds ignore this rule. If such a run loses too much data, only safety is checked.
@@ -94,8 +94,8 @@ impl World {
 
     /// Returns the reason why a server has not recovered.
     fn problem_of(&self, server: &Server) -> Option<&'static str> {
-        if self.belongs(server.number) && self.checker.abstains(server.number) {
-            return Some("abstains");
+        if self.belongs(server.number) && self.checker.is_repairing(server.number) {
+            return Some("is repairing");
         }
         if !server.process.as_ref()?.threads.room {
             return Some("has no room");

@@ -1,6 +1,6 @@
 //! Checks what a server finds on its disk, and its behaviour after a loss of data.
 //!
-//! A server that has lost acknowledged data must notice, and must abstain from votes until it has the data again. Its
+//! A server that has lost acknowledged data must notice, and must not vote until it has the data again. Its
 //! lost copies still count for committed entries. A committed entry was on a quorum, and each new leader has the votes
 //! of a quorum. Both have a server in common. That server has its copy, or has recovered it before it voted again, or
 //! gives no vote.
@@ -14,7 +14,7 @@ use atomix_storage::Recovered;
 
 use super::check::{Check, hold};
 use super::checker::{Checker, id_of};
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::ledger::{LogImage, Shadow, Write, chain};
 
 /// The result of a recovery.
@@ -29,7 +29,7 @@ impl Checker {
     /// Whether a server has all data that it has acknowledged, as far as known, and may vote.
     pub(super) fn is_sound(&self, server: usize) -> bool {
         let shadow = self.shadow(server);
-        !shadow.harmed && shadow.abstains.is_none()
+        !shadow.harmed && shadow.repair_until.is_none()
     }
 
     /// Whether data on a server's disk may be damaged since its last start.
@@ -50,9 +50,9 @@ impl Checker {
         log == EntryId::ZERO && shadow.durable_hard_state == HardState::default()
     }
 
-    /// Whether a server abstains from votes because it has lost data.
-    pub(super) fn abstains(&self, server: usize) -> bool {
-        self.shadow(server).abstains.is_some()
+    /// Whether a server is repairing its log because it has lost data.
+    pub(super) fn is_repairing(&self, server: usize) -> bool {
+        self.shadow(server).repair_until.is_some()
     }
 
     /// Data on a server's disk is damaged.
@@ -81,12 +81,12 @@ impl Checker {
         start.check_settings(shadow)?;
         let missing = start.missing(shadow);
         start.check_log(shadow, missing)?;
-        start.check_abstention(shadow, missing)?;
-        if shadow.abstains.is_some() && found.abstention.is_none() {
+        start.check_repair_until(shadow, missing)?;
+        if shadow.repair_until.is_some() && found.abstention.is_none() {
             self.check_has_everything(server, &start.log, base)?;
         }
         let shadow = &mut self.shadows[self.directories[server]];
-        self.marks.extend(start.met(shadow));
+        self.situations.extend(start.met(shadow));
         start.begin_anew(shadow, missing);
         Ok(())
     }
@@ -100,7 +100,7 @@ impl Checker {
     }
 
     /// Before a server votes again, it has all committed data that it had acknowledged.
-    pub(super) fn check_abstention_ends(&self, server: usize) -> Check {
+    pub(super) fn check_repair_ends(&self, server: usize) -> Check {
         let shadow = self.shadow(server);
         self.check_has_everything(server, &shadow.durable, shadow.snapshot)
     }
@@ -124,18 +124,18 @@ impl Checker {
         Ok(())
     }
 
-    /// An abstaining server stays a follower.
+    /// A repairing server stays a follower.
     pub(super) fn check_stands_back(&self, server: usize, role: Option<Role>) -> Check {
-        let until = self.shadow(server).abstains;
+        let until = self.shadow(server).repair_until;
         check!(
             "I22",
             until.is_none() || role.is_none_or(|role| role == Role::Follower),
-            "server {} must abstain until {until:?}, and is {role:?}",
+            "server {} must not vote until {until:?}, and is {role:?}",
             id_of(server)
         )
     }
 
-    /// An abstaining server requests no votes and gives none. Sent entries have their original content.
+    /// A repairing server requests no votes and gives none. Sent entries have their original content.
     pub(super) fn check_said(&self, server: usize, message: &PeerMessage) -> Check {
         let takes_part = match message {
             PeerMessage::PreVote(_) | PeerMessage::RequestVote(_) => true,
@@ -143,11 +143,11 @@ impl Checker {
             PeerMessage::RequestVoteReply(reply) => reply.granted,
             _ => false,
         };
-        let until = self.shadow(server).abstains;
+        let until = self.shadow(server).repair_until;
         check!(
             "I22",
             !takes_part || until.is_none(),
-            "server {} must abstain until {until:?}, and says {message:?}",
+            "server {} must not vote until {until:?}, and says {message:?}",
             id_of(server)
         )?;
         let PeerMessage::AppendEntries(append) = message else { return Ok(()) };
@@ -186,7 +186,7 @@ impl Start<'_> {
         self.is_prefix_of_write(shadow) && self.base >= shadow.snapshot
     }
 
-    /// Checks the log. It has only written entries, and all acknowledged ones unless data was damaged. An abstaining
+    /// Checks the log. It has only written entries, and all acknowledged ones unless data was damaged. A repairing
     /// server may find lost data again: an old snapshot leads to it, or a power cut undoes a misplaced write.
     fn check_log(&self, shadow: &Shadow, missing: Option<Index>) -> Check {
         let log = &self.log;
@@ -194,7 +194,7 @@ impl Start<'_> {
         let is_end = |(_, lost): &(EntryId, LogImage)| {
             lost.at(log.last().index).is_some_and(|(_, chain)| chain == log.last_chain())
         };
-        let more = shadow.abstains.is_some() && (missing.is_none() || shadow.lost.iter().any(is_end));
+        let more = shadow.repair_until.is_some() && (missing.is_none() || shadow.lost.iter().any(is_end));
         hold("I15", self.is_whole(shadow) || (shadow.harmed || more) && written, || {
             let found = format!("a log through {} behind a snapshot of {}", log.last(), self.base);
             let durable = format!("durable was {} behind {}", shadow.durable.last(), shadow.snapshot);
@@ -240,46 +240,46 @@ impl Start<'_> {
         of_snapshot.max(of_log)
     }
 
-    /// Checks that a server abstains exactly if it has lost data, and up to the right index.
-    fn check_abstention(&self, shadow: &Shadow, missing: Option<Index>) -> Check {
-        let (found, durable) = (self.found.abstention, shadow.abstains);
-        let asked: Vec<_> = shadow.asked(|write| write.abstention).collect();
+    /// Checks that a server repairs its log exactly if it has lost data, and up to the right index.
+    fn check_repair_until(&self, shadow: &Shadow, missing: Option<Index>) -> Check {
+        let (found, durable) = (self.found.abstention, shadow.repair_until);
+        let asked: Vec<_> = shadow.asked(|write| write.repair_until).collect();
         let before = if asked.contains(&found) {
             found
         } else if shadow.harmed {
-            // The incomplete write may have ended the abstention. Later damage can begin another one that ends
+            // The incomplete write may have ended the repair. Later damage can begin another one that ends
             // earlier.
             asked.into_iter().fold(durable, Option::min)
         } else {
             durable
         };
-        let abstains = || format!("server {}: abstains until {found:?}", self.server);
+        let repairs = || format!("server {}: repairs until {found:?}", self.server);
         let (least, last) = (before.max(missing), self.log.last());
         check!(
             "I15",
             found >= least,
             "{}, not {least:?}: durable was {durable:?}, missing {missing:?}, found {last}",
-            abstains()
+            repairs()
         )?;
-        // A server may report a torn write as damage, as long as it does not abstain.
+        // A server may report a torn write as damage, as long as it still votes.
         let has_reason = found.is_none() || shadow.harmed || before.is_some();
-        check!("L5", has_reason, "{} for {:?}, and nothing was damaged", abstains(), self.found.damage)
+        check!("L5", has_reason, "{} for {:?}, and nothing was damaged", repairs(), self.found.damage)
     }
 
-    fn met(&self, shadow: &Shadow) -> impl Iterator<Item = Mark> {
+    fn met(&self, shadow: &Shadow) -> impl Iterator<Item = Situation> {
         let asked = shadow.in_flight.first().and_then(|write| write.hard_state);
         let voted = asked.is_some_and(|asked| asked.voted_for.is_some() && self.found.hard_state != asked);
-        let begins = self.found.abstention.is_some() && shadow.abstains.is_none();
+        let begins = self.found.abstention.is_some() && shadow.repair_until.is_none();
         let noticed = shadow.harmed && !self.found.damage.is_empty();
-        let marks = [
-            (Mark::UnsyncedVoteLost, voted),
-            (Mark::DamageFound, noticed),
-            (Mark::DamageCovered, noticed && self.found.abstention.is_none()),
-            (Mark::AbstentionBegun, begins),
-            (Mark::AbstentionKept, self.found.abstention.is_some() && shadow.abstains.is_some()),
-            (Mark::FellBack, self.base < shadow.snapshot && self.base != EntryId::ZERO),
+        let situations = [
+            (Situation::UnsyncedVoteLost, voted),
+            (Situation::DamageFound, noticed),
+            (Situation::DamageCovered, noticed && self.found.abstention.is_none()),
+            (Situation::RepairBegun, begins),
+            (Situation::RepairKept, self.found.abstention.is_some() && shadow.repair_until.is_some()),
+            (Situation::FellBack, self.base < shadow.snapshot && self.base != EntryId::ZERO),
         ];
-        marks.into_iter().filter_map(|(mark, met)| met.then_some(mark))
+        situations.into_iter().filter_map(|(situation, met)| met.then_some(situation))
     }
 
     /// Records the content of the disk after a start.
@@ -292,13 +292,13 @@ impl Start<'_> {
             durable_identity: self.found.identity,
             durable_configuration: self.found.configuration.clone(),
             snapshot: self.base,
-            abstains: self.found.abstention,
+            repair_until: self.found.abstention,
             ends: before.ends,
             ..Shadow::default()
         };
-        if shadow.abstains.is_some() {
+        if shadow.repair_until.is_some() {
             shadow.lost = before.lost;
-            shadow.given_snapshot = before.abstains.is_some() && before.given_snapshot;
+            shadow.given_snapshot = before.repair_until.is_some() && before.given_snapshot;
             shadow.lost.extend(missing.map(|_| (before.snapshot, before.durable)));
         }
     }
@@ -306,10 +306,13 @@ impl Start<'_> {
 
 impl Shadow {
     /// The server has recovered all lost data. Returns the situations.
-    pub(super) fn repaired(&mut self) -> [Mark; 2] {
+    pub(super) fn repaired(&mut self) -> [Situation; 2] {
         self.lost.clear();
         let by_snapshot = std::mem::take(&mut self.given_snapshot);
-        [Mark::AbstentionEnded, if by_snapshot { Mark::RepairedBySnapshot } else { Mark::RepairedByEntries }]
+        [
+            Situation::RepairEnded,
+            if by_snapshot { Situation::RepairedBySnapshot } else { Situation::RepairedByEntries },
+        ]
     }
 }
 
@@ -349,9 +352,9 @@ mod tests {
         checker
     }
 
-    fn found(abstention: Option<u64>) -> Recovered {
+    fn found(repair_until: Option<u64>) -> Recovered {
         let hard_state = HardState { term: Term(1), voted_for: None };
-        Recovered { hard_state, abstention: abstention.map(Index), ..Recovered::default() }
+        Recovered { hard_state, abstention: repair_until.map(Index), ..Recovered::default() }
     }
 
     fn broken(check: Check) -> Option<&'static str> {
@@ -360,10 +363,10 @@ mod tests {
 
     #[test]
     fn what_is_lost_must_be_known_and_waited_for() {
-        let start = |harmed: bool, abstention, through| {
+        let start = |harmed: bool, repair_until, through| {
             let mut checker = checker();
             checker.shadows[0].harmed = harmed;
-            broken(checker.recovered(0, &found(abstention), &entries(1..=through)))
+            broken(checker.recovered(0, &found(repair_until), &entries(1..=through)))
         };
         assert_eq!(start(false, None, 5), None);
         assert_eq!(start(false, None, 4), Some("I15"), "something is gone");
@@ -409,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn an_abstention_outlives_a_start() {
+    fn a_repair_outlives_a_start() {
         let mut checker = checker();
         checker.harmed(0);
         checker.recovered(0, &found(Some(5)), &entries(1..=1)).unwrap();
@@ -418,7 +421,7 @@ mod tests {
         assert_eq!(checker.shadows[0].lost.len(), 1, "what was lost once counts once");
     }
     #[test]
-    fn an_abstention_that_was_being_ended_may_be_followed_by_another() {
+    fn a_repair_that_was_being_ended_may_be_followed_by_another() {
         let start = |ends: bool, harmed: bool| {
             let mut checker = checker();
             checker.harmed(0);

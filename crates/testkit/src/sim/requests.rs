@@ -13,7 +13,7 @@ use atomix_session::{Clock, NotDone};
 
 use super::client::{Asked, Client, ClientSession, Shared};
 use super::contender::{Action, Lock};
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::operation::{Call, Command, LockCommand, Place, Purpose, key_bytes};
 use super::settings::Settings;
 use super::watcher::Watcher;
@@ -208,7 +208,7 @@ impl Client {
             Waiting::Limited => core.submit(now, body, self.deadline(shared.settings)),
             Waiting::Detached => core.submit_detached(now, body),
         });
-        shared.coverage.mark(Mark::WindowFull, u64::from(taken == Err(NotDone::Busy)));
+        shared.coverage.count(Situation::WindowFull, u64::from(taken == Err(NotDone::Busy)));
         taken.ok().inspect(|sequence| self.session.submitted(*sequence, command, shared.model))
     }
 

@@ -1,11 +1,11 @@
 //! Restores all servers from a backup at the end of some runs. The checkers return to the same state.
 
-use super::ailments::DiskDamage;
 use super::check::Check;
 use super::checker::Checker;
 use super::client::Client;
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::disk::SimDisk;
+use super::fault_state::DiskDamage;
 use super::guarded::Guarded;
 use super::loss::Loss;
 use super::model::Model;
@@ -52,7 +52,7 @@ impl World {
         self.meetings.lock().restored();
         self.clients.iter_mut().for_each(|client| client.outlive(applied));
         let ahead = self.clients.iter().filter(|client| client.is_ahead()).count();
-        self.coverage.mark(Mark::ClientOutlivedRestore, ahead as u64);
+        self.coverage.count(Situation::ClientOutlivedRestore, ahead as u64);
         self.start_everywhere(&mut random);
         let ahead = |world: &World| world.clients.iter().position(Client::is_ahead);
         self.expect_none("S12", self.progress_deadline(), "a client goes on that has seen more", ahead)

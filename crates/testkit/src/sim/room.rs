@@ -3,7 +3,7 @@
 use atomix_engine::Input;
 
 use super::check::Check;
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::faults::Class;
 use super::network::Node;
 use super::server::Input as ServerInput;
@@ -46,10 +46,10 @@ impl World {
 
     /// Counts situations of full disks.
     pub(super) fn count_room(&mut self, server: Node, input: &Input) {
-        self.coverage.mark(Mark::WriteRefused, u64::from(matches!(input, Input::NotWritten(..))));
+        self.coverage.count(Situation::WriteRefused, u64::from(matches!(input, Input::NotWritten(..))));
         if let Input::Room(room) = input {
             self.trace.change(self.now, || format!("server {}: room: {room}", server + 1));
-            self.coverage.mark(if *room { Mark::RoomAgain } else { Mark::DiskFull }, 1);
+            self.coverage.count(if *room { Situation::RoomAgain } else { Situation::DiskFull }, 1);
         }
     }
 }

@@ -4,20 +4,20 @@ use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use atomix_engine::{Engine, Input as EngineInput, Marks as EngineMarks};
+use atomix_engine::{Engine, Input as EngineInput, Stats as EngineStats};
 use atomix_protocol::MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::{
     Address, BootNonce, ClusterId, Configuration, Incarnation, Index, LinkId, LocalTime, Member, MemberKind,
     ServerId,
 };
-use atomix_raft::{Input as RaftInput, Marks as RaftMarks, Raft, Recovered, Role};
+use atomix_raft::{Input as RaftInput, Raft, Recovered, Role, Stats as RaftStats};
 use atomix_storage::StorageError;
 
-use super::ailments::{Armed, DiskDamage, Foreign, ServerFaults};
 use super::bare::{Bare, Emitted};
 use super::checker::id_of;
 use super::clock::{Clock, Timer};
 use super::disk::{Job, SimDisk};
+use super::fault_state::{Armed, DiskDamage, Foreign, ServerFaults};
 use super::network::Reach;
 use super::profile::Profile;
 use super::random::{Component, Random};
@@ -48,8 +48,8 @@ pub(super) struct Process {
     /// Whether the server is scheduled to read its inbox.
     pub(super) wake: bool,
 
-    pub(super) raft_marks: RaftMarks,
-    pub(super) engine_marks: EngineMarks,
+    pub(super) raft_stats: RaftStats,
+    pub(super) engine_stats: EngineStats,
 }
 
 /// The last contact of a server with its leader.
@@ -206,8 +206,8 @@ impl Server {
         self.inbox.clear();
         self.asleep = None;
         self.hearing = Hearing::default();
-        let (timer, raft_marks, engine_marks) = Default::default();
-        self.process = Some(Process { machine, threads, timer, wake: false, raft_marks, engine_marks });
+        let (timer, raft_stats, engine_stats) = Default::default();
+        self.process = Some(Process { machine, threads, timer, wake: false, raft_stats, engine_stats });
         Ok(())
     }
 
@@ -259,7 +259,7 @@ impl Server {
             identity: found.recovered.identity,
             hard_state: found.recovered.hard_state,
             configuration: found.recovered.configuration,
-            abstention: found.recovered.abstention,
+            repair_until: found.recovered.abstention,
             damage: found.recovered.damage.clone(),
             may_be_a_copy: std::mem::take(&mut self.restored),
             snapshot: found.recovered.snapshot.zip(found.snapshot),

@@ -3,11 +3,11 @@
 use atomix_protocol::{HardState, Term, WriteBatch};
 use atomix_storage::{Storage, StorageError};
 
-use super::ailments::Armed;
 use super::check::{Broken, Check};
 use super::checker::id_of;
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::disk::Call;
+use super::fault_state::Armed;
 use super::faults::{Class, Restart, Target};
 use super::loss::Loss;
 use super::network::Node;
@@ -132,7 +132,7 @@ impl World {
             self.after(wait, Event::PowerCut { server, epoch, armed });
         } else if is_damage && self.checker.is_harmed(server) {
             self.trace.change(self.now, || format!("server {} stops: {error}", id_of(server)));
-            self.coverage.mark(Mark::ReadRefused, 1);
+            self.coverage.count(Situation::ReadRefused, 1);
             self.relapse_after(self.settings.longest_election(), server, mix(epoch.into(), server as u64));
         } else {
             return Err(storage_failed(server, error));

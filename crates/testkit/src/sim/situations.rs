@@ -3,7 +3,7 @@
 use atomix_protocol::LinkId;
 
 use super::check::Check;
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::faults::{Class, Fault, Shape, Target};
 use super::loss::Loss;
 use super::network::Node;
@@ -80,7 +80,7 @@ impl World {
 
     /// A server has installed a snapshot. The sender may crash now.
     pub(super) fn installed(&mut self) {
-        self.coverage.mark(Mark::SnapshotInstalled, 1);
+        self.coverage.count(Situation::SnapshotInstalled, 1);
         if self.swarm.has(Class::S2) && self.randoms.side.chance(0.5) {
             let wait = self.randoms.side.exponential(20 * MILLISECOND);
             self.after(wait, Event::ClientFault(Class::S2));

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::bare::Emitted;
 use super::check::{Broken, Check, Subject};
 use super::checker::{id_of, name_of};
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::disk::Job;
 use super::faults::Class;
 use super::network::{Node, Reach, Told};
@@ -169,7 +169,7 @@ impl World {
     fn send(&mut self, server: Node, link: LinkId, frame: Bytes) -> Check {
         let is_read = match frame.first() {
             Some(&(VOTE_REPLY | APPEND_REPLY)) => true,
-            Some(&(PRE_VOTE..VOTE_REPLY)) => self.checker.abstains(server),
+            Some(&(PRE_VOTE..VOTE_REPLY)) => self.checker.is_repairing(server),
             Some(&APPEND) => self.swarm.rots(),
             _ => false,
         };
@@ -211,7 +211,9 @@ impl World {
         self.trace.change(self.now, || format!("server {} {notice:?}", id_of(server)));
         match notice {
             Notice::SnapshotInstalled(_) => self.installed(),
-            Notice::Failed { told, .. } => self.coverage.mark(Mark::LastWord, u64::from(told.is_some())),
+            Notice::Failed { told, .. } => {
+                self.coverage.count(Situation::LastWord, u64::from(told.is_some()))
+            }
             Notice::Role { role, term, .. } => {
                 self.note(term.0);
                 if *role == Role::Leader {
@@ -234,7 +236,7 @@ impl World {
             && !self.is_foreign(server)
         {
             self.checker.issued(server, *token, batch)?;
-            self.take_checker_marks();
+            self.take_checker_situations();
             self.may_lose_leader(server, batch);
         }
         let Some(process) = self.servers[server].process.as_mut() else { return Ok(()) };
@@ -286,7 +288,7 @@ impl World {
         if !foreign {
             self.checker.task_done(server, &running).context(|| name_of(server))?;
         }
-        self.take_checker_marks();
+        self.take_checker_situations();
         self.start_lane(server, lane)?;
         for report in running.reports {
             self.count_room(server, &report);
@@ -329,31 +331,31 @@ impl World {
         let (id, receives) = (raft.server(), raft.is_installing());
         let at = &mut self.servers[server];
         let joined = at.id.replace(id).is_none() && at.joins;
-        self.coverage.mark(Mark::Joined, u64::from(joined));
+        self.coverage.count(Situation::Joined, u64::from(joined));
         if !std::mem::replace(&mut at.receives, receives) && receives {
             self.receiving(server);
         }
-        self.take_checker_marks();
+        self.take_checker_situations();
         self.extend_model()?;
         if let Some(applied) = seen {
             self.note(applied.0);
             self.compare_state(server, applied)?;
         }
-        self.take_marks(server);
+        self.take_stats(server);
         let sessions = self.servers[server].engine().map_or(0, |engine| engine.table().len());
         check!("I17", sessions <= self.settings.server_sessions, "{sessions} sessions are open")
     }
 
-    fn take_checker_marks(&mut self) {
-        for mark in self.checker.take_marks() {
-            self.coverage.mark(mark, 1);
+    fn take_checker_situations(&mut self) {
+        for situation in self.checker.take_situations() {
+            self.coverage.count(situation, 1);
         }
     }
 
     fn extend_model(&mut self) -> Check {
         while let Some(committed) = self.checker.ledger.at(self.model.applied.next()) {
             self.coverage.committed += 1;
-            self.coverage.mark(Mark::TwoVersions, u64::from(self.is_mixed()));
+            self.coverage.count(Situation::TwoVersions, u64::from(self.is_mixed()));
             let entry = committed.entry.clone();
             if entry.kind == EntryKind::Configuration {
                 self.configured();
@@ -362,13 +364,13 @@ impl World {
                 self.model.applied = entry.id.index;
             } else if let Some((session, reason)) = self.model.apply(&entry)? {
                 self.trace.change(self.now, || format!("session {session} ended: {reason:?}"));
-                self.coverage.mark(Mark::SessionExpired, u64::from(reason == EndReason::Expired));
+                self.coverage.count(Situation::SessionExpired, u64::from(reason == EndReason::Expired));
             }
             self.clients.iter().try_for_each(|client| client.check_promises(self.now, &self.model))?;
         }
-        for mark in self.model.marks.drain(..) {
-            self.trace.change(self.now, || mark.as_str().into());
-            self.coverage.mark(mark, 1);
+        for situation in self.model.situations.drain(..) {
+            self.trace.change(self.now, || situation.as_str().into());
+            self.coverage.count(situation, 1);
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use atomix_session::StateMachine;
 use super::check::{Check, said};
 use super::checker::id_of;
 use super::configurations::raise_in;
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::faults::{Class, Target};
 use super::loss::Loss;
 use super::membership::holds_log;
@@ -73,7 +73,7 @@ impl World {
     pub(super) fn unreadable(&mut self, server: Node, name: &'static str, detail: String) -> Check {
         check!(name, detail.contains(LACKS) && self.is_outrun(server), "{detail}")?;
         self.trace.change(self.now, || format!("server {} stops for its version: {detail}", id_of(server)));
-        self.coverage.mark(Mark::LevelStopped, 1);
+        self.coverage.count(Situation::LevelStopped, 1);
         let at = &mut self.servers[server];
         at.version = Version::NEWEST;
         let n = mix(u64::from(at.epoch), server as u64 + 1);

@@ -5,7 +5,7 @@ use atomix_session::core::{Core, Input, Output};
 
 use super::check::{Check, Subject};
 use super::client::{Client, Shared};
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::network::Told;
 use super::server::Server;
 use super::settings::{MILLISECOND, Time};
@@ -88,7 +88,7 @@ impl World {
         self.set_client_timer(number);
         let deduplicated = core.with(|core| core.events_deduplicated());
         let before = std::mem::replace(&mut self.clients[number].session.deduplicated, deduplicated);
-        self.coverage.mark(Mark::EventDeduplicated, deduplicated - before);
+        self.coverage.count(Situation::EventDeduplicated, deduplicated - before);
         self.clients[number].check_promises(self.now, &self.model)?;
         self.check_exclusive(number)
     }
@@ -187,7 +187,7 @@ impl World {
         let client = &self.clients[number];
         let expired = client.end_reason(&self.model) == Some(EndReason::Expired);
         self.coverage
-            .mark(Mark::HolderOverslept, u64::from(expired && client.contender.guards().count() > 0));
+            .count(Situation::HolderOverslept, u64::from(expired && client.contender.guards().count() > 0));
         self.turn_client(number, true)
     }
 }

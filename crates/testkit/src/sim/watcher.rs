@@ -5,7 +5,7 @@ use atomix_protocol::Sequence;
 use atomix_resource::stream::{EventStream, Feed, StreamEnd, stream};
 
 use super::check::Check;
-use super::coverage::{Coverage, Mark};
+use super::coverage::{Coverage, Situation};
 use super::faults::Class;
 use super::random::{Component, Random};
 
@@ -59,7 +59,7 @@ impl Watcher {
                 Ok(Some(event)) if event == self.taken => self.taken += 1,
                 Ok(None) if self.taken == self.fed => break,
                 Err(StreamEnd::Lagged) if self.taken < self.fed => {
-                    coverage.mark(Mark::StreamLagged, 1);
+                    coverage.count(Situation::StreamLagged, 1);
                     coverage.fault(Class::S18);
                     self.begin();
                 }

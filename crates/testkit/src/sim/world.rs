@@ -8,7 +8,6 @@ use atomix_raft::Role;
 use atomix_resource::fencing::FencingToken;
 use parking_lot::Mutex;
 
-use super::ailments::Armed;
 use super::bare::Emitted;
 use super::check::Check;
 use super::checker::Checker;
@@ -16,6 +15,7 @@ use super::client::{Client, Shared};
 use super::clock::Clock;
 use super::coverage::Coverage;
 use super::disk::Job;
+use super::fault_state::Armed;
 use super::faults::{Class, Planned, Source, Swarm};
 use super::guarded::Guarded;
 use super::model::Model;

@@ -4,7 +4,7 @@ use atomix_protocol::EntryId;
 
 use crate::acts::{Act, Workload, both, steps, workload};
 use crate::crash_disk::workload::{
-    Step, abstain, append, configure, entries, id, identify, index, populate, replace, term, vote,
+    Step, append, configure, entries, id, identify, index, populate, repair_until, replace, term, vote,
 };
 
 pub(crate) fn all() -> Vec<Workload> {
@@ -48,11 +48,11 @@ fn fields() -> Vec<Step> {
     vec![
         identify(),
         configure(index(0)),
-        abstain(Some(index(4))),
+        repair_until(Some(index(4))),
         append(entries(1, 1..=2, 400)),
         vote(term(2)),
         both(3, 3..=4, 400),
-        abstain(None),
+        repair_until(None),
         configure(index(4)),
         both(4, 5..=7, 300),
     ]

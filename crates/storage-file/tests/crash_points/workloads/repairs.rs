@@ -3,7 +3,9 @@
 use atomix_protocol::{Entry, EntryId};
 
 use crate::acts::{Act, Begin, Workload, after, steps, workload};
-use crate::crash_disk::workload::{Step, abstain, append, entries, id, identify, index, replace, term, vote};
+use crate::crash_disk::workload::{
+    Step, append, entries, id, identify, index, repair_until, replace, term, vote,
+};
 use crate::crash_disk::{Fate, Image};
 
 pub(crate) fn all() -> Vec<Workload> {
@@ -43,10 +45,10 @@ fn behind(after: EntryId) -> Vec<Entry> {
 fn damaged(steps: &[Step], damage: impl FnOnce(&mut Image)) -> Begin {
     let mut image = after(&Begin::default(), steps).image();
     damage(&mut image);
-    abstaining(image)
+    repairing(image)
 }
 
-fn abstaining(image: Image) -> Begin {
+fn repairing(image: Image) -> Begin {
     let begin = Begin::with(image);
     assert!(begin.model.recovered.abstention.is_some());
     begin
@@ -99,7 +101,7 @@ fn hole_in_a_repair() -> Begin {
     let newest = newest_segment(&image);
     let last = image.used(&newest) - 1;
     image.file_mut(&newest)[last / 2] ^= 1;
-    let begin = abstaining(image);
+    let begin = repairing(image);
     assert!(begin.model.last().index.0 < 11);
     begin
 }
@@ -109,7 +111,7 @@ fn repair(after: EntryId) -> Vec<Act> {
     let rest = behind(after);
     let (some, others) = rest.split_at(3);
     let mut acts = steps([replace(after, some.to_vec()), append(others.to_vec())]);
-    acts.extend([Act::Restart, Act::Do(abstain(None)), Act::Do(append(entries(3, 12..=13, 250)))]);
+    acts.extend([Act::Restart, Act::Do(repair_until(None)), Act::Do(append(entries(3, 12..=13, 250)))]);
     acts.extend([Act::Do(append(entries(3, 14..=15, 300))), Act::Restart]);
     acts
 }
@@ -120,7 +122,7 @@ fn by_snapshot() -> Vec<Act> {
         Act::Do(Step::Publish(id(term(3), index(15)))),
         Act::Restart,
         Act::Do(append(entries(3, 16..=17, 130))),
-        Act::Do(abstain(None)),
+        Act::Do(repair_until(None)),
         Act::Restart,
         Act::Do(append(entries(3, 18..=19, 300))),
         Act::Do(Step::Publish(id(term(3), index(18)))),
@@ -142,7 +144,7 @@ fn leaders_change() -> Vec<Act> {
         Act::Do(replace(EntryId::ZERO, entries(6, 1..=4, 150))),
         Act::Restart,
         Act::Do(append(entries(6, 5..=11, 20))),
-        Act::Do(abstain(None)),
+        Act::Do(repair_until(None)),
         Act::Restart,
     ]
 }
@@ -152,7 +154,7 @@ fn end() -> Vec<Act> {
     vec![
         Act::Do(replace(last, entries(2, last.index.0 + 1..=11, 40))),
         Act::Restart,
-        Act::Do(abstain(None)),
+        Act::Do(repair_until(None)),
         Act::Do(append(entries(3, 12..=13, 250))),
         Act::Restart,
     ]
@@ -165,7 +167,7 @@ fn again() -> Vec<Act> {
     ]);
     again.extend([
         Act::Restart,
-        Act::Do(abstain(None)),
+        Act::Do(repair_until(None)),
         Act::Do(append(entries(3, 23..=24, 400))),
         Act::Restart,
     ]);
@@ -179,7 +181,7 @@ fn entry_by_entry() -> Vec<Act> {
         Act::Do(append([entries(1, 4..=6, 30), entries(2, 7..=7, 30)].concat())),
         Act::Restart,
         Act::Do(append(entries(2, 8..=12, 100))),
-        Act::Do(abstain(None)),
+        Act::Do(repair_until(None)),
         Act::Restart,
     ]
 }
@@ -189,7 +191,7 @@ pub(crate) fn broken_off() -> Begin {
     let first = hole();
     let disk = after(&first, &[replace(first.model.last(), behind(first.model.last()))]);
     let write = super::starts::last_log_write(&disk);
-    abstaining(
+    repairing(
         disk.crash(write + 1, |number| if number == write { Fate::FirstBytes(300) } else { Fate::Kept }),
     )
 }

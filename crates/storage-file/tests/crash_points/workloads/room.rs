@@ -2,14 +2,16 @@
 
 use super::repairs::hole;
 use crate::acts::{Act, Begin, Workload, after, both, workload};
-use crate::crash_disk::workload::{Step, abstain, append, entries, id, identify, index, replace, term, vote};
+use crate::crash_disk::workload::{
+    Step, append, entries, id, identify, index, repair_until, replace, term, vote,
+};
 
 pub(crate) fn all() -> Vec<Workload> {
     let lost_copy = Workload { begin: lost_copy(), full: true, ..workload("a start on a full disk", owed()) };
     let damaged = Workload {
         begin: damaged_and_lost_copy(),
         full: true,
-        ..workload("a start on a full disk with damage", owed_abstention())
+        ..workload("a start on a full disk with damage", owed_repair())
     };
     vec![
         workload("the reserve", reserve()),
@@ -124,7 +126,7 @@ fn damaged_and_lost_copy() -> Begin {
 }
 
 /// There is no room to store that the server must not vote. Nothing is repaired before that is durable.
-fn owed_abstention() -> Vec<Act> {
+fn owed_repair() -> Vec<Act> {
     let rest = || replace(id(term(1), index(4)), [entries(1, 5..=6, 50), entries(2, 7..=11, 130)].concat());
     vec![
         Act::HasRoom(false),
@@ -134,7 +136,7 @@ fn owed_abstention() -> Vec<Act> {
         Act::Fill(false),
         Act::Do(rest()),
         Act::HasRoom(true),
-        Act::Do(abstain(None)),
+        Act::Do(repair_until(None)),
         Act::Restart,
         Act::Do(append(entries(3, 12..=12, 200))),
     ]
@@ -153,7 +155,7 @@ fn repair() -> Vec<Act> {
         Act::Fill(false),
         Act::Do(append(entries(2, 7..=11, 180))),
         Act::HasRoom(true),
-        Act::Do(abstain(None)),
+        Act::Do(repair_until(None)),
         Act::Restart,
         Act::Do(append(entries(3, 12..=12, 200))),
     ]

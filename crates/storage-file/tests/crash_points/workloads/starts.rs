@@ -4,7 +4,9 @@ use atomix_protocol::EntryId;
 
 use super::repairs::broken_off;
 use crate::acts::{Act, Begin, Workload, after, both, workload};
-use crate::crash_disk::workload::{Step, abstain, append, entries, id, identify, index, replace, term, vote};
+use crate::crash_disk::workload::{
+    Step, append, entries, id, identify, index, repair_until, replace, term, vote,
+};
 use crate::crash_disk::{CrashDisk, Fate, Image, Operation};
 
 pub(crate) fn all() -> Vec<Workload> {
@@ -158,7 +160,7 @@ fn repairs() -> Vec<Act> {
         Act::Do(replace(EntryId::ZERO, entries(1, 1..=6, 45))),
         Act::Restart,
         Act::Do(append(entries(2, 7..=11, 100))),
-        Act::Do(abstain(None)),
+        Act::Do(repair_until(None)),
         Act::Restart,
         Act::Do(append(entries(3, 12..=13, 300))),
     ]

@@ -4,7 +4,7 @@ use atomix_protocol::Index;
 
 /// How often interesting cases have occurred since this server started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Marks {
+pub struct Stats {
     /// Retries answered with the reply to an entry of an earlier leader.
     pub retries_after_failover: u64,
     /// Retries answered with the reply to an entry that was in the log when this server started.

@@ -4,7 +4,7 @@ use atomix_protocol::change::ChangeRefused;
 
 /// Number of occurrences of rare events since the start. No decision depends on them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Marks {
+pub struct Stats {
     /// A quorum held an entry of an earlier term, and the leader did not commit it by counting copies (§3.6.2).
     pub old_term_entry_on_majority_uncommitted: u64,
     /// A follower removed entries that conflicted with the leader's (§3.5).
@@ -87,7 +87,11 @@ pub struct Marks {
     pub change_refused_no_quorum: u64,
 }
 
-impl Marks {
+/// Earlier name of [`Stats`].
+#[deprecated(note = "use `Stats`")]
+pub type Marks = Stats;
+
+impl Stats {
     pub(crate) fn note_refused_change(&mut self, refused: &ChangeRefused) {
         self.change_refused += 1;
         match refused {

@@ -40,7 +40,7 @@ fn settled(machine: &mut Machine) -> bool {
     while machine.write.is_some() {
         machine.persist();
     }
-    machine.raft.abstains_until().is_some()
+    machine.raft.repair_until().is_some()
 }
 
 fn is_silent(said: &[PeerMessage]) -> bool {
@@ -50,7 +50,7 @@ fn is_silent(said: &[PeerMessage]) -> bool {
 #[test]
 fn d4_it_gives_nobody_its_vote_and_says_no() {
     let mut machine = damaged(5, &[1, 1]);
-    assert_eq!(machine.raft.abstains_until(), Some(Index(5)));
+    assert_eq!(machine.raft.repair_until(), Some(Index(5)));
     let reply = pre_vote_reply(&machine.hear(2, pre_vote(3, id(2, 9))));
     assert!(!reply.granted && !reply.sticky);
     let ordinary = request_vote(3, id(2, 9));
@@ -61,7 +61,7 @@ fn d4_it_gives_nobody_its_vote_and_says_no() {
         assert_eq!(vote(&said), Some(false));
         assert_eq!((machine.raft.term(), machine.raft.hard_state().voted_for), (Term(term), None));
     }
-    assert_eq!(machine.raft.marks().vote_abstained, 3);
+    assert_eq!(machine.raft.stats().vote_abstained, 3);
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn d4_it_ends_when_the_log_is_whole_and_the_leader_has_committed_an_entry_of_its
         machine.hear(2, send(2, id(1, 2), terms, commit, last));
         assert!(!ends(&machine), "{case}: the entries are not durable yet");
         assert_eq!(settled(&mut machine), !ended, "{case}");
-        assert_eq!(machine.raft.marks().abstention_ended, u64::from(ended));
+        assert_eq!(machine.raft.stats().abstention_ended, u64::from(ended));
         let granted = vote(&{
             machine.pass(700);
             let mut said = machine.hear(3, request_vote(3, id(2, 20)));
@@ -139,7 +139,7 @@ fn d4_it_ends_when_the_log_is_whole_and_the_leader_has_committed_an_entry_of_its
             said
         });
         assert_eq!(granted, Some(ended), "{case}");
-        assert_eq!(machine.restart().raft.abstains_until().is_none(), ended, "{case}: the disk knows");
+        assert_eq!(machine.restart().raft.repair_until().is_none(), ended, "{case}: the disk knows");
     }
 }
 
@@ -159,19 +159,19 @@ fn d4_it_votes_only_once_the_end_is_durable() {
     let mut machine = damaged(3, &[1, 2]);
     machine.hear(2, send(2, id(2, 2), &[2], 3, 3));
     machine.persist();
-    assert!(ends(&machine) && machine.raft.abstains_until().is_some());
+    assert!(ends(&machine) && machine.raft.repair_until().is_some());
     machine.pass(700);
     assert_eq!(machine.raft.role(), Role::Follower);
     let reply = pre_vote_reply(&machine.hear(3, pre_vote(3, id(2, 3))));
     assert!(!reply.granted);
     let mut machine = machine.restart();
-    assert_eq!(machine.raft.abstains_until(), Some(Index(3)), "the write was lost");
+    assert_eq!(machine.raft.repair_until(), Some(Index(3)), "the write was lost");
     machine.hear(2, send(2, id(2, 3), &[], 3, 3));
     assert!(ends(&machine), "the same end is written again");
     machine.persist();
     machine.pass(700);
     assert_eq!(machine.raft.role(), Role::PreCandidate);
-    assert!(machine.restart().raft.abstains_until().is_none());
+    assert!(machine.restart().raft.repair_until().is_none());
 }
 
 /// A later message can extend the leader's known log. Entries in it may have been committed with an earlier

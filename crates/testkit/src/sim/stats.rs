@@ -1,24 +1,24 @@
 //! Counts situations that the servers themselves record.
 
-use super::coverage::Mark;
+use super::coverage::Situation;
 use super::network::Node;
 use super::profile::Profile;
 use super::server::Machine;
 use super::world::World;
 
 macro_rules! count {
-    ($coverage:ident, $now:ident - $was:ident: $($mark:ident $counter:ident;)*) => {
-        $($coverage.mark(Mark::$mark, $now.$counter - $was.$counter);)*
+    ($coverage:ident, $now:ident - $was:ident: $($situation:ident $counter:ident;)*) => {
+        $($coverage.count(Situation::$situation, $now.$counter - $was.$counter);)*
     };
 }
 
 impl World {
     /// Adds what a server has counted since the last call.
-    pub(super) fn take_marks(&mut self, server: Node) {
+    pub(super) fn take_stats(&mut self, server: Node) {
         let Some(process) = self.servers[server].process.as_mut() else { return };
         let coverage = &mut self.coverage;
-        if let Some(now) = process.machine.raft().map(|raft| *raft.marks()) {
-            let was = std::mem::replace(&mut process.raft_marks, now);
+        if let Some(now) = process.machine.raft().map(|raft| *raft.stats()) {
+            let was = std::mem::replace(&mut process.raft_stats, now);
             count! { coverage, now - was:
                 ReadWaitedForOwnTerm read_waited_for_own_term;
                 ReadRoundRepeated read_round_repeated;
@@ -40,7 +40,7 @@ impl World {
                 RefusedPending change_refused_pending;
                 RefusedNoQuorum change_refused_no_quorum;
                 FullHandOver full_hand_over;
-                VoteAbstained vote_abstained;
+                VoteWithheld vote_abstained;
                 MatchWentBack match_went_back;
             }
             if self.profile == Profile::Core {
@@ -51,8 +51,8 @@ impl World {
             }
         }
         if let Machine::Full(engine) = &process.machine {
-            let now = *engine.marks();
-            let was = std::mem::replace(&mut process.engine_marks, now);
+            let now = *engine.stats();
+            let was = std::mem::replace(&mut process.engine_stats, now);
             count! { coverage, now - was:
                 RetryAfterFailover retries_after_failover;
                 RetryAfterRestart retries_after_restart;
