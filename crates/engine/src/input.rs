@@ -6,8 +6,8 @@ use atomix_raft::ChunkOutcome;
 use bytes::Bytes;
 
 use crate::origin::Origin;
+use crate::reads::waiting::LateRead;
 use crate::restore::Restored;
-use crate::waiting_reads::LateRead;
 
 /// One input.
 #[derive(Debug)]

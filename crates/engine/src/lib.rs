@@ -4,78 +4,54 @@
 //! [`StateMachine`](atomix_session::StateMachine) is passed in. Two drivers feed inputs and carry out outputs: the one in
 //! `atomix-server`, and the simulator in `atomix-testkit`. All decisions about Raft and sessions are in here.
 //!
-//! `engine` holds the parts, and passes each input to the module that handles it. The parts own their state, and know nothing of
-//! the engine:
+//! [`Engine`] only passes each input to a part. Each part does one job, and keeps the state for it private:
 //!
-//! | part | state |
+//! | part | job |
 //! |---|---|
-//! | `leader` | what a leader keeps for one term: attached sessions, their liveness, events and held replies |
-//! | `links`, `peers` | connections, and the addresses of the other servers |
-//! | `origin`, `accounts` | the certificate or token of each connection, and what each client uses |
-//! | `membership` | what this server is in its cluster, and what it knows of the members |
-//! | `waiting_reads` | reads that wait for a confirmation or for an entry |
+//! | `connections` | dialling, handshakes, and closing links that are dead or no longer allowed |
+//! | `forming` | forming a cluster, joining one, and checking that the directory belongs to it |
+//! | `members` | changes of the configuration, of the leader, and of members' addresses |
+//! | `leader` | sessions, commands and events; it exists for one term, and only while this server leads |
+//! | `reads` | queries, and links that only read |
+//! | `snapshots` | own and received snapshots, and backups for clients |
 //! | `agreement` | hashes that show whether servers have equal copies of a program's own resources |
-//! | `storage` | what was found on the disk, and whether it has room |
 //!
-//! These modules handle inputs:
+//! The parts work on `node`, which holds what they share: consensus, the replicated state, the links, and the outputs. Calls go
+//! one way, from the engine to the parts to `node`. These modules have functions on `node`, and no state:
 //!
 //! | module | job |
 //! |---|---|
-//! | `connections`, `handshake` | dialling, received frames, and which processes may connect |
 //! | `access`, `limits` | what a client may do, and how much |
-//! | `bootstrap`, `joining`, `place` | forming a cluster, joining one, and checking that a directory belongs to it |
-//! | `members`, `moved` | changes of the configuration, of the leader, and of members' addresses |
-//! | `attaching`, `clients`, `events` | sessions, commands and events, as a leader serves them |
-//! | `reads`, `history` | queries, and clients that have seen more than a restored cluster |
-//! | `apply` | applying committed entries, and telling clients the results |
-//! | `leading`, `levels`, `agreeing` | entries that a leader logs by itself |
-//! | `snapshots`, `restore`, `backups` | own and received snapshots, and backups for clients |
-//! | `disk`, `status` | damaged, full and failed disks, and the status for operators |
-//! | `turn` | one turn of the loop: when the clock is read |
+//! | `sessions` | checks before a link is attached to a session |
+//! | `disk` | damaged, full and failed disks |
+//! | `status` | the status for operators |
 //!
-//! `levels` and `snapshots` also keep the state for their job. The rules behind the decisions are in docs/protocol.md.
+//! The rules behind the decisions are in docs/protocol.md.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod access;
-mod accounts;
-mod agreeing;
 mod agreement;
-mod apply;
-mod attaching;
-mod backups;
-mod bootstrap;
-mod clients;
 mod connections;
 mod disk;
 mod engine;
-mod events;
-mod handshake;
-mod history;
+mod forming;
 mod input;
-mod joining;
 mod leader;
-mod leading;
-mod levels;
 mod limits;
-mod links;
 mod members;
-mod membership;
-mod moved;
+mod node;
 mod options;
 mod origin;
 mod output;
-mod peers;
-mod place;
 mod reads;
 mod restore;
+mod sessions;
 mod snapshots;
 mod stats;
 mod status;
 mod storage;
-mod turn;
-mod waiting_reads;
 
 pub use atomix_raft::{ChunkOutcome, Role};
 pub use engine::Engine;
@@ -83,7 +59,7 @@ pub use input::Input;
 pub use options::Options;
 pub use origin::Origin;
 pub use output::{Notice, Output, StopReason};
+pub use reads::waiting::LateRead;
 pub use restore::{Restored, Restoring, Retired};
 pub use stats::Stats;
 pub use storage::Recovered;
-pub use waiting_reads::LateRead;

@@ -12,8 +12,8 @@ use atomix_session::SnapshotSource;
 use bytes::Bytes;
 use thiserror::Error;
 
+use crate::reads::waiting::LateRead;
 use crate::restore::{Restoring, Retired};
-use crate::waiting_reads::LateRead;
 
 /// One output. The driver carries outputs out in order.
 pub enum Output {

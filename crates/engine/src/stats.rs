@@ -1,10 +1,22 @@
-//! Counters of interesting cases. A simulator uses them to see whether a run has tested anything.
+//! Counters of a server. The status shows some of them. A simulator reads the others, to see which cases a run has tested.
 
 use atomix_protocol::Index;
 
-/// How often interesting cases have occurred since this server started.
+/// How often each case has occurred since this server started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
+    /// Commands applied for the first time.
+    pub commands_applied: u64,
+    /// Retries answered with a kept reply.
+    pub answered_from_table: u64,
+    /// Queries answered.
+    pub queries_answered: u64,
+    /// Own snapshots published.
+    pub snapshots_taken: u64,
+    /// Received snapshots in use.
+    pub snapshots_installed: u64,
+    /// Frames that violated the protocol.
+    pub frames_refused: u64,
     /// Retries answered with the reply to an entry of an earlier leader.
     pub retries_after_failover: u64,
     /// Retries answered with the reply to an entry that was in the log when this server started.

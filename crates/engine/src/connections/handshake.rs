@@ -1,0 +1,277 @@
+//! The first frame in each direction, and which of two processes with one identity stays.
+
+use atomix_protocol::access::Denial;
+use atomix_protocol::codec::Frame;
+use atomix_protocol::handshake::{ACCESS, Hello, Refusal, RefusalReason, Role};
+use atomix_protocol::limits::{KINDS, MEMBERS, PATH_BYTES};
+use atomix_protocol::{DecodeError, LinkId, ServerId};
+use atomix_session::Action;
+use bytes::Bytes;
+
+use super::identity::{self, Remote};
+use super::{Connections, probing};
+use crate::forming::{Forming, bootstrap};
+use crate::node::Node;
+use crate::node::links::{CONTEST, ClientLink, PROBE_EVERY, PeerLink, Stage};
+use crate::output::{Notice, StopReason};
+use crate::{access, limits};
+
+/// Longest text taken over from another process.
+const DETAIL_CHARS: usize = 256;
+
+impl Connections {
+    pub(crate) fn on_first_frame(
+        &mut self,
+        node: &mut Node,
+        forming: &mut Forming,
+        id: LinkId,
+        bytes: &Bytes,
+    ) {
+        let Some(link) = node.links.link(id) else { return };
+        let dialed = link.dialed.is_some();
+        match Frame::decode_first(bytes) {
+            Ok(Frame::Hello(hello)) => self.on_hello(node, forming, id, hello),
+            Ok(Frame::Refusal(refusal)) if dialed => on_refusal(node, forming, id, &refusal),
+            Ok(Frame::Token(token)) if !dialed => access::on_token(node, id, token),
+            Err(DecodeError::UnknownGroup(group)) => {
+                node.refuse(id, RefusalReason::UnknownGroup, &format!("unknown group {group}"));
+            }
+            Ok(_) => node.reject(id, "the first frame is not a handshake".into()),
+            Err(error) => node.reject(id, format!("the first frame is not a handshake: {error}")),
+        }
+    }
+
+    fn on_hello(&mut self, node: &mut Node, forming: &mut Forming, id: LinkId, hello: Hello) {
+        let Some(link) = node.links.link_mut(id) else { return };
+        link.knows_access = hello.feature_level >= ACCESS;
+        let dialed = link.dialed.clone();
+        if hello.role == Role::Client
+            && let Err(denial) = access::authorize(node, id, Action::Connect)
+        {
+            // The client of another cluster must not give up.
+            if hello.cluster.zip(node.configuration()).is_some_and(|(theirs, ours)| theirs != ours.cluster) {
+                return node.refuse(
+                    id,
+                    RefusalReason::ForeignCluster,
+                    "this server belongs to another cluster",
+                );
+            }
+            return access::deny(node, id, denial);
+        }
+        if let Some(detail) =
+            access::certificate_mismatch(node, id, hello.role, hello.server, hello.incarnation)
+        {
+            return access::refuse_certificate(node, id, &detail);
+        }
+        match identity::classify(node, &hello, dialed.as_ref()) {
+            Err((reason, detail)) => {
+                let removed = reason == RefusalReason::NotAMember && hello.server.is_some();
+                node.stats.removed_refused += u64::from(removed);
+                if let Some(address) = dialed.as_ref().filter(|_| reason == RefusalReason::NotAMember) {
+                    // The server there has a directory of this cluster. It is dialled again only if a member is expected at the address.
+                    node.peers.met_member(address, node.now);
+                }
+                node.refuse(id, reason, &detail);
+                if let Some(address) = dialed.filter(|_| reason == RefusalReason::ForeignCluster) {
+                    forming.met_foreign(node, &address);
+                }
+            }
+            Ok(Remote::Forming | Remote::Member(_)) if node.failed().is_some() => {
+                node.refuse(id, RefusalReason::Busy, "the disk of this server has failed");
+            }
+            Ok(Remote::Client) => admit_client(node, id),
+            Ok(Remote::Forming) => {
+                if dialed.is_none() {
+                    node.send(id, &Frame::Hello(identity::hello(node, Role::Peer)));
+                }
+                let cluster = hello.cluster;
+                enter_stage(node, id, Stage::Forming(hello));
+                if let Some(address) = dialed {
+                    node.peers.met_forming(&address, cluster, node.now);
+                    bootstrap::send_messages(node, id);
+                } else {
+                    probing::watch(node, id);
+                }
+            }
+            Ok(Remote::Member(server)) => {
+                if let Some(address) = &dialed {
+                    node.note_address(server, address);
+                    if !node.peers.met_member(address, node.now) {
+                        // A second address of a member. It shows that the listed server belongs to this cluster, but no second
+                        // link is needed.
+                        return node.close(id);
+                    }
+                }
+                self.admit(node, id, hello, server);
+            }
+        }
+    }
+
+    /// Accepts a member, unless another process with the same server id may still live. Then that process is probed first.
+    fn admit(&mut self, node: &mut Node, id: LinkId, hello: Hello, server: ServerId) {
+        let older = other_processes(node, server, &hello);
+        if older.is_empty() {
+            self.establish(node, id, &hello, server);
+            return;
+        }
+        let probe = node.peers.next_probe();
+        self.contests.insert(probe, id);
+        enter_stage(node, id, Stage::Contested(hello));
+        node.links.set_deadline(id, Some(node.now + CONTEST));
+        for link in older {
+            node.send(link, &Frame::Ping(probe));
+        }
+    }
+
+    fn establish(&mut self, node: &mut Node, id: LinkId, hello: &Hello, server: ServerId) {
+        let Some(link) = node.links.link(id) else { return };
+        let dialed = link.dialed.is_some();
+        let Hello { incarnation, boot_nonce, .. } = *hello;
+        enter_stage(node, id, Stage::Peer(PeerLink { server, incarnation, boot_nonce }));
+        node.release_connection(id);
+        self.probe_for_waiting(node, id, hello);
+        if dialed {
+            node.peers.outgoing.insert(server, id);
+            node.links.set_deadline(id, Some(node.now + PROBE_EVERY));
+            node.send(id, &node.levels.announcement());
+            node.levels.changed();
+            node.consensus(atomix_raft::Input::LinkOpened { to: server });
+            return;
+        }
+        node.send(id, &Frame::Hello(identity::hello(node, Role::Peer)));
+        probing::watch(node, id);
+        // The earlier link is from the same process, which has dialled again. Nothing more comes on it, and nothing was lost.
+        if let Some(before) = node.peers.incoming.insert(server, id) {
+            node.close(before);
+        }
+    }
+
+    /// Probes a process that was just accepted, if later processes with its server id wait. It is not known yet whether this one
+    /// still lives.
+    fn probe_for_waiting(&self, node: &mut Node, id: LinkId, settled: &Hello) {
+        let waits = |newer: &LinkId| match node.links.link(*newer).map(|link| &link.stage) {
+            Some(Stage::Contested(hello)) => {
+                hello.server == settled.server && hello.boot_nonce != settled.boot_nonce
+            }
+            _ => false,
+        };
+        let contests = self.contests.iter().filter(|(_, newer)| waits(newer));
+        let contests: Vec<(u64, LinkId)> = contests.map(|(probe, newer)| (*probe, *newer)).collect();
+        for (probe, newer) in contests {
+            node.send(id, &Frame::Ping(probe));
+            node.links.set_deadline(newer, Some(node.now + CONTEST));
+        }
+    }
+
+    /// Takes the answer to a probe. If a later process with the same directory waits for it, that one is the duplicate. If the
+    /// later process has another directory, it is not known yet which of them has the id, so it may try again.
+    pub(crate) fn on_pong(&mut self, node: &mut Node, id: LinkId, token: u64) {
+        let Some(newer) = self.contests.get(&token).copied() else { return };
+        let (Some(peer), Some(Stage::Contested(hello))) =
+            (node.links.peer(id), node.links.link(newer).map(|link| &link.stage))
+        else {
+            return;
+        };
+        if hello.server != Some(peer.server) {
+            return;
+        }
+        let same_directory = hello.incarnation == peer.incarnation;
+        self.contests.remove(&token);
+        if same_directory {
+            node.stats.duplicate_refused += 1;
+            let detail = "another live process uses this server id";
+            node.refuse(newer, RefusalReason::DuplicateIdentity, detail);
+        } else {
+            let detail = "a server with another data directory uses this server id";
+            node.refuse(newer, RefusalReason::NotAMember, detail);
+        }
+    }
+
+    /// Disconnects the older process, which did not answer in time. Invariant: each of its links was probed at least that long ago.
+    pub(crate) fn end_contest(&mut self, node: &mut Node, id: LinkId) {
+        let Some(Stage::Contested(hello)) = node.links.link(id).map(|link| &link.stage) else {
+            return;
+        };
+        let Some(server) = hello.server else { return };
+        for older in other_processes(node, server, &hello.clone()) {
+            node.close(older);
+        }
+        self.settle_contests(node, server);
+    }
+
+    /// Accepts the processes that waited for one that is disconnected by now.
+    pub(super) fn settle_contests(&mut self, node: &mut Node, server: ServerId) {
+        let waiting: Vec<(u64, LinkId)> = self.contests.iter().map(|(probe, id)| (*probe, *id)).collect();
+        for (probe, id) in waiting {
+            let Some(Stage::Contested(hello)) = node.links.link(id).map(|link| &link.stage) else {
+                self.contests.remove(&probe);
+                continue;
+            };
+            let hello = hello.clone();
+            if hello.server == Some(server) && other_processes(node, server, &hello).is_empty() {
+                self.contests.remove(&probe);
+                self.establish(node, id, &hello, server);
+            }
+        }
+    }
+}
+
+fn admit_client(node: &mut Node, id: LinkId) {
+    if limits::is_crowded(node) {
+        return node.refuse(id, RefusalReason::Busy, "too many clients");
+    }
+    if let Err(limit) = limits::count_connection(node, id, 0) {
+        return access::deny(node, id, Denial::Limit(limit));
+    }
+    node.send(id, &Frame::Hello(identity::hello(node, Role::Server)));
+    enter_stage(node, id, Stage::Client(ClientLink::default()));
+    node.tell_servers(&[id]);
+}
+
+fn enter_stage(node: &mut Node, id: LinkId, stage: Stage) {
+    node.links.set_deadline(id, None);
+    if let Some(link) = node.links.link_mut(id) {
+        link.stage = stage;
+    }
+}
+
+/// Returns the links of other processes that show the same server id.
+fn other_processes(node: &Node, server: ServerId, hello: &Hello) -> Vec<LinkId> {
+    let mut links = node.peers.links_of(server);
+    links.retain(|id| node.links.peer(*id).is_some_and(|peer| peer.boot_nonce != hello.boot_nonce));
+    links
+}
+
+/// The other end has refused this server.
+pub(crate) fn on_refusal(node: &mut Node, forming: &mut Forming, id: LinkId, refusal: &Refusal) {
+    let detail: String = refusal.detail.chars().take(DETAIL_CHARS).collect();
+    node.notice(Notice::Refused { link: id, detail: format!("by the other end: {detail}") });
+    let dialed = node.links.link(id).and_then(|link| link.dialed.clone());
+    if let Some(address) = &dialed {
+        node.peers.slow_down(address);
+        if matches!(refusal.reason, RefusalReason::NotAMember | RefusalReason::Version)
+            && node.peers.refused(address, &detail)
+        {
+            node.notice(Notice::Rejected { address: address.clone(), detail: detail.clone() });
+        }
+    }
+    node.close(id);
+    match (refusal.reason, dialed) {
+        (RefusalReason::DuplicateIdentity, _) => node.stop(StopReason::DuplicateIdentity(detail)),
+        (RefusalReason::ForeignCluster, Some(address)) => forming.met_foreign(node, &address),
+        _ => {}
+    }
+}
+
+/// Takes the levels of another server. It sends them once, so they are kept even if the configuration does not name it yet.
+/// Any process can pretend to be such a server, so their number is limited.
+pub(crate) fn on_kinds(node: &mut Node, id: LinkId, from: ServerId, kinds: Vec<(String, u16)>) {
+    let crowded = node.levels.others.len() >= MEMBERS && node.record(from).is_none();
+    let long = kinds.len() > KINDS || kinds.iter().any(|(kind, _)| kind.len() > PATH_BYTES);
+    if crowded || long {
+        node.reject(id, "too many levels of resource kinds, or too long names".into());
+        return;
+    }
+    node.levels.others.insert(from, (id, kinds.into_iter().collect()));
+    node.levels.changed();
+}

@@ -1,0 +1,186 @@
+//! What the process at the other end of a link is: a client, a member, or a server without a common cluster.
+
+use atomix_protocol::handshake::{FEATURE_LEVEL, Hello, MAGIC, RefusalReason, Role, VERSIONS};
+use atomix_protocol::{Address, GroupId, Incarnation, LinkId, Member, MemberKind, ServerId};
+
+use crate::access;
+use crate::node::Node;
+use crate::node::links::Stage;
+
+/// What the other end of a link is to this server.
+pub(super) enum Remote {
+    Client,
+    /// A server, and one of the two has no cluster yet.
+    Forming,
+    /// A member of the same cluster.
+    Member(ServerId),
+}
+
+/// Why a handshake is refused.
+type Objection = (RefusalReason, String);
+
+/// Returns this server's handshake.
+pub(crate) fn hello(node: &Node, role: Role) -> Hello {
+    Hello {
+        magic: MAGIC,
+        versions: VERSIONS,
+        role,
+        cluster: node.configuration().map(|configuration| configuration.cluster),
+        group: GroupId::DEFAULT,
+        server: node.server(),
+        incarnation: node.identity.incarnation,
+        boot_nonce: node.options.boot_nonce,
+        feature_level: FEATURE_LEVEL,
+    }
+}
+
+/// Decides from its handshake what the other end is.
+pub(super) fn classify(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result<Remote, Objection> {
+    if hello.magic != MAGIC {
+        return Err((RefusalReason::Version, "another protocol".into()));
+    }
+    if hello.versions.0 > VERSIONS.1 || hello.versions.1 < VERSIONS.0 || hello.versions.0 > hello.versions.1 {
+        return Err((
+            RefusalReason::Version,
+            format!("no common version: {:?} here, {:?} there", VERSIONS, hello.versions),
+        ));
+    }
+    if hello.group != GroupId::DEFAULT {
+        return Err((RefusalReason::UnknownGroup, format!("unknown group {}", hello.group)));
+    }
+    if hello.role == Role::Server || (dialed.is_some() && hello.role != Role::Peer) {
+        return Err((RefusalReason::WrongRole, "that role does not belong on this connection".into()));
+    }
+    let ours = node.configuration().map(|configuration| configuration.cluster);
+    let common = match (ours, hello.cluster) {
+        (Some(ours), Some(theirs)) if ours != theirs => {
+            return Err((
+                RefusalReason::ForeignCluster,
+                format!("this server belongs to cluster {ours}, not to {theirs}"),
+            ));
+        }
+        (Some(_), Some(_)) => true,
+        _ => false,
+    };
+    match hello.role {
+        Role::Client => Ok(Remote::Client),
+        Role::Peer | Role::Server => {
+            check_identity(node, hello)?;
+            if common { membership_of(node, hello, dialed) } else { Ok(Remote::Forming) }
+        }
+    }
+}
+
+/// Refuses a server that shows this server's own identity.
+fn check_identity(node: &Node, hello: &Hello) -> Result<(), Objection> {
+    if hello.incarnation != node.identity.incarnation {
+        return Ok(());
+    }
+    if hello.boot_nonce == node.options.boot_nonce {
+        return Err((RefusalReason::WrongRole, "that is this very server".into()));
+    }
+    // Each of the two processes refuses the other. If this one knows a leader, it takes part in the cluster, and the other
+    // one has to stop. Otherwise neither stops, since the copy of a directory could end the original. Another member finds
+    // out which process is live.
+    let takes_part = node.raft.is_none() || node.leader_address().is_some();
+    let reason = if takes_part { RefusalReason::DuplicateIdentity } else { RefusalReason::WrongRole };
+    Err((reason, format!("the server at {} uses this data directory's identity", node.options.address)))
+}
+
+/// Decides whether a server of this cluster is the member that its handshake names. If this configuration is too old to name
+/// that id, the server is accepted for now, and consensus decides which of its messages count. A removed server is refused.
+fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result<Remote, Objection> {
+    let refused = |detail| Err((RefusalReason::NotAMember, detail));
+    let directory = short(hello.incarnation);
+    let Some(server) = hello.server else {
+        return refused(format!("the data directory {directory} is not a member's"));
+    };
+    let Some(member) = node.record(server) else {
+        let newest = node.roster.committed.as_ref().or(node.configuration());
+        let (index, next) = newest.map_or_else(Default::default, |c| (c.index, c.next_server_id));
+        let named = node.configuration().and_then(|c| c.member_by_incarnation(hello.incarnation));
+        return match named {
+            Some(member) => refused(format!("the data directory {directory} is server {}", member.id)),
+            None if server.0 < next => refused(format!(
+                "server {server} is no member of configuration {index}: it was removed, and must join with an empty directory to come back"
+            )),
+            None => Ok(Remote::Member(server)),
+        };
+    };
+    if belongs_to_another(node, member, hello.incarnation) {
+        return refused(format!("the data directory {directory} is not that of server {server}"));
+    }
+    if member.incarnation != hello.incarnation {
+        return Ok(Remote::Member(server));
+    }
+    let is_reached = node.peers.outgoing.contains_key(&server);
+    match dialed.filter(|address| node.peers.expects_member(address)) {
+        Some(address) if *address != member.peer_address && is_reached => {
+            refused(format!("server {server} answers at {address}, and should at {}", member.peer_address))
+        }
+        _ => Ok(Remote::Member(server)),
+    }
+}
+
+/// Returns whether the server id that a link shows belongs to another data directory. This server may have learned that since
+/// the handshake.
+pub(crate) fn shows_anothers_id(node: &Node, id: LinkId) -> bool {
+    let (server, incarnation) = match node.links.link(id).map(|link| &link.stage) {
+        Some(Stage::Peer(peer)) => (Some(peer.server), peer.incarnation),
+        Some(Stage::Contested(hello)) => (hello.server, hello.incarnation),
+        _ => return false,
+    };
+    server
+        .and_then(|server| node.record(server))
+        .is_some_and(|record| belongs_to_another(node, record, incarnation))
+}
+
+/// Returns whether a record shows that a server id belongs to another data directory.
+///
+/// The record of a learner may come from a change that an earlier leader did not commit. A later leader can have given the
+/// same id to this directory, and that server may even lead by now. So the server is accepted: a learner's answers do not
+/// count for elections and commits.
+fn belongs_to_another(node: &Node, record: &Member, incarnation: Incarnation) -> bool {
+    if record.incarnation == incarnation {
+        return false;
+    }
+    let of_earlier_leader = node.raft.as_ref().is_some_and(|raft| {
+        let change = raft.configuration().index;
+        change > raft.commit_index() && raft.entry_term(change) != Some(raft.term())
+    });
+    record.kind != MemberKind::Learner || !of_earlier_leader
+}
+
+pub(crate) fn refuse_id(node: &mut Node, id: LinkId) {
+    node.refuse(id, RefusalReason::NotAMember, "that server id is another data directory's");
+}
+
+/// Checks a link again after a change of the configuration. A server accepted without a record may now turn out to use the id of
+/// another directory, or to answer at a wrong address.
+pub(crate) fn check_link(node: &mut Node, id: LinkId) {
+    if shows_anothers_id(node, id) {
+        refuse_id(node, id);
+    } else if is_elsewhere(node, id) {
+        node.refuse(id, RefusalReason::NotAMember, "that server should answer elsewhere");
+    } else if let Some(peer) = node.links.peer(id)
+        && let Some(detail) =
+            access::certificate_mismatch(node, id, Role::Peer, Some(peer.server), peer.incarnation)
+    {
+        access::refuse_certificate(node, id, &detail);
+    }
+}
+
+/// Returns whether this server dialled a member at an address that is not the member's.
+fn is_elsewhere(node: &Node, id: LinkId) -> bool {
+    let (Some(link), Some(peer)) = (node.links.link(id), node.links.peer(id)) else { return false };
+    let record = node.record(peer.server).filter(|record| record.incarnation == peer.incarnation);
+    let place = record.map(|record| &record.peer_address);
+    let moved_to = node.roster.moved.get(&peer.server);
+    let is_elsewhere = |(dialed, place)| dialed != place && moved_to != Some(dialed);
+    link.dialed.as_ref().zip(place).is_some_and(is_elsewhere)
+}
+
+/// Returns the first digits of an incarnation, enough to recognise it.
+fn short(incarnation: Incarnation) -> String {
+    format!("{:08x}", incarnation.0 >> 96)
+}

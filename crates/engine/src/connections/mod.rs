@@ -1,0 +1,73 @@
+//! Keeping connections: opening links, their handshakes, and closing those that are dead or no longer allowed.
+
+pub(crate) mod handshake;
+pub(crate) mod identity;
+pub(crate) mod probing;
+
+use std::collections::BTreeMap;
+
+use atomix_protocol::{Index, LinkId};
+use atomix_session::Action;
+
+use crate::access;
+use crate::node::Node;
+use crate::node::links::Stage;
+
+/// What is undecided about the links.
+#[derive(Debug, Default)]
+pub(crate) struct Connections {
+    /// Links whose handshake waits for the answer to a probe, by the number of the probe.
+    contests: BTreeMap<u64, LinkId>,
+    compared: Compared,
+}
+
+/// The rules with which this server has compared its links.
+#[derive(Debug, Default)]
+struct Compared {
+    version: Index,
+    /// End of the log when the rules changed. Entries up to it were allowed by the earlier rules, and may still open resources.
+    again_at: Option<Index>,
+}
+
+impl Connections {
+    /// Forgets a closed link. Processes that waited for the end of a member's link are accepted.
+    pub(crate) fn forget(&mut self, node: &mut Node, id: LinkId, stage: &Stage) {
+        match stage {
+            Stage::Peer(peer) => self.settle_contests(node, peer.server),
+            Stage::Contested(_) => self.contests.retain(|_, contested| *contested != id),
+            _ => {}
+        }
+    }
+
+    /// Closes the links of clients that have lost their token, or the right to read what their session has open.
+    ///
+    /// Such a session gets no more events, can't attach again, and expires. An earlier end would free its locks while its client may
+    /// still rely on them.
+    pub(crate) fn follow_rules(&mut self, node: &mut Node, awaits_change: impl Fn(LinkId) -> bool) {
+        let Some(rules) = node.machine.access() else { return };
+        let (version, (applied, _)) = (rules.version(), node.table.applied());
+        if version != self.compared.version {
+            let last = node.raft.as_ref().map(|raft| raft.last().index);
+            self.compared = Compared { version, again_at: last.filter(|last| *last > applied) };
+        } else if self.compared.again_at.take_if(|at| *at <= applied).is_none() {
+            return;
+        }
+        let mut clients = Vec::new();
+        for (id, link) in node.links.iter_mut() {
+            if let Some((token, name)) = &mut link.origin.token {
+                name.take_if(|name| rules.client_of(token) != Some(name));
+            }
+            // A change of members that has begun goes on, so its operator must not get a denial instead of the outcome.
+            if let Stage::Client(client) = &link.stage
+                && (client.session.is_some() || !awaits_change(id))
+            {
+                clients.push((id, client.session.map_or(Action::Connect, Action::Events)));
+            }
+        }
+        for (id, action) in clients {
+            if let Err(denial) = access::authorize(node, id, action) {
+                access::deny(node, id, denial);
+            }
+        }
+    }
+}

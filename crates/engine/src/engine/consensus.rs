@@ -1,0 +1,160 @@
+//! Outputs of consensus: each goes to the part that it concerns.
+
+use atomix_protocol::client::EndReason;
+use atomix_protocol::{Entry, LinkId, ServerId, Term};
+use atomix_raft::Role;
+use atomix_session::table::Effect;
+
+use super::Engine;
+use crate::connections::identity;
+use crate::leader::Leader;
+use crate::output::{Notice, Output};
+
+impl Engine {
+    /// Lets consensus and the other parts react to each other until consensus has no more outputs.
+    pub(super) fn settle(&mut self) {
+        while !self.node.stopped {
+            self.follow_rules();
+            self.answer_parked();
+            if let Some(leader) = &mut self.leader {
+                leader.lead(&mut self.node);
+            }
+            let Some(raft) = &mut self.node.raft else { return };
+            let outputs = raft.drain(self.node.now);
+            if outputs.is_empty() {
+                return self.follow_members();
+            }
+            for output in outputs {
+                self.carry_out(output);
+            }
+            self.reads.serve_all(&mut self.node, self.leader.as_mut());
+            self.snapshots.begin(&mut self.node, self.leader.as_mut());
+        }
+    }
+
+    fn carry_out(&mut self, output: atomix_raft::Output) {
+        use atomix_raft::Output as Asked;
+        let node = &mut self.node;
+        match output {
+            Asked::Send { to, message } => node.send_to(to, message),
+            Asked::Write { token, batch } => node.push(Output::Write(token, batch)),
+            Asked::Committed { entries } => self.apply(&entries),
+            Asked::ReadsReady { reads, index, lease } => {
+                self.reads.confirm(node, &reads, index, lease);
+                for read in reads {
+                    if let Some((id, attach)) = self.reads.attach_confirmed(&mut self.node, read, index) {
+                        self.attach(id, attach);
+                        self.follow_up();
+                    }
+                }
+            }
+            Asked::ReadsFailed { reads } => {
+                self.reads.fail(node, &reads);
+                self.reads.redirect_unconfirmed(node, &reads);
+            }
+            Asked::RoundConfirmed { term, round } => {
+                self.leader.iter_mut().for_each(|leader| leader.on_round_confirmed(node, term, round));
+            }
+            Asked::RoleChanged { role, term, leader } => self.on_role_changed(role, term, leader),
+            Asked::Fetch { to, from, through, bytes } => {
+                node.push(Output::Fetch { to, from, through, bytes })
+            }
+            Asked::ReadChunk { to, meta, offset, bytes } => {
+                node.push(Output::ReadChunk { to, meta, offset, bytes })
+            }
+            Asked::WriteChunk { meta, offset, data, done } => {
+                self.snapshots.write_chunk(node, meta, offset, data, done)
+            }
+            Asked::Install { meta } => self.snapshots.install(node, meta),
+            Asked::ConfigurationCommitted { configuration } => {
+                self.members.on_configuration_committed(node, &configuration);
+                self.forming.end_joining(node);
+            }
+            Asked::TransferFailed { .. } => self.members.on_transfer_failed(node),
+        }
+    }
+
+    /// Applies committed entries in order. Every server does, but only a leader has clients to answer.
+    fn apply(&mut self, entries: &[Entry]) {
+        for entry in entries {
+            let mut effects = self.node.table.apply(entry, self.node.machine.as_mut());
+            // A writer need not wait until many watchers are served. Its reply still follows its own events.
+            if let [events @ .., Effect::Reply { atomic: false, .. }] = &effects[..]
+                && events.len() > 1
+                && events.iter().all(|effect| matches!(effect, Effect::Published { atomic: false, .. }))
+            {
+                effects.rotate_right(1);
+            }
+            effects.into_iter().for_each(|effect| self.on_effect(effect));
+        }
+        let Some(last) = entries.last().map(|entry| entry.id.index) else { return };
+        if let Some(raft) = &mut self.node.raft {
+            raft.applied(last);
+        }
+        if let Some(leader) = &mut self.leader {
+            leader.applied(&mut self.node, last);
+        }
+        self.follow_rules();
+        self.agreement.collect_traces(&mut self.node);
+    }
+
+    fn on_effect(&mut self, effect: Effect) {
+        match effect {
+            Effect::Reply { kept: false, .. } => self.node.stats.commands_applied += 1,
+            Effect::Ended { session, reason: EndReason::Expired, new: true } => {
+                self.node.stats.sessions_expired += 1;
+                self.node.notice(Notice::Expired(session));
+            }
+            _ => {}
+        }
+        if let Some(leader) = &mut self.leader {
+            leader.on_effect(&mut self.node, effect);
+            self.follow_up();
+        }
+    }
+
+    /// Closes the links that the applied rules of access no longer allow.
+    fn follow_rules(&mut self) {
+        self.connections.follow_rules(&mut self.node, |id| self.members.waiting_on(id) > 0);
+        self.follow_up();
+    }
+
+    fn on_role_changed(&mut self, role: Role, term: Term, leader: Option<ServerId>) {
+        self.node.notice(Notice::Role { role, term, leader });
+        self.forming.confirm_cluster(&self.node);
+        if role == Role::Leader && self.node.leads_in == Some(term) {
+            return;
+        }
+        self.step_down();
+        // A new leader needs all hashes, also those that an earlier leader has.
+        self.agreement.tell_again(self.node.now);
+        self.leader = (role == Role::Leader).then(|| Leader::elected(&mut self.node, term));
+    }
+
+    /// Ends this server's leadership, if it had one.
+    pub(super) fn step_down(&mut self) {
+        if let Some(leader) = self.leader.take() {
+            leader.step_down(&mut self.node, |node, id| self.reads.redirect_link(node, id));
+        }
+    }
+
+    /// Follows changes of the members and of the leader, after consensus has handled everything.
+    fn follow_members(&mut self) {
+        if let Some(leader) = &mut self.leader {
+            leader.resume_commands(&mut self.node);
+        }
+        self.members.end_waiting(&mut self.node);
+        if self.members.take_departure(&self.node) {
+            self.disconnect_all();
+        }
+        if self.members.take_new_configuration(&self.node) {
+            let links: Vec<LinkId> = self.node.links.iter().map(|(id, _)| id).collect();
+            for id in links {
+                identity::check_link(&mut self.node, id);
+                self.follow_up();
+            }
+            self.node.update_targets();
+            self.members.compare_addresses(&mut self.node);
+        }
+    }
+}

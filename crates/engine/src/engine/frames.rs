@@ -1,0 +1,227 @@
+//! Frames, deadlines and ends of links: each goes to the part that it concerns.
+
+use atomix_protocol::LinkId;
+use atomix_protocol::bootstrap::BootstrapMessage;
+use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, NotAnswered};
+use atomix_protocol::codec::Frame;
+use atomix_raft::Role;
+use bytes::Bytes;
+
+use super::Engine;
+use crate::agreement::EVERY;
+use crate::connections::{handshake, identity, probing};
+use crate::forming::bootstrap;
+use crate::members::joins;
+use crate::node::Node;
+use crate::node::links::{PROBE_EVERY, Stage};
+use crate::reads::readers;
+use crate::{access, sessions};
+
+impl Engine {
+    /// Handles a frame according to the stage of its link. A frame that does not belong there ends the link, and has no other effect.
+    pub(super) fn on_frame(&mut self, id: LinkId, bytes: &Bytes) {
+        let node = &mut self.node;
+        let Some(link) = node.links.link_mut(id) else { return };
+        link.unanswered = 0;
+        if matches!(link.stage, Stage::Greeting) {
+            return self.connections.on_first_frame(node, &mut self.forming, id, bytes);
+        }
+        let frame = match Frame::decode(bytes) {
+            Ok(frame) => frame,
+            Err(error) => return node.reject(id, format!("a frame that can't be read: {error}")),
+        };
+        if matches!(link.stage, Stage::Peer(_)) && identity::shows_anothers_id(node, id) {
+            return identity::refuse_id(node, id);
+        }
+        let Some(link) = node.links.link(id) else { return };
+        let accepted = link.dialed.is_none();
+        match (&link.stage, frame) {
+            (Stage::Client(_), Frame::Request(request)) => self.on_request(id, request),
+            (Stage::Peer(peer), Frame::Peer(message)) => {
+                node.consensus(atomix_raft::Input::Received { from: peer.server, message });
+            }
+            // Until it is decided which process stays, no frame of this one counts.
+            (Stage::Contested(_) | Stage::Dialing, _) => {}
+            (_, Frame::Ping(token)) => node.send(id, &Frame::Pong(token)),
+            (_, Frame::Pong(token)) => self.connections.on_pong(node, id, token),
+            (Stage::Peer(peer), Frame::Kinds(kinds)) if accepted => {
+                handshake::on_kinds(node, id, peer.server, kinds)
+            }
+            (Stage::Peer(peer), Frame::Traces(report)) if accepted => {
+                if let Some(leader) = &mut self.leader {
+                    leader.on_traces(id, peer.server, report);
+                    self.agreement.next.get_or_insert(node.now + EVERY);
+                }
+            }
+            (Stage::Peer(peer), Frame::Replace) if accepted => self.agreement.on_replace(node, peer.server),
+            // Any process can open a link. Only a server that this one dialled, or that has a record, may end the link by a refusal.
+            (Stage::Peer(peer), Frame::Refusal(refusal))
+                if !accepted || node.record(peer.server).is_some() =>
+            {
+                handshake::on_refusal(node, &mut self.forming, id, &refusal);
+            }
+            (Stage::Forming(_), Frame::Refusal(refusal)) if !accepted => {
+                handshake::on_refusal(node, &mut self.forming, id, &refusal)
+            }
+            (Stage::Forming(_) | Stage::Peer(_), Frame::Bootstrap(BootstrapMessage::Join(joining)))
+                if accepted =>
+            {
+                joins::on_join(node, id, &joining);
+            }
+            (Stage::Forming(_), Frame::Bootstrap(message)) => self.forming.on_bootstrap(node, id, message),
+            _ => node.reject(id, "a frame that does not belong on this link".into()),
+        }
+    }
+
+    fn on_request(&mut self, id: LinkId, request: ClientRequest) {
+        let node = &mut self.node;
+        let Some(client) = node.links.client_mut(id) else { return };
+        let (session, reads_as, detached) = (client.session, client.reads_as, client.detached);
+        if let Err(denial) = access::authorize(node, id, access::action_of(&request)) {
+            return access::deny(node, id, denial);
+        }
+        let mut served = self.leader.as_mut().zip(session);
+        if let Some((leader, session)) = &mut served {
+            leader.record_contact(node, *session, None);
+        }
+        match (request, served) {
+            (ClientRequest::Command(payload), Some((leader, session))) => {
+                leader.command(node, id, session, payload)
+            }
+            (ClientRequest::KeepAlive(alive), Some((leader, session))) => {
+                leader.keep_alive(node, session, alive)
+            }
+            (ClientRequest::Acknowledge { event }, Some((leader, session))) => {
+                leader.acknowledge(node, session, event, None)
+            }
+            (ClientRequest::Close, Some((leader, session))) => leader.close_session(node, id, session),
+            (ClientRequest::Query(header, query), _) if let Some(session) = session.or(reads_as) => {
+                self.reads.query(node, self.leader.as_mut(), id, session, header, query);
+            }
+            // Only the leader counts contacts and logs acknowledgements.
+            (ClientRequest::KeepAlive(_) | ClientRequest::Acknowledge { .. }, None) => {}
+            (ClientRequest::Command(_) | ClientRequest::Close, None) if detached => {}
+            (ClientRequest::Query(header, _), _) if detached => {
+                let reason = NotAnswered::Redirect(node.leader_address());
+                node.respond(id, ClientResponse::NotAnswered { ticket: header.ticket, reason });
+            }
+            (ClientRequest::Command(_) | ClientRequest::Close | ClientRequest::Query(..), _) => {
+                node.turn_away(id, "no session is attached to this link");
+            }
+            (ClientRequest::Open(open), _) => match &mut self.leader {
+                Some(leader) if node.is_established() => leader.open(node, id, open),
+                _ => park_or_redirect(node, id, ClientRequest::Open(open)),
+            },
+            (ClientRequest::Attach(attach), _) if attach.read_only => {
+                readers::attach_to_read(node, id, attach)
+            }
+            (ClientRequest::Attach(attach), _) => self.attach(id, attach),
+            (ClientRequest::Seen(seen), _) => {
+                node.links.client_mut(id).into_iter().for_each(|client| client.seen = Some(seen))
+            }
+            (ClientRequest::Manage(manage), _) => self.members.on_manage(node, id, manage),
+            (ClientRequest::Backup(request), _) => {
+                self.snapshots.on_backup(node, self.leader.as_mut(), id, request)
+            }
+            (ClientRequest::Status, _) => {
+                let status = Box::new(self.status(self.node.now));
+                self.node.respond(id, ClientResponse::Status(status));
+            }
+            (ClientRequest::Counters, _) => {
+                self.node.respond(id, ClientResponse::Counters(self.named_counters()))
+            }
+        }
+    }
+
+    pub(super) fn attach(&mut self, id: LinkId, attach: Attach) {
+        let node = &mut self.node;
+        match self.leader.as_mut().filter(|_| node.is_established()) {
+            Some(_) if sessions::is_ahead(node, id) => self.reads.confirm_before_attaching(node, id, attach),
+            Some(leader) => leader.attach(node, id, &attach),
+            None => park_or_redirect(node, id, ClientRequest::Attach(attach)),
+        }
+    }
+
+    /// Handles the parked requests again. Those that still can't be decided are parked anew.
+    pub(super) fn answer_parked(&mut self) {
+        for id in core::mem::take(&mut self.node.links.parked) {
+            if let Some(request) = self.node.links.client_mut(id).and_then(|client| client.parked.take()) {
+                self.on_request(id, request);
+                self.follow_up();
+            }
+        }
+    }
+
+    pub(super) fn on_link_deadline(&mut self, id: LinkId) {
+        let node = &mut self.node;
+        let Some(link) = node.links.link(id) else { return };
+        let accepted = link.dialed.is_none();
+        match &link.stage {
+            Stage::Peer(_) | Stage::Forming(_) if accepted => probing::watch(node, id),
+            Stage::Greeting => node.reject(id, "no handshake in time".into()),
+            Stage::Contested(_) => self.connections.end_contest(node, id),
+            Stage::Forming(_) => {
+                if probing::probe(node, id) {
+                    bootstrap::send_messages(node, id);
+                }
+            }
+            Stage::Peer(_) => {
+                if probing::probe(node, id) {
+                    node.links.set_deadline(id, Some(node.now + PROBE_EVERY));
+                }
+            }
+            Stage::Client(_) => readers::on_attach_deadline(node, id),
+            Stage::Dialing => {}
+        }
+    }
+
+    /// Passes on what one part has left for the others: links that it has closed, and queries that it has released.
+    pub(super) fn follow_up(&mut self) {
+        while let Some((id, stage)) = self.node.links.closed.pop_front() {
+            self.connections.forget(&mut self.node, id, &stage);
+            let Stage::Client(client) = stage else { continue };
+            self.members.forget(id);
+            if let Some((leader, session)) = self.leader.as_mut().zip(client.session) {
+                leader.detach(id, session);
+            }
+            if client.reads > 0 {
+                self.reads.forget(id);
+            }
+        }
+        while let Some(read) = self.leader.as_mut().and_then(|leader| leader.take_released_read()) {
+            self.reads.serve_read(&mut self.node, self.leader.as_mut(), read);
+        }
+    }
+
+    /// Closes the links to servers, and those of clients that a session depends on. These clients are sent to the leader.
+    pub(super) fn disconnect_all(&mut self) {
+        let node = &mut self.node;
+        let response = node.not_leader();
+        let links: Vec<(LinkId, bool)> = node
+            .links
+            .iter()
+            .filter_map(|(id, link)| match &link.stage {
+                Stage::Client(client) => client.is_served().then_some((id, true)),
+                _ => Some((id, false)),
+            })
+            .collect();
+        for (id, client) in links {
+            if client {
+                self.reads.redirect_link(node, id);
+                node.respond(id, response.clone());
+            }
+            node.close(id);
+        }
+        self.follow_up();
+    }
+}
+
+/// Sends a client to the leader. If this server leads, but is not established yet, the request waits instead. That takes one round,
+/// and a redirected client needs longer.
+fn park_or_redirect(node: &mut Node, id: LinkId, request: ClientRequest) {
+    if node.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader) {
+        node.park(id, request);
+    } else {
+        node.respond(id, node.not_leader());
+    }
+}

@@ -1,0 +1,97 @@
+//! What drivers and checkers can read of a server.
+
+use std::fmt;
+
+use atomix_protocol::status::Status;
+use atomix_protocol::{LinkId, LocalTime, ServerId};
+use atomix_session::StateMachine;
+use atomix_session::deliveries::Deliveries;
+use atomix_session::table::Table;
+
+use super::Engine;
+use crate::leader::Leader;
+use crate::stats::Stats;
+use crate::status;
+
+impl Engine {
+    /// Returns the status that clients can request.
+    #[must_use]
+    pub fn status(&self, now: LocalTime) -> Status {
+        status::status(&self.node, &self.forming, now)
+    }
+
+    /// Returns the counters and gauges that the status lacks. The name of a counter ends with `_total`.
+    #[must_use]
+    pub fn named_counters(&self) -> Vec<(String, u64)> {
+        [status::named_counters(&self.node), self.driver_counters.clone()].concat()
+    }
+
+    /// Sets the driver's part of [`Engine::named_counters`].
+    pub fn set_driver_counters(&mut self, counters: Vec<(String, u64)>) {
+        self.driver_counters = counters;
+    }
+
+    /// Returns whether this server is still transferring its leadership, and should not be shut down yet.
+    #[must_use]
+    pub fn is_handing_over(&self) -> bool {
+        self.members.is_handing_over()
+    }
+
+    /// Returns whether a snapshot is due after a panic. This server should not be shut down before it is published.
+    #[must_use]
+    pub fn owes_snapshot(&mut self) -> bool {
+        self.snapshots.is_owed(&mut self.node)
+    }
+
+    /// Returns consensus, for checkers; `None` before the server has a configuration.
+    #[must_use]
+    pub fn raft(&self) -> Option<&atomix_raft::Raft> {
+        self.node.raft.as_ref()
+    }
+
+    /// Returns the session table, for checkers.
+    #[must_use]
+    pub fn table(&self) -> &Table {
+        &self.node.table
+    }
+
+    /// Returns what clients have acknowledged to this leader, for checkers; `None` if this server does not lead.
+    #[must_use]
+    pub fn deliveries(&self) -> Option<&Deliveries> {
+        self.leader.as_ref().map(Leader::deliveries)
+    }
+
+    /// Returns the state machine, for checkers and tests.
+    #[must_use]
+    pub fn machine(&self) -> &dyn StateMachine {
+        self.node.machine.as_ref()
+    }
+
+    /// Returns whether the handshake of a link has shown a member at its other end.
+    #[must_use]
+    pub fn is_member_link(&self, link: LinkId) -> bool {
+        self.node.links.peer(link).is_some()
+    }
+
+    /// Returns the links to and from a member, for checkers.
+    #[must_use]
+    pub fn links_with(&self, server: ServerId) -> Vec<LinkId> {
+        self.node.peers.links_of(server)
+    }
+
+    /// Returns how often interesting cases have occurred, so that a simulator can check that a run tested them.
+    #[must_use]
+    pub fn stats(&self) -> &Stats {
+        &self.node.stats
+    }
+}
+
+impl fmt::Debug for Engine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Engine")
+            .field("address", &self.node.options.address)
+            .field("membership", &self.node.membership)
+            .field("raft", &self.node.raft)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,208 @@
+//! The server as a state machine. It holds the parts, and passes each input and each output of consensus to the part for it.
+
+mod consensus;
+mod frames;
+mod inspect;
+mod turn;
+
+use atomix_protocol::{Index, LinkId, LocalTime};
+use atomix_session::{RestoreError, StateMachine};
+
+use crate::agreement::Agreement;
+use crate::connections::{Connections, probing};
+use crate::forming::Forming;
+use crate::input::Input;
+use crate::leader::Leader;
+use crate::members::Members;
+use crate::node::Node;
+
+use crate::options::Options;
+use crate::output::Output;
+use crate::reads::Reads;
+use crate::snapshots::{self, Snapshots, backups};
+use crate::storage::Recovered;
+use crate::{disk, limits};
+
+/// One server.
+pub struct Engine {
+    node: Node,
+    connections: Connections,
+    forming: Forming,
+    members: Members,
+    /// Set while this server leads, as far as consensus has reported.
+    leader: Option<Leader>,
+    reads: Reads,
+    snapshots: Snapshots,
+    agreement: Agreement,
+    /// Named counters of the driver, which clients can request with those of the engine.
+    driver_counters: Vec<(String, u64)>,
+}
+
+impl Engine {
+    /// Creates a server from what its disk holds.
+    ///
+    /// # Errors
+    /// If the snapshot can't be read.
+    pub fn new(
+        options: Options,
+        recovered: Recovered,
+        machine: Box<dyn StateMachine>,
+        now: LocalTime,
+    ) -> Result<Self, RestoreError> {
+        let mut node = Node::new(options, &recovered, machine, now);
+        if let Some((meta, bytes)) = &recovered.snapshot {
+            node.table.restore(bytes, node.machine.as_mut())?;
+            node.stats.restored_index = meta.last.index;
+        }
+        let snapshots = Snapshots::new(recovered.snapshot.as_ref().map(|(meta, _)| meta.clone()));
+        let agreement = Agreement::new(node.stats.restored_index, None);
+        let (connections, members, reads, driver_counters) = Default::default();
+        let mut forming = Forming::default();
+        forming.start(&mut node, recovered);
+        Ok(Engine {
+            node,
+            connections,
+            forming,
+            members,
+            leader: None,
+            reads,
+            snapshots,
+            agreement,
+            driver_counters,
+        })
+    }
+
+    /// Returns an id for a connection that was accepted.
+    pub fn accept(&mut self) -> LinkId {
+        self.node.links.next_id()
+    }
+
+    /// Handles one input. Outputs are collected until [`Engine::drain`].
+    ///
+    /// `now` must be read after the input arrived. The silence of a session is measured from it, and must not begin before its
+    /// client sent the input.
+    pub fn step(&mut self, now: LocalTime, input: Input) {
+        use atomix_raft::Input as Consensus;
+        let node = &mut self.node;
+        if node.stopped {
+            return;
+        }
+        node.now = node.now.max(now);
+        match input {
+            Input::Tick => node.consensus(Consensus::Tick),
+            Input::Dialed(link) => probing::on_dialed(node, link),
+            Input::Accepted(link) => probing::on_accepted(node, link),
+            Input::Identified(link, origin) => limits::on_identified(node, link, origin),
+            Input::Frame(link, frame) => self.on_frame(link, &frame),
+            Input::Closed(link) => node.on_closed(link),
+            Input::Written(token) if node.raft.is_some() => disk::on_log_written(node, token),
+            Input::Written(_) => self.forming.on_own_write(node),
+            Input::Fetched { to, from, entries } => node.consensus(Consensus::Fetched { to, from, entries }),
+            Input::SnapshotTaken(meta) => self.snapshots.on_taken(node, meta),
+            Input::SnapshotNotTaken(last) => self.snapshots.on_not_taken(node, last),
+            Input::Published(last) => self.snapshots.on_published(node, last),
+            Input::ChunkRead { to, last, offset, data } => {
+                node.consensus(Consensus::ChunkRead { to, last, offset, data })
+            }
+            Input::BackupRead { link, offset, data } => backups::on_backup_read(node, link, offset, data),
+            Input::ChunkWritten { last, outcome } => {
+                node.consensus(Consensus::ChunkWritten { last, outcome })
+            }
+            Input::SnapshotLoaded(last, bytes) => {
+                if self.snapshots.on_loaded(node, last, &bytes) {
+                    self.on_state_replaced(last.index);
+                }
+            }
+            Input::Restored(last, restored) => {
+                if self.snapshots.on_restored(node, last, restored) {
+                    self.on_state_replaced(last.index);
+                }
+            }
+            Input::TooLate(read) => self.reads.read_again(node, read),
+            Input::HandOver => self.members.on_hand_over(node),
+            Input::DiskFailed(why) => self.on_disk_failed(&why),
+            Input::NotWritten(token, batch) => disk::on_not_written(node, token, batch),
+            Input::Room(room) => {
+                disk::on_room(node, room);
+                if !room {
+                    snapshots::compact(node);
+                    self.snapshots.begin(node, self.leader.as_mut());
+                }
+            }
+        }
+        self.follow_up();
+    }
+
+    /// Ends a batch of inputs, and returns the outputs in order.
+    pub fn drain(&mut self, now: LocalTime) -> Vec<Output> {
+        if !self.node.stopped {
+            self.node.now = self.node.now.max(now);
+            self.on_time();
+            self.settle();
+        }
+        core::mem::take(&mut self.node.outputs)
+    }
+
+    /// Returns the latest time at which the next [`Input::Tick`] is needed.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<LocalTime> {
+        let node = &self.node;
+        let deadlines = [
+            node.raft.as_ref().and_then(atomix_raft::Raft::next_deadline),
+            node.links.next_deadline(),
+            node.peers.next_dial(),
+            self.forming.next_deadline(),
+            self.members.next_deadline(node),
+            self.leader.as_ref().and_then(|leader| leader.next_deadline(node)),
+            self.reads.next_deadline(),
+            self.agreement.next,
+        ];
+        deadlines.into_iter().flatten().min().filter(|_| !node.stopped)
+    }
+
+    /// Does what is due by now. Consensus has its own timers.
+    fn on_time(&mut self) {
+        while let Some(link) = self.node.links.take_due(self.node.now) {
+            self.on_link_deadline(link);
+            self.follow_up();
+        }
+        self.reads.expire(&mut self.node);
+        self.members.on_time(&mut self.node);
+        self.follow_up();
+        let node = &mut self.node;
+        self.forming.repeat_join(node);
+        self.members.report_address(node);
+        probing::dial_due(node);
+        if self.agreement.take_due(node) {
+            match &mut self.leader {
+                Some(leader) => {
+                    leader.compare_copies(node, &mut self.agreement, self.snapshots.can_be_written())
+                }
+                None => self.agreement.send_traces(node),
+            }
+        }
+        self.forming.end_cluster_check(node);
+    }
+
+    /// The state is now that of a received snapshot.
+    fn on_state_replaced(&mut self, index: Index) {
+        self.agreement = Agreement::new(index, Some(self.node.now));
+        self.reads.serve_all(&mut self.node, self.leader.as_mut());
+    }
+
+    /// The disk has failed for good. This server transfers its leadership, as far as that works without a disk. From then on it
+    /// only answers status requests.
+    fn on_disk_failed(&mut self, why: &str) {
+        if self.node.failed().is_some() {
+            return;
+        }
+        let status = self.status(self.node.now);
+        disk::on_failed(&mut self.node, status, why);
+        self.snapshots = Snapshots::default();
+        self.step_down();
+        self.members.dismiss_operators(&mut self.node);
+        self.forming.stop_joining();
+        self.disconnect_all();
+        self.node.update_targets();
+    }
+}

@@ -1,0 +1,387 @@
+//! From an empty data directory to a member: the directory's incarnation, and forming a cluster from a list of empty servers.
+
+use std::collections::BTreeSet;
+
+use atomix_protocol::bootstrap::BootstrapMessage;
+use atomix_protocol::codec::Frame;
+use atomix_protocol::{
+    Address, Configuration, Identity, Incarnation, Index, LinkId, Member, MemberKind, ServerId, WriteBatch,
+    limits,
+};
+use bytes::Bytes;
+
+use super::{Forming, REPEAT, joining};
+use crate::disk;
+use crate::node::Node;
+use crate::node::links::Stage;
+use crate::node::membership::{Adoption, Membership, NonMember};
+use crate::output::Notice;
+use crate::storage::Recovered;
+
+impl Forming {
+    /// Decides from the data directory what this server is: a member, removed, or empty.
+    pub(crate) fn start(&mut self, node: &mut Node, mut recovered: Recovered) {
+        let of_snapshot = recovered.snapshot.as_mut().map(|(meta, _)| &mut meta.configuration);
+        recovered.configuration.iter_mut().chain(of_snapshot).for_each(|known| fill_in(node, known));
+        let snapshot = recovered.snapshot.as_ref().map(|(meta, _)| meta);
+        let of_snapshot = snapshot.map(|meta| &meta.configuration);
+        let configuration =
+            recovered.configuration.iter().chain(of_snapshot).max_by_key(|c| c.index).cloned();
+        node.roster.committed.clone_from(&configuration);
+        match (recovered.identity, configuration) {
+            // A joining server takes a new incarnation at each start. An earlier join request may have been granted and undone
+            // since. A server that is behind would then give this one a place that it no longer has.
+            (identity, None) if identity.is_none() || node.joins() => {
+                node.identity = Identity { incarnation: node.options.fresh_incarnation };
+                let batch = WriteBatch { identity: Some(node.identity), ..WriteBatch::default() };
+                node.write_own(batch);
+            }
+            (_, None) => find_cluster(node),
+            (identity, Some(configuration)) => {
+                let non_member = match node.own_record(&configuration) {
+                    Some(_) if identity.is_some() => {
+                        node.stats.recovered_index = recovered.entries.last().map_or_else(
+                            || snapshot.map_or_else(Default::default, |meta| meta.last.index),
+                            |entry| entry.id.index,
+                        );
+                        node.membership = Membership::Member { recovered: true };
+                        let interrupted = joining::was_interrupted(node, &recovered);
+                        become_member(node, configuration, recovered);
+                        self.check_cluster(node);
+                        self.resume_joining(node, interrupted);
+                        disk::report_damage(node);
+                        return;
+                    }
+                    // A directory holds no later configuration than the one that removed its server.
+                    None if configuration.index > Index::ZERO => NonMember::removed(configuration),
+                    _ => NonMember {
+                        configuration,
+                        notice: "no vote: the configuration in this data directory does not name the directory; start with an empty one and --join"
+                            .into(),
+                        was_removed: false,
+                    },
+                };
+                node.membership = Membership::NonMember(non_member);
+                node.update_targets();
+            }
+        }
+    }
+
+    /// A write from before there is consensus is durable: the incarnation, or the first configuration.
+    pub(crate) fn on_own_write(&mut self, node: &mut Node) {
+        match core::mem::replace(&mut node.membership, Membership::Empty { outside_of: None }) {
+            Membership::Fresh => find_cluster(node),
+            Membership::Adopting(adoption) => self.on_adopted(node, adoption),
+            other => node.membership = other,
+        }
+    }
+
+    /// Handles a message about forming or joining a cluster. Requests come on accepted links, answers on dialled ones.
+    pub(crate) fn on_bootstrap(&mut self, node: &mut Node, id: LinkId, message: BootstrapMessage) {
+        let dialed = node.links.link(id).and_then(|link| link.dialed.clone());
+        match (message, dialed) {
+            (BootstrapMessage::Probe { address }, None) if !address.is_too_long() => {
+                report(node, id, address)
+            }
+            (BootstrapMessage::Form { configuration }, None) => self.on_form(node, id, configuration),
+            (BootstrapMessage::Report { address, incarnation, configuration }, Some(dialed)) => {
+                if address == dialed {
+                    self.on_report(node, id, &address, incarnation, configuration);
+                }
+            }
+            // No action is needed. The other end closes the link, and shows its new cluster on the next one.
+            (BootstrapMessage::Formed { .. }, Some(_)) => {}
+            _ => node.reject(id, "a misplaced message about forming a cluster".into()),
+        }
+    }
+
+    fn on_report(
+        &mut self,
+        node: &mut Node,
+        id: LinkId,
+        address: &Address,
+        incarnation: Incarnation,
+        configuration: Option<Configuration>,
+    ) {
+        match configuration {
+            Some(configuration) => self.meet_cluster(node, id, configuration),
+            None => {
+                if let Some(target) = node.peers.targets.get_mut(address) {
+                    target.empty = Some(incarnation);
+                }
+                consider_forming(node);
+            }
+        }
+    }
+
+    fn on_form(&mut self, node: &mut Node, id: LinkId, configuration: Configuration) {
+        let ours = node.configuration().map(|ours| ours.cluster);
+        if ours == Some(configuration.cluster) {
+            let incarnation = node.identity.incarnation;
+            node.send(id, &Frame::Bootstrap(BootstrapMessage::Formed { incarnation }));
+        } else if ours.is_none() {
+            self.meet_cluster(node, id, configuration);
+        } else {
+            let detail = "this server belongs to another cluster".into();
+            node.notice(Notice::Refused { link: id, detail });
+        }
+    }
+
+    /// An empty server learns of a cluster. It adopts the configuration if that names this very data directory.
+    fn meet_cluster(&mut self, node: &mut Node, id: LinkId, configuration: Configuration) {
+        let Membership::Empty { outside_of } = &node.membership else { return };
+        // During a change of the configuration, this server waits for the next one.
+        if configuration.outgoing_voters.is_some() {
+            return;
+        }
+        if !is_sound(&configuration) {
+            node.notice(Notice::Refused { link: id, detail: "an invalid configuration".into() });
+            return;
+        }
+        // A newer configuration of the same cluster does not name this server any more. An id taken from this one would be void.
+        if *outside_of == Some(configuration.cluster) && configuration.index < self.absent_from {
+            return;
+        }
+        let asked = node.links.link(id).is_some_and(|link| link.dialed.is_some());
+        if node.own_record(&configuration).is_none() {
+            // A server sends its configuration unasked only to those that it names. Another one must not keep this server from
+            // forming a cluster.
+            if asked {
+                self.stay_outside(node, &configuration);
+            }
+            return;
+        }
+        node.stats.bootstrap_resumed += u64::from(asked && configuration.index == Index::ZERO);
+        node.stats.taken_in += u64::from(configuration.index > Index::ZERO);
+        adopt(node, Adoption { configuration, from: Some(id), formed_here: false });
+    }
+
+    /// Notes that the listed servers have a cluster without this one. If there are several clusters, the one with most of the
+    /// servers counts. Between equals it stays the first one while it is connected, since a single server may have the wrong
+    /// directory.
+    fn stay_outside(&mut self, node: &mut Node, configuration: &Configuration) {
+        let Membership::Empty { outside_of } = &mut node.membership else { return };
+        let cluster = configuration.cluster;
+        let presence = |cluster| node.peers.presence(cluster, &node.options);
+        if outside_of.is_some_and(|met| met != cluster && presence(met) >= presence(cluster)) {
+            return;
+        }
+        if outside_of.replace(cluster) == Some(cluster) {
+            self.absent_from = self.absent_from.max(configuration.index);
+        } else {
+            self.absent_from = configuration.index;
+            node.stats.joiner += 1;
+            node.notice(Notice::Joiner { cluster, asks: node.joins() });
+        }
+        joining::ask_members(node, configuration);
+    }
+
+    /// The first configuration is durable. From now on this server votes.
+    fn on_adopted(&mut self, node: &mut Node, adoption: Adoption) {
+        let Adoption { configuration, from, formed_here } = adoption;
+        let is_accepted = |from: &LinkId| node.links.link(*from).is_some_and(|link| link.dialed.is_none());
+        if let Some(from) = from.filter(is_accepted) {
+            let incarnation = node.identity.incarnation;
+            node.send(from, &Frame::Bootstrap(BootstrapMessage::Formed { incarnation }));
+        }
+        node.membership = Membership::Member { recovered: false };
+        become_member(node, configuration, Recovered::default());
+        // A new cluster has no leader to wait for. The pre-vote reaches each member when its link opens.
+        if let Some(raft) = node.raft.as_mut().filter(|_| formed_here) {
+            raft.campaign_at(node.now);
+        }
+        self.next_join = node.joins().then_some(node.now);
+        renew_handshakes(node, formed_here);
+    }
+}
+
+/// Completes this server's record in a configuration restored from a backup, which does not contain the new address.
+fn fill_in(node: &Node, configuration: &mut Configuration) {
+    let members = configuration.members.iter_mut();
+    for own in members.filter(|member| member.incarnation == node.identity.incarnation) {
+        if own.peer_address.as_str().is_empty() {
+            own.peer_address.clone_from(&node.options.address);
+            own.client_address.clone_from(&node.options.client_address);
+        }
+    }
+}
+
+/// Connects to the listed servers, to form a cluster with them or to join theirs.
+fn find_cluster(node: &mut Node) {
+    node.membership = Membership::Empty { outside_of: None };
+    node.update_targets();
+    consider_forming(node);
+}
+
+/// Sends what a server without a common cluster has to know, and repeats it until the link ends. Each end closes the link
+/// when it becomes a member.
+pub(crate) fn send_messages(node: &mut Node, id: LinkId) {
+    let Some(link) = node.links.link(id) else { return };
+    let (Some(address), Stage::Forming(hello)) = (link.dialed.clone(), &link.stage) else { return };
+    let (message, join) = match (&node.membership, &node.roster.committed) {
+        (Membership::Empty { outside_of }, _) => {
+            let joins = node.joins() && hello.cluster.is_some() && hello.cluster == *outside_of;
+            let join = joins.then(|| BootstrapMessage::Join(node.join_request()));
+            (Some(BootstrapMessage::Probe { address }), join)
+        }
+        // Only a committed configuration is sent. Another one may be undone, and a server that had adopted it would keep it for ever.
+        (Membership::Member { .. }, Some(configuration)) => {
+            let meant = configuration.member_by_incarnation(hello.incarnation).is_some();
+            let form = (hello.cluster.is_none() && meant && configuration.outgoing_voters.is_none())
+                .then(|| BootstrapMessage::Form { configuration: configuration.clone() });
+            let recovered = matches!(node.membership, Membership::Member { recovered: true });
+            let initial = configuration.index == Index::ZERO;
+            node.stats.bootstrap_resumed += u64::from(form.is_some() && recovered && initial);
+            (form, None)
+        }
+        _ => (None, None),
+    };
+    for message in message.into_iter().chain(join) {
+        node.send(id, &Frame::Bootstrap(message));
+    }
+    node.links.set_deadline(id, Some(node.now + REPEAT));
+}
+
+fn report(node: &mut Node, id: LinkId, address: Address) {
+    // Only durable facts are reported. The other server repeats its request.
+    if matches!(node.membership, Membership::Fresh | Membership::Adopting(_)) {
+        return;
+    }
+    let incarnation = node.identity.incarnation;
+    let configuration = node.roster.committed.clone();
+    node.send(id, &Frame::Bootstrap(BootstrapMessage::Report { address, incarnation, configuration }));
+}
+
+fn adopt(node: &mut Node, adoption: Adoption) {
+    let configuration = Some(adoption.configuration.clone());
+    node.write_own(WriteBatch { configuration, ..WriteBatch::default() });
+    node.membership = Membership::Adopting(adoption);
+}
+
+/// Forms a cluster, if this server has the lowest listed address and all listed servers have reported that they are empty.
+fn consider_forming(node: &mut Node) {
+    if !matches!(node.membership, Membership::Empty { .. }) {
+        return;
+    }
+    let list = listed(node);
+    if list.is_empty() || list.len() > limits::VOTERS || list.iter().min() != Some(&node.options.address) {
+        return;
+    }
+    let incarnations: Option<Vec<Incarnation>> =
+        list.iter().map(|address| known_empty(node, address)).collect();
+    let Some(incarnations) = incarnations else { return };
+    if incarnations.iter().collect::<BTreeSet<_>>().len() < list.len() {
+        return;
+    }
+    let configuration = first_configuration(node, list, &incarnations);
+    adopt(node, Adoption { configuration, from: None, formed_here: true });
+}
+
+/// Returns the listed servers in the given order, without repetitions.
+pub(crate) fn listed(node: &Node) -> Vec<Address> {
+    let mut seen = BTreeSet::new();
+    node.options.bootstrap.iter().filter(|address| seen.insert(*address)).cloned().collect()
+}
+
+/// Returns the incarnation of a listed server that has reported an empty directory.
+pub(crate) fn known_empty(node: &Node, address: &Address) -> Option<Incarnation> {
+    if *address == node.options.address {
+        return Some(node.identity.incarnation);
+    }
+    node.peers.targets.get(address)?.empty
+}
+
+fn first_configuration(node: &Node, list: Vec<Address>, incarnations: &[Incarnation]) -> Configuration {
+    let members: Vec<Member> = (1..)
+        .zip(list)
+        .zip(incarnations)
+        .map(|((id, address), incarnation)| Member {
+            id: ServerId(id),
+            incarnation: *incarnation,
+            client_address: if address == node.options.address {
+                node.options.client_address.clone()
+            } else {
+                address.clone()
+            },
+            peer_address: address,
+            kind: MemberKind::Voter,
+            priority: 0,
+        })
+        .collect();
+    Configuration {
+        cluster: node.options.fresh_cluster,
+        next_server_id: members.len() as u64 + 1,
+        members,
+        ..Configuration::default()
+    }
+}
+
+/// Closes the links, whose handshakes no longer describe this server. Links on which others wait for the first configuration stay.
+fn renew_handshakes(node: &mut Node, formed_here: bool) {
+    let links: Vec<(LinkId, bool)> = node
+        .links
+        .iter()
+        .map(|(id, link)| (id, link.dialed.is_some() && matches!(link.stage, Stage::Forming(_))))
+        .collect();
+    for (id, waits_for_form) in links {
+        if formed_here && waits_for_form {
+            send_messages(node, id);
+        } else {
+            node.close(id);
+        }
+    }
+    node.update_targets();
+}
+
+fn become_member(node: &mut Node, configuration: Configuration, recovered: Recovered) {
+    let Some(server) = node.own_record(&configuration).map(|member| member.id) else { return };
+    node.roster.committed = Some(configuration.clone());
+    node.notice(Notice::Member { cluster: configuration.cluster, server });
+    let recovered = atomix_raft::Recovered {
+        hard_state: recovered.hard_state,
+        configuration,
+        snapshot: recovered.snapshot.map(|(meta, _)| meta),
+        entries: recovered.entries,
+        abstention: recovered.repair_until,
+    };
+    let config = node.options.raft.clone();
+    let mut raft = atomix_raft::Raft::new(config, server, recovered, node.options.seed, node.now);
+    raft.set_no_op(Bytes::copy_from_slice(&node.options.boot_nonce.0.to_le_bytes()));
+    node.raft = Some(raft);
+    node.consensus(atomix_raft::Input::Room(!node.disk.full));
+    compare_list(node);
+    node.update_targets();
+}
+
+/// Reports a list of servers that differs from the configuration. On a directory in use the list has no effect.
+fn compare_list(node: &mut Node) {
+    let Some(configuration) = node.configuration() else { return };
+    let members: BTreeSet<&Address> = configuration.members.iter().map(|m| &m.peer_address).collect();
+    let listed: BTreeSet<&Address> = node.options.bootstrap.iter().collect();
+    let elsewhere = node.joins() && !node.options.join.iter().any(|address| members.contains(address));
+    if elsewhere || (!listed.is_empty() && listed != members) {
+        node.notice(Notice::BootstrapDiffers);
+    }
+}
+
+/// Highest index and id accepted from another server, so that counting on from them never overflows.
+const FAR: u64 = u64::MAX >> 1;
+
+/// Returns whether a received configuration is valid, committed and complete. Consensus relies on that.
+fn is_sound(configuration: &Configuration) -> bool {
+    let members = &configuration.members;
+    let fits = |member: &Member| !member.peer_address.is_too_long() && !member.client_address.is_too_long();
+    let ascending = members.windows(2).all(|pair| pair[0].id < pair[1].id);
+    let incarnations: BTreeSet<_> = members.iter().map(|member| member.incarnation).collect();
+    let voters = configuration.voters().count();
+    let last = members.last().map_or(0, |member| member.id.0);
+    ascending
+        && incarnations.len() == members.len()
+        && members.len() <= limits::MEMBERS
+        && members.iter().all(|member| member.kind != MemberKind::Leaving && fits(member))
+        && (1..=limits::VOTERS).contains(&voters)
+        && configuration.next_server_id > last
+        && configuration.next_server_id <= FAR
+        && configuration.index.0 <= FAR
+        && configuration.outgoing_voters.is_none()
+}

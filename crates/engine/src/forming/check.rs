@@ -1,0 +1,79 @@
+//! Checks that a data directory in use belongs to the cluster of the listed servers. If they are another cluster, the server stops.
+
+use core::time::Duration;
+
+use atomix_protocol::Address;
+
+use super::Forming;
+use crate::node::Node;
+use crate::output::StopReason;
+
+/// Longest wait for the listed servers to report their cluster. It is well below the default session timeout, so that a restart
+/// costs clients no locks.
+const ASKING: Duration = Duration::from_secs(2);
+
+impl Forming {
+    /// Starts the check, if the list names servers that the configuration does not. A server that is a majority by itself would
+    /// lead at once, and serve the state of a wrong cluster. So it first waits for the answers.
+    pub(crate) fn check_cluster(&mut self, node: &mut Node) {
+        let Some(configuration) = node.configuration() else { return };
+        let known = |address: &Address| {
+            *address == node.options.address
+                || configuration.members.iter().any(|member| member.peer_address == *address)
+        };
+        if node.options.bootstrap.iter().chain(&node.options.join).all(known) {
+            return;
+        }
+        self.check_until = Some(node.now + ASKING);
+        if node.is_majority_alone()
+            && let Some(raft) = &mut node.raft
+        {
+            raft.campaign_at(node.now + ASKING);
+        }
+    }
+
+    /// Ends the check when the listed servers' cluster is known, or when the time is over.
+    pub(crate) fn end_cluster_check(&mut self, node: &mut Node) {
+        let Some(until) = self.check_until else { return };
+        let alone = node.is_majority_alone();
+        // If other members are needed to elect a leader, an election shows that the cluster is right. They get the whole time.
+        let is_known = self.is_confirmed || (alone && node.peers.were_all_asked(&node.options));
+        if node.now < until && !is_known {
+            return;
+        }
+        self.check_until = None;
+        self.stop_if_misplaced(node);
+        if let Some(raft) = node.raft.as_mut().filter(|raft| alone && raft.leader().is_none()) {
+            raft.campaign_at(node.now);
+        }
+    }
+
+    /// Notes whether other members take part with this one. A server that is a majority by itself leads anywhere, which shows nothing.
+    pub(crate) fn confirm_cluster(&mut self, node: &Node) {
+        let is_led = node.raft.as_ref().is_some_and(|raft| raft.leader().is_some());
+        self.is_confirmed |= is_led && (!node.is_majority_alone() || node.peers.have_met_own());
+    }
+
+    /// The server at an address belongs to another cluster.
+    pub(crate) fn met_foreign(&mut self, node: &mut Node, address: &Address) {
+        node.peers.met_foreign(address);
+        if self.check_until.is_none() {
+            self.stop_if_misplaced(node);
+        }
+    }
+
+    /// Stops this server if most of the other listed servers belong to another cluster, and none has ever belonged to this one. A
+    /// single foreign server does not stop the others.
+    fn stop_if_misplaced(&mut self, node: &mut Node) {
+        self.confirm_cluster(node);
+        if self.is_confirmed || !node.peers.is_misplaced(&node.options) {
+            return;
+        }
+        let (Some(configuration), Some(address)) = (node.configuration(), node.peers.foreign().next()) else {
+            return;
+        };
+        let ours = configuration.cluster;
+        let detail = format!("it belongs to cluster {ours}; the server at {address} belongs to another");
+        node.stop(StopReason::ForeignCluster(detail));
+    }
+}

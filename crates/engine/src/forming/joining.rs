@@ -1,0 +1,96 @@
+//! Joining a cluster that exists. The server sends join requests until it has the role that it was started to have.
+
+use atomix_protocol::bootstrap::BootstrapMessage;
+use atomix_protocol::codec::{self, Frame};
+use atomix_protocol::{Configuration, EntryKind, LinkId, MemberKind};
+
+use super::{Forming, REPEAT};
+use crate::node::Node;
+use crate::node::membership::Membership;
+use crate::output::Notice;
+use crate::storage::Recovered;
+
+impl Forming {
+    /// Continues an interrupted join after a restart. If the join was not interrupted, a server with a lower role reports that it
+    /// does not ask.
+    pub(crate) fn resume_joining(&mut self, node: &mut Node, interrupted: bool) {
+        self.next_join = interrupted.then_some(node.now);
+        if !interrupted && lacks_wanted_role(node) {
+            node.notice(Notice::PromotionNotRequested);
+        }
+    }
+
+    /// Ends the join requests once this server has the role that it wanted. From then on only an operator changes its role.
+    pub(crate) fn end_joining(&mut self, node: &Node) {
+        if !lacks_wanted_role(node) {
+            self.next_join = None;
+        }
+    }
+
+    /// Sends a join request again, until this member has had the role that it wants.
+    pub(crate) fn repeat_join(&mut self, node: &mut Node) {
+        if self.next_join.is_none_or(|at| at > node.now) {
+            return;
+        }
+        self.next_join = None;
+        if !lacks_wanted_role(node) {
+            return;
+        }
+        self.next_join = Some(node.now + REPEAT);
+        // An uncommitted configuration in the log may give this server the role, or an applied one may have given it before.
+        let used = node.configuration().map(|configuration| configuration.index);
+        if used != node.roster.committed.as_ref().map(|committed| committed.index) {
+            return;
+        }
+        let leader = node.raft.as_ref().and_then(atomix_raft::Raft::leader);
+        let known = leader.and_then(|leader| node.peers.outgoing.get(&leader));
+        let links: Vec<LinkId> = match known {
+            Some(link) => vec![*link],
+            // A reserve member does not know the leader.
+            None => node.peers.outgoing.values().copied().collect(),
+        };
+        for link in links {
+            node.send(link, &Frame::Bootstrap(BootstrapMessage::Join(node.join_request())));
+        }
+    }
+}
+
+/// Connects to all members of the cluster that this server wants to join, since one of them leads.
+pub(crate) fn ask_members(node: &mut Node, configuration: &Configuration) {
+    let asked: Vec<_> = configuration.members.iter().map(|member| member.peer_address.clone()).collect();
+    if node.joins() && asked != node.roster.join_addresses {
+        node.roster.join_addresses = asked;
+        node.update_targets();
+    }
+}
+
+/// Returns whether the directory shows that this server never had the role that it was started to have. Then it was
+/// interrupted while joining, and goes on. If it once had the role, an operator has changed it since. If a snapshot or damage
+/// hides the earlier configurations, the server does not ask again.
+pub(crate) fn was_interrupted(node: &Node, recovered: &Recovered) -> bool {
+    let below = |configuration: &Configuration| {
+        node.own_record(configuration).is_none_or(|record| wants_more_than(node, record.kind))
+    };
+    let forgotten = recovered.snapshot.as_ref().map(|(meta, _)| &meta.configuration);
+    let entries = recovered.entries.iter().filter(|entry| entry.kind == EntryKind::Configuration);
+    let mut logged = entries.filter_map(|entry| codec::from_bytes::<Configuration>(&entry.payload).ok());
+    node.joins()
+        && recovered.repair_until.is_none()
+        && recovered.damage.is_empty()
+        && forgotten.is_none_or(|configuration| node.own_record(configuration).is_none())
+        && recovered.configuration.as_ref().is_some_and(below)
+        && logged.all(|configuration| below(&configuration))
+}
+
+/// Returns whether this member was started to join, and has a lower role than it wants.
+pub(crate) fn lacks_wanted_role(node: &Node) -> bool {
+    let own = node.raft.as_ref().map(atomix_raft::Raft::server);
+    let record = own.zip(node.roster.committed.as_ref()).and_then(|(own, c)| c.member(own));
+    let below = record.is_some_and(|record| wants_more_than(node, record.kind));
+    below && node.joins() && matches!(node.membership, Membership::Member { .. })
+}
+
+fn wants_more_than(node: &Node, kind: MemberKind) -> bool {
+    use MemberKind::{Learner, Reserve, Voter};
+    matches!((kind, node.options.kind), (Learner | Reserve, Voter) | (Reserve, Learner))
+}

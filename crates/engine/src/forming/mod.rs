@@ -1,0 +1,40 @@
+//! From a data directory to a member: forming a cluster, joining one, and checking that the directory belongs to it.
+
+pub(crate) mod bootstrap;
+mod check;
+pub(crate) mod joining;
+
+use core::time::Duration;
+
+use atomix_protocol::{Index, LocalTime};
+
+/// Time after which a message about forming or joining a cluster is sent again.
+pub(crate) const REPEAT: Duration = Duration::from_millis(500);
+
+/// How far this server is with the servers that it was started with.
+#[derive(Debug, Default)]
+pub(crate) struct Forming {
+    /// The newest configuration of their cluster that did not name this server.
+    absent_from: Index,
+    /// When to send the next join request.
+    next_join: Option<LocalTime>,
+    /// Until when the listed servers may report their cluster. Set if the list names servers that the configuration does not.
+    check_until: Option<LocalTime>,
+    /// Whether other members have taken part with this process under a leader. Then the directory is in its own cluster.
+    is_confirmed: bool,
+}
+
+impl Forming {
+    /// Returns whether this member still asks for a higher role.
+    pub(crate) fn is_joining(&self) -> bool {
+        self.next_join.is_some()
+    }
+
+    pub(crate) fn stop_joining(&mut self) {
+        self.next_join = None;
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<LocalTime> {
+        self.check_until.into_iter().chain(self.next_join).min()
+    }
+}

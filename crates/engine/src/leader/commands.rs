@@ -1,0 +1,188 @@
+//! Commands of sessions: which ones enter the log, and what clients learn when entries are applied.
+
+use atomix_protocol::client::{ClientResponse, NotLogged};
+use atomix_protocol::envelope::Envelope;
+use atomix_protocol::session::{CommandHeader, SessionEntry};
+use atomix_protocol::{Index, LinkId, Sequence, SessionId};
+use atomix_raft::{Refused, Role};
+use atomix_session::Action;
+use atomix_session::table::{Effect, Lookup};
+use bytes::Bytes;
+
+use super::Leader;
+use crate::node::Node;
+use crate::node::accounts::Amounts;
+use crate::{access, disk, limits};
+
+impl Leader {
+    /// Logs a command, or answers a retry with the kept reply.
+    pub(crate) fn command(&mut self, node: &mut Node, id: LinkId, session: SessionId, payload: Bytes) {
+        let (header, body) = match SessionEntry::decode(&payload) {
+            Ok(SessionEntry::Command(header, body)) if header.session == session => (header, Some(body)),
+            Ok(SessionEntry::Skip(header)) if header.session == session => (header, None),
+            _ => {
+                return node.turn_away(id, "not a command of this link's session");
+            }
+        };
+        self.acknowledge(node, session, header.acknowledged_event, Some(header.lowest_unanswered));
+        match node.table.lookup(session, header.sequence) {
+            Lookup::New => self.log_command(node, id, header, body.as_ref(), payload),
+            Lookup::Kept(reply, body, atomic) => {
+                self.count_retry(node, reply.index);
+                self.answer(node, session, reply, body, atomic);
+            }
+            Lookup::NoSession(reason) => node.respond(id, ClientResponse::Ended { session, reason }),
+        }
+    }
+
+    fn log_command(
+        &mut self,
+        node: &mut Node,
+        id: LinkId,
+        header: CommandHeader,
+        body: Option<&Bytes>,
+        payload: Bytes,
+    ) {
+        let Some(attachment) = self.attachments.get_mut(&header.session) else { return };
+        let (sequence, expected) = (header.sequence, attachment.logged.next());
+        // An earlier sequence is in this leader's log. Its reply leaves when it is applied.
+        if sequence < expected || attachment.dropped {
+            return;
+        }
+        if sequence > expected {
+            // One answer for each attempt of the client. The commands that follow the gap would only repeat it.
+            if attachment.since_gap.replace(sequence).is_none_or(|newest| sequence <= newest) {
+                node.stats.gaps += 1;
+                node.respond(id, ClientResponse::Gap { expected });
+            }
+            return;
+        }
+        attachment.since_gap = None;
+        let reason = match admit_command(node, id, header, body) {
+            Err(reason) => reason,
+            Ok(amounts) => match node.propose(payload, None) {
+                Ok(index) => {
+                    attachment.logged = sequence;
+                    return amounts.into_iter().for_each(|amounts| self.charge(node, id, index, amounts));
+                }
+                // All links are about to learn of the new role.
+                Err(Refused::NotLeader { .. } | Refused::StaleTerm) => return,
+                Err(Refused::HandingOver) => {
+                    (self.dropped, attachment.dropped) = (true, true);
+                    return;
+                }
+                Err(_) => NotLogged::Busy,
+            },
+        };
+        node.stats.not_logged += 1;
+        node.respond(id, ClientResponse::NotLogged { sequence, reason });
+    }
+
+    /// Tells clients what an applied entry means for them.
+    pub(crate) fn on_effect(&mut self, node: &mut Node, effect: Effect) {
+        match effect {
+            Effect::Opened { session, client, attempt, timeout, new } => {
+                if new {
+                    self.liveness.opened(node.now, session, timeout);
+                }
+                self.on_opened(node, client, attempt, Some(session));
+            }
+            Effect::OpenRefused { client, attempt } => self.on_opened(node, client, attempt, None),
+            Effect::Published { session, atomic } => self.on_events(node, session, atomic),
+            Effect::GivenUp { session } => self.on_given_up(node, session),
+            Effect::Trimmed { .. } => node.stats.acknowledge_entries += 1,
+            Effect::Reply { session, header, body, kept, atomic } => {
+                if kept {
+                    self.count_retry(node, header.index);
+                }
+                self.answer(node, session, header, body, atomic);
+            }
+            Effect::Gap { session, expected } => self.on_gap(node, session, expected),
+            Effect::Ended { session, reason, new } => {
+                if new {
+                    self.forget_session(node, session);
+                }
+                self.on_ended(node, session, reason);
+            }
+        }
+    }
+
+    /// Counts a retry that is answered with the reply of the entry at `index`.
+    fn count_retry(&self, Node { stats, .. }: &mut Node, index: Index) {
+        stats.answered_from_table += 1;
+        stats.retries_after_failover += u64::from(index < self.since);
+        stats.retries_after_restart += u64::from(index <= stats.recovered_index);
+        stats.retries_after_snapshot += u64::from(index <= stats.restored_index);
+    }
+
+    /// An applied command did not continue its session's sequence. The client sends the commands from `expected` on again.
+    fn on_gap(&mut self, node: &mut Node, session: SessionId, expected: Sequence) {
+        let Some(attachment) = self.attachments.get_mut(&session) else { return };
+        attachment.logged = expected.previous();
+        attachment.since_gap = None;
+        if let Some(id) = attachment.link {
+            node.stats.gaps += 1;
+            node.respond(id, ClientResponse::Gap { expected });
+        }
+    }
+
+    /// Makes clients repeat the commands that were dropped during a leadership transfer, once that transfer has failed.
+    pub(crate) fn resume_commands(&mut self, node: &mut Node) {
+        let has_failed =
+            node.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader && !raft.is_handing_over());
+        if !has_failed || !core::mem::take(&mut self.dropped) {
+            return;
+        }
+        for attachment in self.attachments.values_mut().filter(|attachment| attachment.dropped) {
+            (attachment.dropped, attachment.since_gap) = (false, None);
+            if let Some(id) = attachment.link {
+                node.stats.resumed_after_hand_over += 1;
+                node.respond(id, ClientResponse::Gap { expected: attachment.logged.next() });
+            }
+        }
+    }
+}
+
+/// Decides whether a command may enter the log, or a skip if there is no body. Returns what it uses of its client's limits.
+fn admit_command(
+    node: &mut Node,
+    id: LinkId,
+    header: CommandHeader,
+    body: Option<&Bytes>,
+) -> Result<Option<Amounts>, NotLogged> {
+    if let Some(body) = body {
+        if body.len() > node.options.command_bytes {
+            return Err(NotLogged::TooLarge);
+        }
+        access::authorize(node, id, Action::Command(header.session, body))
+            .map_err(|_| NotLogged::Forbidden)?;
+        lacks_level(node, body).map_or(Ok(()), Err)?;
+        if !has_room_for(node, body) {
+            node.stats.full_refused += 1;
+            return Err(NotLogged::Full);
+        }
+    }
+    if header.sequence.since(header.lowest_unanswered) >= node.options.window {
+        return Err(NotLogged::Busy);
+    }
+    let limited = limits::check_command(node, id, header.session, body);
+    limited
+        .map_err(|limit| if node.links.knows_access(id) { NotLogged::Limit(limit) } else { NotLogged::Busy })
+}
+
+/// Returns whether the disk has room to log a command.
+fn has_room_for(node: &mut Node, command: &Bytes) -> bool {
+    if !disk::refuses_for_room(node) {
+        return true;
+    }
+    node.machine.serves_readers(command) && disk::has_room_for_reader(node, command.len())
+}
+
+/// Returns why a command must not be logged, if it creates a resource of a kind without a level.
+fn lacks_level(node: &Node, command: &Bytes) -> Option<NotLogged> {
+    if node.levels.own.is_empty() {
+        return None;
+    }
+    let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return None };
+    (node.table.levels().of(&open.kind) == 0).then_some(NotLogged::Level)
+}

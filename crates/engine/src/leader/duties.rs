@@ -1,0 +1,89 @@
+//! Duties of a leader beside commands: confirming contacts, expiring silent sessions, and logging the entries that it decides on.
+
+use core::time::Duration;
+
+use atomix_protocol::client::{ClientResponse, KeepAlive};
+use atomix_protocol::session::{Expire, SessionEntry};
+use atomix_protocol::{LocalTime, Round, SessionId, Term};
+use atomix_raft::Refused;
+
+use super::Leader;
+use crate::node::Node;
+
+/// Longest time between two entries while a timer of a resource is pending. Each entry carries the cluster time.
+const TIME_ENTRY_EVERY: Duration = Duration::from_secs(60);
+
+impl Leader {
+    pub(crate) fn keep_alive(&mut self, node: &mut Node, session: SessionId, alive: KeepAlive) {
+        // The acknowledgement comes first: the session's contacts may count only after it.
+        self.acknowledge(node, session, alive.acknowledged_event, Some(alive.lowest_unanswered));
+        self.record_contact(node, session, Some(alive.contact));
+    }
+
+    /// Notes that a frame came from a session. `contact` is the client's number for it, if it wants a confirmation.
+    pub(crate) fn record_contact(&mut self, node: &Node, session: SessionId, contact: Option<u64>) {
+        if let Some(raft) = node.raft.as_ref().filter(|_| node.is_established()) {
+            self.liveness.contact(node.now, session, contact, raft.round());
+        }
+    }
+
+    /// Confirms the contacts of sessions after a quorum has answered a heartbeat round.
+    pub(crate) fn on_round_confirmed(&mut self, node: &mut Node, term: Term, round: Round) {
+        if !node.is_established() || term != self.term {
+            return;
+        }
+        for (session, contact) in self.liveness.confirmed(round) {
+            if let Some(id) = self.link_of(session) {
+                node.respond(id, ClientResponse::Confirmed { contact });
+            }
+        }
+    }
+
+    /// Proposes the entries that are due. After a refusal the next attempt follows one heartbeat later.
+    pub(crate) fn lead(&mut self, node: &mut Node) {
+        self.duties.silent.extend(self.liveness.due(node.now));
+        if self.duties.retry_at.is_some_and(|at| at > node.now) {
+            return;
+        }
+        let refused = self.expire_silent(node).is_err()
+            || self.raise_levels(node).is_err()
+            || self.give_up_overflowing(node).is_err()
+            || self.log_stops(node).is_err()
+            || self.fold_if_wanted(node).is_err()
+            || self.log_time(node).is_err();
+        self.duties.retry_at = refused.then(|| node.now + node.options.raft.heartbeat);
+    }
+
+    /// Logs the expiry of silent sessions. Only the committed entry ends a session, and only if it was logged in the term of the decision.
+    fn expire_silent(&mut self, node: &mut Node) -> Result<(), Refused> {
+        while let Some(&session) = self.duties.silent.front() {
+            self.propose_in_term(node, &SessionEntry::Expire(Expire { session, decided_in: self.term }))?;
+            self.duties.silent.pop_front();
+        }
+        Ok(())
+    }
+
+    /// Logs the cluster time when a timer is due, and while ended sessions are being cleaned up.
+    fn log_time(&mut self, node: &mut Node) -> Result<(), Refused> {
+        let is_due = self.next_time_entry(node).is_some_and(|at| at <= node.now) || node.table.is_cleaning();
+        if is_due && self.duties.time_entry.is_none() && node.is_established() {
+            self.duties.time_entry = Some(self.propose_in_term(node, &SessionEntry::Time)?);
+            node.stats.time_entries += 1;
+        }
+        Ok(())
+    }
+
+    /// Returns when a timer of a resource needs an entry.
+    fn next_time_entry(&self, node: &Node) -> Option<LocalTime> {
+        let (deadline, raft) = (node.table.next_deadline()?, node.raft.as_ref()?);
+        let left = Duration::from_millis(deadline.0.saturating_sub(raft.cluster_time(node.now).0));
+        let at = (node.now + left).min(self.duties.last_entry + TIME_ENTRY_EVERY);
+        (self.duties.time_entry.is_none() && node.is_established()).then_some(at)
+    }
+
+    /// Returns the earliest time at which [`Leader::lead`] will have something to do.
+    pub(crate) fn next_deadline(&self, node: &Node) -> Option<LocalTime> {
+        let earliest = self.liveness.next_deadline().into_iter().chain(self.next_time_entry(node)).min();
+        earliest.max(self.duties.retry_at)
+    }
+}

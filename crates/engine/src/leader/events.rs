@@ -1,0 +1,188 @@
+//! Events of resources, as a leader delivers them: when they leave, when acknowledgements are logged, which replies wait for them.
+
+use atomix_protocol::client::{ClientResponse, ReplyHeader};
+use atomix_protocol::session::{Overflow, SessionEntry};
+use atomix_protocol::{Index, Sequence, SessionId};
+use atomix_raft::Refused;
+use atomix_session::table::Table;
+use bytes::Bytes;
+
+use super::Leader;
+use super::held::Held;
+use crate::node::Node;
+
+impl Leader {
+    /// Sends the reply to a command. After an atomic write the reply waits until all live sessions have acknowledged the events of its
+    /// index; a retry waits in the same way. Replies to other commands do not wait behind it.
+    pub(super) fn answer(
+        &mut self,
+        node: &mut Node,
+        session: SessionId,
+        header: ReplyHeader,
+        body: Bytes,
+        atomic: bool,
+    ) {
+        if atomic
+            && self.link_of(session).is_some()
+            && let Some(held) = self.hold(&node.table, header.index)
+        {
+            let is_new = held.reply.replace((session, header, body)).is_none();
+            node.stats.replies_held += u64::from(is_new);
+        } else {
+            self.reply(node, session, header, body);
+        }
+    }
+
+    /// Returns what waits for the events of an index, or `None` if all live sessions have acknowledged them.
+    pub(crate) fn hold(&mut self, table: &Table, index: Index) -> Option<&mut Held> {
+        self.held.hold(index, self.deliveries.holding(table, index))
+    }
+
+    /// Sends a reply, after the events that it refers to.
+    fn reply(&mut self, node: &mut Node, session: SessionId, header: ReplyHeader, body: Bytes) {
+        self.push_events(node, session, header.event_index);
+        if let Some(id) = self.link_of(session) {
+            node.respond(id, ClientResponse::Reply(header, body));
+        }
+    }
+
+    /// Answers what waited only for this session to acknowledge the events through `through`.
+    fn release(&mut self, node: &mut Node, session: SessionId, through: Index) {
+        for held in self.held.release(session, through) {
+            if let Some((session, header, body)) = held.reply {
+                self.reply(node, session, header, body);
+            }
+            self.released_reads.extend(held.reads);
+        }
+    }
+
+    /// Returns the next query that no longer waits for acknowledgements.
+    pub(crate) fn take_released_read(&mut self) -> Option<u64> {
+        self.released_reads.pop_front()
+    }
+
+    /// Sends a session everything through `at_least`, and further events as far as its link has room.
+    fn push_events(&mut self, node: &mut Node, session: SessionId, at_least: Index) {
+        let Some(id) = self.link_of(session) else { return };
+        for parcel in self.deliveries.send(&node.table, session, at_least) {
+            node.stats.events_sent += 1;
+            node.stats.events_resent += u64::from(parcel.again);
+            node.respond(id, ClientResponse::Event(parcel.header, parcel.bodies));
+        }
+    }
+
+    /// Sends the events after `last_event` on a session's new link. `last_event` is the last one that the client has.
+    pub(super) fn resume_events(&mut self, node: &mut Node, session: SessionId, last_event: Index) {
+        let before = self.deliveries.first_atomic(&node.table, session);
+        self.deliveries.attached(&node.table, session, last_event);
+        let acknowledged = self.deliveries.last_acknowledged(session);
+        self.on_acknowledged(node, session, acknowledged, before);
+        self.record_contact(node, session, None);
+    }
+
+    /// Takes an acknowledgement of events and replies that is not in the log.
+    pub(crate) fn acknowledge(
+        &mut self,
+        node: &mut Node,
+        session: SessionId,
+        event: Index,
+        lowest_unanswered: Option<Sequence>,
+    ) {
+        let before = self.deliveries.first_atomic(&node.table, session);
+        if self.deliveries.acknowledged(&node.table, session, event, lowest_unanswered) {
+            self.on_acknowledged(node, session, event, before);
+        }
+    }
+
+    /// Acts on an acknowledgement. `before` is the first atomic event that was unacknowledged until then.
+    fn on_acknowledged(&mut self, node: &mut Node, session: SessionId, event: Index, before: Option<Index>) {
+        self.release(node, session, event);
+        // The contacts of a session do not count while atomic events wait for its acknowledgement.
+        if node.table.session(session).is_some_and(|info| !info.given_up) {
+            let after = self.deliveries.first_atomic(&node.table, session);
+            if after.is_none() || after != before {
+                self.liveness.count_again(node.now, session);
+            }
+            // The next atomic event has a timeout of its own.
+            if after.is_some() {
+                self.liveness.withhold(node.now, session);
+            }
+        }
+        self.push_events(node, session, Index::ZERO);
+    }
+
+    /// Sends events that an applied entry has put into the outbox of a session.
+    pub(super) fn on_events(&mut self, node: &mut Node, session: SessionId, atomic: bool) {
+        if atomic {
+            self.liveness.withhold(node.now, session);
+        }
+        self.push_events(node, session, Index::ZERO);
+        if node.is_established()
+            && !self.duties.giving_up.contains(&session)
+            && self.deliveries.overflowing(&node.table, session)
+        {
+            self.duties.overflowing.insert(session);
+        }
+    }
+
+    /// A session was given up for its full outbox. Its contacts count no more, so it expires. No reply waits for its acknowledgements.
+    pub(super) fn on_given_up(&mut self, node: &mut Node, session: SessionId) {
+        node.stats.overflows += 1;
+        self.duties.giving_up.remove(&session);
+        self.liveness.withhold(node.now, session);
+        self.release(node, session, Index(u64::MAX));
+    }
+
+    /// Forgets a session that an applied entry has ended. No reply waits for its acknowledgements.
+    pub(super) fn forget_session(&mut self, node: &mut Node, session: SessionId) {
+        self.liveness.ended(session);
+        self.deliveries.ended(session);
+        self.duties.overflowing.remove(&session);
+        self.duties.giving_up.remove(&session);
+        self.release(node, session, Index(u64::MAX));
+    }
+
+    /// Logs that sessions with full outboxes are given up. The entry counts only in the term of the decision.
+    pub(super) fn give_up_overflowing(&mut self, node: &mut Node) -> Result<(), Refused> {
+        while let Some(&session) = self.duties.overflowing.first() {
+            // The session may have acknowledged events since then.
+            if self.deliveries.overflowing(&node.table, session) {
+                self.propose_in_term(
+                    node,
+                    &SessionEntry::Overflow(Overflow { session, decided_in: self.term }),
+                )?;
+                self.duties.giving_up.insert(session);
+            }
+            self.duties.overflowing.pop_first();
+        }
+        Ok(())
+    }
+
+    /// Logs acknowledgements when a session has many that are not in the log.
+    pub(super) fn fold_if_wanted(&mut self, node: &mut Node) -> Result<(), Refused> {
+        if self.duties.fold.is_none() && self.deliveries.wants_fold(&node.table) {
+            self.fold(node)?;
+        }
+        Ok(())
+    }
+
+    fn fold(&mut self, node: &mut Node) -> Result<(), Refused> {
+        if !node.is_established() || self.duties.fold.is_some() {
+            return Ok(());
+        }
+        let acknowledged = self.deliveries.fold(&node.table);
+        if !acknowledged.is_empty() {
+            self.duties.fold = Some(self.propose_in_term(node, &SessionEntry::Acknowledge(acknowledged))?);
+        }
+        Ok(())
+    }
+
+    /// Logs acknowledgements before a snapshot, so that the snapshot does not contain acknowledged events. Returns whether the
+    /// snapshot has to wait for that entry. If the log takes no entry now, the snapshot does not wait.
+    pub(crate) fn fold_before_snapshot(&mut self, node: &mut Node, first: bool) -> bool {
+        if first && self.fold(node).is_err() {
+            return false;
+        }
+        self.duties.fold.is_some()
+    }
+}

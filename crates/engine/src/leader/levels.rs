@@ -1,0 +1,54 @@
+//! Raising the levels of resource kinds. When the programs of all members have a higher level, the leader logs it.
+//!
+//! Until a kind has a level, the leader refuses commands that would create such a resource.
+
+use atomix_protocol::session::{RaiseLevel, SessionEntry};
+use atomix_protocol::{LinkId, Member, MemberKind};
+use atomix_raft::Refused;
+
+use super::Leader;
+use crate::node::Node;
+
+impl Leader {
+    /// Logs the levels that all members with a state have by now. Each leader compares them again in its own term.
+    pub(super) fn raise_levels(&mut self, node: &mut Node) -> Result<(), Refused> {
+        let is_stale = self.duties.levels_compared != Some(node.levels.changes);
+        let Some(raft) = node.raft.as_ref().filter(|_| is_stale) else { return Ok(()) };
+        let (term, own) = (self.term, raft.server());
+        let members = &raft.configuration().members;
+        // A wiped server that came back has a new id, and its old record names the same address. The old record's state is gone,
+        // so its level does not count. Any process can pretend to be the new server, so that one must answer at the address, and
+        // the old one must not.
+        let is_there = |member: &Member| node.peers.outgoing.contains_key(&member.id);
+        let is_replaced = |member: &&Member| {
+            let address = &member.peer_address;
+            !is_there(member)
+                && members.iter().any(|m| m.id > member.id && m.peer_address == *address && is_there(m))
+        };
+        let is_gone = |member: &Member| !node.levels.others.contains_key(&member.id) && is_replaced(&member);
+        // A link can stay open for a while after the process at its other end has died. A live process answers a probe.
+        let doubtful =
+            members.iter().filter(is_replaced).filter_map(|member| node.levels.others.get(&member.id));
+        let doubtful: Vec<LinkId> = doubtful.map(|(link, _)| *link).collect();
+        let holds = |member: &&Member| member.kind != MemberKind::Reserve && !is_gone(member);
+        let holders = || members.iter().filter(holds).map(|member| member.id);
+        let raised: Vec<RaiseLevel> = node
+            .levels
+            .own
+            .iter()
+            .map(|(kind, level)| {
+                let others = holders().filter(|id| *id != own);
+                let level = node.levels.common(kind, *level, others);
+                RaiseLevel { kind: kind.clone(), level, decided_in: term }
+            })
+            .filter(|raise| raise.level > node.table.levels().of(&raise.kind))
+            .collect();
+        for raise in raised {
+            self.propose_in_term(node, &SessionEntry::RaiseLevel(raise))?;
+            node.stats.levels_raised += 1;
+        }
+        self.duties.levels_compared = Some(node.levels.changes);
+        doubtful.into_iter().for_each(|link| node.challenge(link));
+        Ok(())
+    }
+}

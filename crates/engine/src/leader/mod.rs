@@ -1,0 +1,169 @@
+//! Serving clients while leading. A [`Leader`] exists only while this server leads, and goes when the term ends.
+
+mod attaching;
+mod commands;
+mod comparing;
+mod copies;
+mod duties;
+mod events;
+mod held;
+mod levels;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use atomix_protocol::session::SessionEntry;
+use atomix_protocol::{
+    ClientId, Index, LinkId, LocalTime, ResourceId, Sequence, SessionId, SessionKey, Term,
+};
+use atomix_raft::Refused;
+use atomix_session::deliveries::Deliveries;
+use atomix_session::liveness::Liveness;
+use atomix_session::table::Backlog;
+
+use self::copies::Copies;
+use self::held::HeldReplies;
+use crate::node::Node;
+use crate::node::accounts::Amounts;
+
+/// What a leader keeps for one term.
+#[derive(Debug)]
+pub(crate) struct Leader {
+    term: Term,
+    /// Index of the term's first entry, or of an earlier one.
+    since: Index,
+    /// Sessions served here, each with its link.
+    attachments: BTreeMap<SessionId, Attachment>,
+    /// Session openings in the log, with the links that wait for them.
+    opening: BTreeMap<(ClientId, u64), (LinkId, SessionKey)>,
+    /// Whether commands were dropped during a leadership transfer.
+    dropped: bool,
+    /// What the entries that are not applied yet use of their clients' limits, in the order of the log.
+    charges: VecDeque<(Index, Arc<str>, Amounts)>,
+    /// When each session was last heard.
+    liveness: Liveness,
+    /// Events sent to sessions, and those acknowledged.
+    deliveries: Deliveries,
+    held: HeldReplies,
+    /// Queries that have waited for acknowledgements, and can be answered now.
+    released_reads: VecDeque<u64>,
+    copies: Copies,
+    duties: Duties,
+}
+
+/// Entries that a leader logs by itself.
+#[derive(Debug, Default)]
+struct Duties {
+    /// Silent sessions whose expiry is not in the log yet.
+    silent: VecDeque<SessionId>,
+    /// Sessions with too many unacknowledged events, to be given up by an entry.
+    overflowing: BTreeSet<SessionId>,
+    /// Sessions whose `Overflow` entry is in the log, and not applied yet.
+    giving_up: BTreeSet<SessionId>,
+    /// Stops of resources that are in the log, each with its entry. A resource that was resumed can stop again.
+    stops: BTreeSet<(ResourceId, Option<Index>)>,
+    /// The unapplied `Acknowledge` entry, at most one at a time.
+    fold: Option<Index>,
+    /// The unapplied `Time` entry, at most one at a time.
+    time_entry: Option<Index>,
+    /// When an entry was last applied.
+    last_entry: LocalTime,
+    /// Value of `Levels::changes` when the levels of resource kinds were last compared.
+    levels_compared: Option<u64>,
+    /// After a refused proposal, the time of the next attempt.
+    retry_at: Option<LocalTime>,
+}
+
+/// A session, as its leader serves it.
+#[derive(Debug, Default)]
+struct Attachment {
+    link: Option<LinkId>,
+    /// Last sequence in this leader's log. Invariant: all earlier ones are in the log too, or were applied.
+    logged: Sequence,
+    /// Newest sequence received since a gap was reported. A sequence that is not newer begins another attempt.
+    since_gap: Option<Sequence>,
+    /// Whether a command was dropped during a leadership transfer. Later commands are dropped too, until the transfer ends.
+    dropped: bool,
+    closing: bool,
+}
+
+impl Leader {
+    /// Begins a leadership.
+    pub(crate) fn elected(node: &mut Node, term: Term) -> Self {
+        node.leads_in = Some(term);
+        let mut liveness = Liveness::new(node.options.raft.heartbeat);
+        liveness.elected(node.now, &mut node.table.sessions());
+        for session in node.table.withheld() {
+            liveness.withhold(node.now, session);
+        }
+        let outbox = Backlog { events: node.options.outbox_events, bytes: node.options.outbox_bytes };
+        Leader {
+            term,
+            since: node.raft.as_ref().map_or(Index::ZERO, |raft| raft.last().index),
+            attachments: BTreeMap::new(),
+            opening: BTreeMap::new(),
+            dropped: false,
+            charges: VecDeque::new(),
+            liveness,
+            deliveries: Deliveries::new(outbox),
+            held: HeldReplies::default(),
+            released_reads: VecDeque::new(),
+            copies: Copies::default(),
+            duties: Duties { last_entry: node.now, ..Duties::default() },
+        }
+    }
+
+    /// Ends the leadership, and sends its clients to the next leader. `redirect_reads` does so with the queries of a link.
+    pub(crate) fn step_down(mut self, node: &mut Node, mut redirect_reads: impl FnMut(&mut Node, LinkId)) {
+        node.leads_in = None;
+        self.applied(node, Index(u64::MAX));
+        let mut waited = !self.opening.is_empty() || !self.held.is_empty();
+        let response = node.not_leader();
+        for (session, attachment) in self.attachments {
+            let applied = node.table.session(session).map_or(attachment.logged, |info| info.last_sequence);
+            waited |= attachment.logged > applied || attachment.closing;
+            let Some(id) = attachment.link else { continue };
+            if let Some(client) = node.links.client_mut(id) {
+                client.detach();
+                waited |= client.reads > 0;
+            }
+            redirect_reads(node, id);
+            node.respond(id, response.clone());
+        }
+        for (id, _) in self.opening.into_values() {
+            node.respond(id, response.clone());
+        }
+        node.stats.deposed_in_flight += u64::from(waited);
+    }
+
+    /// Notes that entries through `index` are applied.
+    pub(crate) fn applied(&mut self, node: &mut Node, index: Index) {
+        while let Some((_, account, amounts)) = self.charges.pop_front_if(|(entry, ..)| *entry <= index) {
+            node.accounts.release(&account, amounts);
+        }
+        self.duties.last_entry = node.now;
+        self.duties.time_entry.take_if(|entry| *entry <= index);
+        self.duties.fold.take_if(|entry| *entry <= index);
+    }
+
+    pub(crate) fn deliveries(&self) -> &Deliveries {
+        &self.deliveries
+    }
+
+    /// Returns the link on which a session's replies leave.
+    fn link_of(&self, session: SessionId) -> Option<LinkId> {
+        self.attachments.get(&session)?.link
+    }
+
+    /// Counts an entry against the limits of the client at a link, until the entry is applied.
+    fn charge(&mut self, node: &mut Node, id: LinkId, entry: Index, amounts: Amounts) {
+        let account = node.account_of(id);
+        node.accounts.add(&account, amounts);
+        self.charges.push_back((entry, account, amounts));
+    }
+
+    /// Proposes an entry that this leader decided on. It is logged only in the leader's own term.
+    fn propose_in_term(&self, node: &mut Node, entry: &SessionEntry) -> Result<Index, Refused> {
+        node.propose(entry.encode(), Some(self.term))
+    }
+}

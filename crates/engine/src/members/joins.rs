@@ -1,0 +1,195 @@
+//! Join requests, as a leader handles them. It adds the server as a learner, and promotes it when it has caught up.
+//!
+//! A server whose directory was wiped joins in the same way, under a new id. The change that gives it the vote removes its old record.
+
+use atomix_protocol::change::{Change, ChangeRefused, NewMember};
+use atomix_protocol::{Configuration, LinkId, Member, MemberKind, ServerId};
+
+use super::moved;
+use crate::access;
+use crate::node::Node;
+use crate::node::links::Stage;
+use crate::output::Notice;
+
+/// Handles a join request: from a server without a cluster, or from a member that wants a higher role or has moved. Only the
+/// leader acts on it. What the leader can't do yet is requested again.
+pub(crate) fn on_join(node: &mut Node, id: LinkId, joining: &NewMember) {
+    let (itself, server) = match node.links.link(id).map(|link| &link.stage) {
+        Some(Stage::Forming(hello)) => (Some(hello.incarnation), None),
+        Some(Stage::Peer(peer)) => match node.record(peer.server) {
+            Some(record) => (Some(record.incarnation), Some(peer.server)),
+            // This server's configuration may be too old to name the member, so the link stays.
+            None => return,
+        },
+        _ => (None, None),
+    };
+    if itself != Some(joining.incarnation) {
+        node.reject(id, "a join request for another data directory than the sender's".into());
+        return;
+    }
+    // A long address could make the configuration too large for a frame. It does not appear in the notice either.
+    if joining.address_too_long().is_some() {
+        node.reject(id, "a join request with an address that is too long".into());
+        return;
+    }
+    if !access::admits_joiner(node, id, server, joining)
+        || server.is_some_and(|server| moved::on_new_address(node, server, joining))
+    {
+        return;
+    }
+    // A removed server that does not know of its removal yet is not added again, since its directory has an id already.
+    let removed = server.is_some_and(|id| node.configuration().is_none_or(|c| c.member(id).is_none()))
+        || node.roster.has_departed(joining.incarnation);
+    if removed || !node.is_established() || node.unnoted_configuration().is_some() {
+        return;
+    }
+    let Some(raft) = &mut node.raft else { return };
+    let (own, configuration) = (raft.server(), raft.configuration());
+    let reached = |server| node.peers.outgoing.contains_key(&server);
+    let Some(change) = step_towards(configuration, joining, own, reached) else { return };
+    let (promotes, replaces) = (!change.set_kind.is_empty(), !change.remove.is_empty());
+    match raft.change(node.now, &change) {
+        Ok(entry) => {
+            node.stats.joins += u64::from(!promotes);
+            node.stats.promotions += u64::from(promotes);
+            node.stats.replacements += u64::from(replaces);
+            node.notice(Notice::Joining { address: joining.peer_address.clone(), index: entry.index });
+        }
+        // These reasons pass, and the server sends its request again.
+        Err(
+            ChangeRefused::Pending(_)
+            | ChangeRefused::NotCaughtUp { .. }
+            | ChangeRefused::HandingOver
+            | ChangeRefused::Busy
+            | ChangeRefused::NotEstablished,
+        ) => {}
+        Err(refused) => {
+            let detail = format!("{} can't join now: {refused}", joining.peer_address);
+            node.notice(Notice::Refused { link: id, detail });
+        }
+    }
+}
+
+/// Returns the next change towards a configuration in which the server has the role that it wants. `None` if no change is needed,
+/// or possible.
+fn step_towards(
+    configuration: &Configuration,
+    joining: &NewMember,
+    own: ServerId,
+    reached: impl Fn(ServerId) -> bool,
+) -> Option<Change> {
+    let namesakes = || {
+        let same = |member: &&Member| {
+            member.peer_address == joining.peer_address && member.incarnation != joining.incarnation
+        };
+        configuration.members.iter().filter(same)
+    };
+    if namesakes().any(|member| member.id == own) {
+        return None;
+    }
+    let mut change = Change { expected: configuration.index, ..Change::default() };
+    let Some(record) = configuration.member_by_incarnation(joining.incarnation) else {
+        let kind =
+            if joining.kind == MemberKind::Reserve { MemberKind::Reserve } else { MemberKind::Learner };
+        change.add = vec![NewMember { kind, ..joining.clone() }];
+        // A voter at the same address keeps its vote until the new server there has caught up.
+        change.remove = namesakes()
+            .filter(|member| matches!(member.kind, MemberKind::Learner | MemberKind::Reserve))
+            .map(|member| member.id)
+            .filter(|id| !reached(*id))
+            .collect();
+        return Some(change);
+    };
+    let kind = match (record.kind, joining.kind) {
+        (MemberKind::Learner, MemberKind::Voter) => MemberKind::Voter,
+        (MemberKind::Reserve, MemberKind::Voter | MemberKind::Learner) => MemberKind::Learner,
+        _ => return None,
+    };
+    change.set_kind = vec![(record.id, kind)];
+    if kind == MemberKind::Voter {
+        // If the new server is reached at the address, the older one is no longer there.
+        if !reached(record.id) {
+            return None;
+        }
+        change.remove = namesakes().map(|member| member.id).collect();
+    }
+    Some(change)
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix_protocol::{Address, Incarnation, Index};
+
+    use super::*;
+    use MemberKind::{Learner, Reserve, Voter};
+
+    fn member(id: u64, at: u64, kind: MemberKind) -> Member {
+        let address = Address::new(format!("server-{at}"));
+        Member {
+            id: ServerId(id),
+            incarnation: Incarnation(id.into()),
+            peer_address: address.clone(),
+            client_address: address,
+            kind,
+            priority: 0,
+        }
+    }
+
+    /// A directory that wants to be of this kind, at that address.
+    fn joining(incarnation: u64, at: u64, kind: MemberKind) -> NewMember {
+        let Member { peer_address, client_address, .. } = member(0, at, kind);
+        let incarnation = Incarnation(incarnation.into());
+        NewMember { incarnation, peer_address, client_address, kind, priority: 0 }
+    }
+
+    /// Server 1 leads three voters, each at the address of its number, and these. `reached` are those it has links to.
+    #[track_caller]
+    fn check(others: Vec<Member>, joining: NewMember, reached: &[u64], expected: &str) {
+        let mut members: Vec<Member> = (1..=3).map(|id| member(id, id, Voter)).collect();
+        members.extend(others);
+        let configuration = Configuration { index: Index(9), members, ..Configuration::default() };
+        let step = step_towards(&configuration, &joining, ServerId(1), |id| reached.contains(&id.0));
+        let words = step.map(|change| {
+            assert_eq!(change.expected, Index(9));
+            let added = change.add.iter().map(|new| format!("+{:?}", new.kind));
+            let set = change.set_kind.iter().map(|(id, kind)| format!("{id}={kind:?}"));
+            let removed = change.remove.iter().map(|id| format!("-{id}"));
+            added.chain(set).chain(removed).collect::<Vec<_>>().join(" ")
+        });
+        assert_eq!(words.unwrap_or_default(), expected);
+    }
+
+    #[test]
+    fn each_join_request_leads_to_one_step_at_a_time() {
+        // A server without a record.
+        check(vec![], joining(9, 9, Voter), &[2, 3], "+Learner");
+        check(vec![], joining(9, 9, Learner), &[2, 3], "+Learner");
+        check(vec![], joining(9, 9, Reserve), &[2, 3], "+Reserve");
+        // A wiped server at the address of a voter: that one keeps its vote for now.
+        check(vec![], joining(9, 2, Voter), &[3], "+Learner");
+        // Of a server that never voted nothing is lost; one that is reached is another.
+        check(vec![member(4, 8, Learner)], joining(9, 8, Voter), &[2, 3], "+Learner -4");
+        check(vec![member(4, 8, Reserve)], joining(9, 8, Reserve), &[2, 3], "+Reserve -4");
+        check(vec![member(4, 8, Learner)], joining(9, 8, Voter), &[2, 3, 4], "+Learner");
+        // A member with a lower role than it wants.
+        check(vec![member(9, 9, Learner)], joining(9, 9, Voter), &[2, 3, 9], "9=Voter");
+        check(vec![member(9, 9, Reserve)], joining(9, 9, Voter), &[2, 3, 9], "9=Learner");
+        check(vec![member(9, 9, Reserve)], joining(9, 9, Learner), &[2, 3, 9], "9=Learner");
+        check(vec![member(9, 2, Learner)], joining(9, 2, Voter), &[3, 9], "9=Voter -2");
+        check(
+            vec![member(8, 2, Learner), member(9, 2, Learner)],
+            joining(9, 2, Voter),
+            &[3, 9],
+            "9=Voter -2 -8",
+        );
+        // The leader does not reach it at its address, so the older server keeps its record.
+        check(vec![member(9, 2, Learner)], joining(9, 2, Voter), &[2, 3], "");
+        // It has the role that it wants, or a higher one.
+        check(vec![member(9, 9, Learner)], joining(9, 9, Learner), &[9], "");
+        check(vec![member(9, 9, Learner)], joining(9, 9, Reserve), &[9], "");
+        check(vec![member(9, 9, Voter)], joining(9, 9, Voter), &[9], "");
+        // The leader itself has that address.
+        check(vec![], joining(9, 1, Voter), &[2, 3], "");
+        check(vec![member(9, 1, Learner)], joining(9, 1, Voter), &[2, 3, 9], "");
+    }
+}

@@ -1,0 +1,128 @@
+//! Keeping members: changes of the configuration and of the leader, and what follows from a new configuration.
+
+pub(crate) mod joins;
+mod moved;
+mod operators;
+
+use atomix_protocol::client::{ClientResponse, ManageOutcome, Managed};
+use atomix_protocol::{Configuration, Index, LinkId, LocalTime, ServerId, Term};
+use atomix_raft::Role;
+
+use crate::node::Node;
+use crate::node::links::Stage;
+use crate::node::membership::{Membership, NonMember};
+use crate::output::Notice;
+
+/// How long a removed server may still connect, to learn of its removal: a multiple of the longest election timeout.
+const GRACE: u32 = 10;
+
+/// Changes of members that are under way.
+#[derive(Debug, Default)]
+pub(crate) struct Members {
+    /// Operators that wait for a change. The change is complete with a configuration of that index.
+    changes: Vec<Waiting<Index>>,
+    /// Operators that wait for another leader.
+    transfers: Vec<Waiting<()>>,
+    /// Until when a server that is to be shut down waits for the next leader.
+    hand_over: Option<LocalTime>,
+    /// Whether this server was removed, and closes its links as soon as it no longer leads.
+    leaving: bool,
+    /// The configurations for which links were last chosen: the one in use, and the committed one.
+    linked_for: Option<((Option<Term>, Index), Index)>,
+    /// When to report this server's own new address again.
+    next_report: Option<LocalTime>,
+    /// Whether this server has transferred leadership once, so that another leader can log its new address.
+    handed_over: bool,
+}
+
+/// A request of an operator that is not answered yet.
+#[derive(Debug)]
+struct Waiting<T> {
+    link: LinkId,
+    ticket: u64,
+    /// Term in which the leader accepted the request.
+    term: Term,
+    awaits: T,
+}
+
+impl<T> Waiting<T> {
+    fn answer(self, node: &mut Node, outcome: ManageOutcome) {
+        node.respond(self.link, ClientResponse::Managed(Managed { ticket: self.ticket, outcome }));
+    }
+}
+
+impl Members {
+    /// A configuration is committed. After a restart, consensus reports known ones again.
+    pub(crate) fn on_configuration_committed(&mut self, node: &mut Node, configuration: &Configuration) {
+        let before = node.roster.committed.as_ref();
+        if before.is_some_and(|before| before.index >= configuration.index) {
+            return;
+        }
+        let until = node.now + node.options.raft.election_timeout.1 * GRACE;
+        for member in before.into_iter().flat_map(|before| &before.members) {
+            if configuration.member(member.id).is_none() {
+                node.roster.departed.insert(member.id, (member.clone(), until));
+            }
+        }
+        node.roster.committed = Some(configuration.clone());
+
+        // A server whose program lacked a level may have been removed.
+        node.levels.changed();
+        let joint = configuration.outgoing_voters.is_some();
+        let (index, members) = (configuration.index, configuration.members.len());
+        node.notice(Notice::Configuration { index, members, joint });
+        if joint {
+            return;
+        }
+        let clients: Vec<LinkId> = node
+            .links
+            .iter()
+            .filter_map(|(id, link)| matches!(link.stage, Stage::Client(_)).then_some(id))
+            .collect();
+        node.tell_servers(&clients);
+        for waiting in self.changes.extract_if(.., |waiting| waiting.awaits <= index) {
+            waiting.answer(node, ManageOutcome::Changed(configuration.clone()));
+        }
+        let left = node.raft.as_ref().is_some_and(|raft| configuration.member(raft.server()).is_none());
+        if left && matches!(node.membership, Membership::Member { .. }) {
+            node.stats.left += 1;
+            node.notice(Notice::Removed { configuration: index });
+            node.membership = Membership::NonMember(NonMember::removed(configuration.clone()));
+            self.leaving = true;
+        }
+    }
+
+    /// Returns true once, when this server was removed and no longer leads.
+    pub(crate) fn take_departure(&mut self, node: &Node) -> bool {
+        node.raft.as_ref().is_some_and(|raft| raft.role() != Role::Leader)
+            && core::mem::take(&mut self.leaving)
+    }
+
+    /// Returns true once after each change of the configuration in use, or of the committed one.
+    pub(crate) fn take_new_configuration(&mut self, node: &Node) -> bool {
+        let Some(raft) = &node.raft else { return false };
+        // An uncommitted configuration can be undone, and replaced by another one at the same index. So its term counts too.
+        let used = raft.configuration().index;
+        let configurations = ((raft.entry_term(used), used), node.roster.committed_index());
+        self.linked_for.replace(configurations) != Some(configurations)
+    }
+
+    /// Does what is due by now: a transfer of leadership is given up, and removed members are disconnected.
+    pub(crate) fn on_time(&mut self, node: &mut Node) {
+        let now = node.now;
+        self.hand_over.take_if(|until| *until <= now);
+        let gone = node.roster.departed.extract_if(.., |_, (_, until)| *until <= now);
+        let gone: Vec<ServerId> = gone.map(|(server, _)| server).collect();
+        for server in &gone {
+            node.peers.links_of(*server).into_iter().for_each(|link| node.close(link));
+        }
+        if !gone.is_empty() {
+            node.update_targets();
+        }
+    }
+
+    pub(crate) fn next_deadline(&self, node: &Node) -> Option<LocalTime> {
+        let departed = node.roster.departed.values().map(|(_, until)| *until);
+        departed.chain(self.hand_over).chain(self.next_report).min()
+    }
+}

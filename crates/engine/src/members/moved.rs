@@ -1,0 +1,112 @@
+//! Members that have moved: they answer at another address than the configuration names.
+//!
+//! A server that moves keeps its data directory, and so its vote. The others find it through their lists, or through its own
+//! report. The leader then writes the new address into the configuration.
+
+use atomix_protocol::bootstrap::BootstrapMessage;
+use atomix_protocol::change::NewMember;
+use atomix_protocol::codec::Frame;
+use atomix_protocol::{Address, LinkId, Member, ServerId};
+use atomix_raft::Role;
+
+use super::Members;
+use crate::forming::REPEAT;
+use crate::node::Node;
+use crate::output::Notice;
+
+impl Members {
+    /// Forgets the new addresses that the configuration in use contains, and reports this server's own one if that is missing.
+    pub(crate) fn compare_addresses(&mut self, node: &mut Node) {
+        let Some(configuration) = node.configuration().cloned() else { return };
+        let is_new = |server: &ServerId, address: &Address| match configuration.member(*server) {
+            Some(member) => member.peer_address != *address,
+            None => server.0 >= configuration.next_server_id,
+        };
+        node.roster.moved.retain(|server, address| is_new(server, address));
+        let due = has_moved(node).then(|| self.next_report.unwrap_or(node.now));
+        self.next_report = due;
+    }
+
+    /// Reports this server's new address to the others, until the configuration names it.
+    pub(crate) fn report_address(&mut self, node: &mut Node) {
+        if self.next_report.is_none_or(|at| at > node.now) {
+            return;
+        }
+        self.next_report = has_moved(node).then(|| node.now + REPEAT);
+        let Some(own) = node.server().filter(|_| self.next_report.is_some()) else { return };
+        let Some(kind) = node.record(own).map(|record| record.kind) else { return };
+        let record = NewMember { kind, ..node.join_request() };
+        let links: Vec<LinkId> = node.peers.outgoing.values().copied().collect();
+        for link in links {
+            node.send(link, &Frame::Bootstrap(BootstrapMessage::Join(record.clone())));
+        }
+        if node.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader) {
+            self.move_leader(node, own, &record);
+        }
+    }
+
+    /// Transfers leadership once, so that another leader logs this server's new address. A leader does not know whether the
+    /// others reach it there.
+    fn move_leader(&mut self, node: &mut Node, own: ServerId, new: &NewMember) {
+        if !node.is_established() {
+            return;
+        }
+        let is_reached = node.record(own).is_some_and(|record| record.peer_address == new.peer_address);
+        if is_reached || node.is_majority_alone() {
+            relocate(node, own, new);
+            return;
+        }
+        // A successor that has moved as well would transfer leadership in its turn.
+        let mut moved = node.roster.moved.keys();
+        let waits = moved.any(|server| node.peers.outgoing.contains_key(server));
+        if !waits
+            && !self.handed_over
+            && let Some(raft) = &mut node.raft
+        {
+            self.handed_over = raft.transfer(node.now, None).is_ok();
+        }
+    }
+}
+
+/// Returns whether this server's record names another address than its own.
+fn has_moved(node: &Node) -> bool {
+    let record = node.server().and_then(|own| node.configuration()?.member(own));
+    record.is_some_and(|record| is_elsewhere(record, &node.options.address, &node.options.client_address))
+}
+
+/// Takes a member's report of its address. Returns whether the member has moved.
+pub(crate) fn on_new_address(node: &mut Node, server: ServerId, new: &NewMember) -> bool {
+    let Some(record) = node.record(server) else { return false };
+    if !is_elsewhere(record, &new.peer_address, &new.client_address) {
+        return false;
+    }
+    let dialed = node.peers.outgoing.get(&server).and_then(|link| node.links.link(*link)?.dialed.clone());
+    match dialed {
+        // This server reaches the member there, so the others can too.
+        Some(dialed) if dialed == new.peer_address => {
+            if node.is_established() && node.unnoted_configuration().is_none() {
+                relocate(node, server, new);
+            }
+        }
+        // The member still answers at an earlier address.
+        Some(_) => {}
+        None => {
+            node.roster.moved.insert(server, new.peer_address.clone());
+            node.update_targets();
+        }
+    }
+    true
+}
+
+/// Writes the addresses of a member into the configuration. If this leader can't do that now, the member repeats its report.
+fn relocate(node: &mut Node, server: ServerId, new: &NewMember) {
+    let Some(raft) = &mut node.raft else { return };
+    if raft.relocate(node.now, server, &new.peer_address, &new.client_address).is_ok() {
+        node.stats.relocations += 1;
+        node.notice(Notice::Moved { server, address: new.peer_address.clone() });
+    }
+}
+
+fn is_elsewhere(record: &Member, peer_address: &Address, client_address: &Address) -> bool {
+    (&record.peer_address, &record.client_address) != (peer_address, client_address)
+}

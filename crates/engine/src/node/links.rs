@@ -1,0 +1,206 @@
+//! The connections of this server: what each one is used for, and when it is looked at next.
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use atomix_protocol::client::{ClientRequest, Seen};
+use atomix_protocol::handshake::Hello;
+use atomix_protocol::{Address, BootNonce, Incarnation, LinkId, LocalTime, ServerId, SessionId};
+
+use crate::origin::Origin;
+
+/// Time between two probes of a dialled link.
+pub(crate) const PROBE_EVERY: Duration = Duration::from_secs(1);
+/// How long the older of two processes with one identity has to answer a probe.
+pub(crate) const CONTEST: Duration = Duration::from_secs(1);
+
+/// One connection.
+#[derive(Debug)]
+pub(crate) struct Link {
+    /// The dialled address; `None` if the link was accepted.
+    pub(crate) dialed: Option<Address>,
+    pub(crate) stage: Stage,
+    pub(crate) origin: Origin,
+    /// The account for which the link counts. Links of members count for none.
+    pub(crate) account: Option<Arc<str>>,
+    /// Whether the other end understands denials and named limits.
+    pub(crate) knows_access: bool,
+    /// Probes sent since the last frame arrived.
+    pub(crate) unanswered: u32,
+    deadline: Option<LocalTime>,
+}
+
+impl Link {
+    pub(crate) fn has_deadline(&self) -> bool {
+        self.deadline.is_some()
+    }
+}
+
+/// What a link is used for.
+#[derive(Debug)]
+pub(crate) enum Stage {
+    /// Being dialled.
+    Dialing,
+    /// Open, and waiting for the handshake of the other end.
+    Greeting,
+    /// The other end shows the server id of another live process. Probes decide which of the two stays.
+    Contested(Hello),
+    /// To a server without a common cluster. Only messages about forming and joining a cluster pass.
+    Forming(Hello),
+    /// To a member. Raft messages go from the dialling end to the other one. Only a server whose configuration does not name this one's
+    /// address yet answers on the same link.
+    Peer(PeerLink),
+    /// From a client.
+    Client(ClientLink),
+}
+
+/// A link to a member.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PeerLink {
+    pub(crate) server: ServerId,
+    /// The data directory shown in the handshake. Invariant: no frame counts once a record of `server` names another directory.
+    pub(crate) incarnation: Incarnation,
+    pub(crate) boot_nonce: BootNonce,
+}
+
+/// A link from a client.
+#[derive(Debug, Default)]
+pub(crate) struct ClientLink {
+    /// The session whose commands come on this link. Set only at a leader.
+    pub(crate) session: Option<SessionId>,
+    /// The session that only reads on this link.
+    pub(crate) reads_as: Option<SessionId>,
+    /// Whether a session was attached, and its client has learned that it no longer is. Requests sent before that are ignored.
+    pub(crate) detached: bool,
+    /// A request that waits until this leader is established, or until the session is known here.
+    pub(crate) parked: Option<ClientRequest>,
+    /// Number of reads that wait.
+    pub(crate) reads: usize,
+    /// Memory that these reads take.
+    pub(crate) read_bytes: usize,
+    /// Whether a backup was allowed under rules that were up to date.
+    pub(crate) backs_up: bool,
+    /// The latest state that the client had seen when it connected. `None` if its version does not send that.
+    pub(crate) seen: Option<Seen>,
+}
+
+impl ClientLink {
+    /// Takes the session from this link. The link may carry another one afterwards.
+    pub(crate) fn detach(&mut self) {
+        (self.session, self.detached) = (None, true);
+    }
+
+    /// Returns whether a session depends on this link.
+    pub(crate) fn is_served(&self) -> bool {
+        self.session.is_some() || self.reads_as.is_some() || self.detached || self.parked.is_some()
+    }
+}
+
+/// All links. Invariant: `deadlines` holds exactly the deadlines of the links in `map`.
+#[derive(Debug, Default)]
+pub(crate) struct Links {
+    last: u64,
+    map: BTreeMap<LinkId, Link>,
+    deadlines: BTreeSet<(LocalTime, LinkId)>,
+    /// Clients' links with a parked request.
+    pub(crate) parked: BTreeSet<LinkId>,
+    /// Closed links that the parts of the engine have not forgotten yet.
+    pub(crate) closed: VecDeque<(LinkId, Stage)>,
+}
+
+impl Links {
+    pub(crate) fn next_id(&mut self) -> LinkId {
+        self.last += 1;
+        LinkId(self.last)
+    }
+
+    pub(crate) fn insert(&mut self, id: LinkId, dialed: Option<Address>, stage: Stage) {
+        self.remove(id);
+        let (origin, account, knows_access) = Default::default();
+        self.map
+            .insert(id, Link { dialed, stage, origin, account, knows_access, unanswered: 0, deadline: None });
+    }
+
+    pub(crate) fn remove(&mut self, id: LinkId) -> Option<Link> {
+        self.set_deadline(id, None);
+        self.parked.remove(&id);
+        self.map.remove(&id)
+    }
+
+    pub(crate) fn link(&self, id: LinkId) -> Option<&Link> {
+        self.map.get(&id)
+    }
+
+    pub(crate) fn link_mut(&mut self, id: LinkId) -> Option<&mut Link> {
+        self.map.get_mut(&id)
+    }
+
+    pub(crate) fn client(&self, id: LinkId) -> Option<&ClientLink> {
+        match &self.link(id)?.stage {
+            Stage::Client(client) => Some(client),
+            _ => None,
+        }
+    }
+
+    /// Returns the links on which queries are answered.
+    pub(crate) fn readers(&self) -> impl Iterator<Item = LinkId> + '_ {
+        let reads = |stage: &Stage| matches!(stage, Stage::Client(client) if client.reads_as.is_some());
+        self.iter().filter(move |(_, link)| reads(&link.stage)).map(|(id, _)| id)
+    }
+
+    pub(crate) fn client_mut(&mut self, id: LinkId) -> Option<&mut ClientLink> {
+        match self.map.get_mut(&id) {
+            Some(Link { stage: Stage::Client(client), .. }) => Some(client),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn peer(&self, id: LinkId) -> Option<PeerLink> {
+        match self.map.get(&id) {
+            Some(Link { stage: Stage::Peer(peer), .. }) => Some(*peer),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (LinkId, &Link)> {
+        self.map.iter().map(|(id, link)| (*id, link))
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (LinkId, &mut Link)> {
+        self.map.iter_mut().map(|(id, link)| (*id, link))
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.map.len() as u64
+    }
+
+    /// Returns whether the other end understands denials and named limits.
+    pub(crate) fn knows_access(&self, id: LinkId) -> bool {
+        self.link(id).is_some_and(|link| link.knows_access)
+    }
+
+    /// Sets or clears the time at which a link is looked at again. What happens then depends on its stage.
+    pub(crate) fn set_deadline(&mut self, id: LinkId, deadline: Option<LocalTime>) {
+        let Some(link) = self.map.get_mut(&id) else { return };
+        if let Some(old) = core::mem::replace(&mut link.deadline, deadline) {
+            self.deadlines.remove(&(old, id));
+        }
+        if let Some(new) = deadline {
+            self.deadlines.insert((new, id));
+        }
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<LocalTime> {
+        self.deadlines.first().map(|(deadline, _)| *deadline)
+    }
+
+    pub(crate) fn take_due(&mut self, now: LocalTime) -> Option<LinkId> {
+        let (deadline, id) = *self.deadlines.first()?;
+        if deadline > now {
+            return None;
+        }
+        self.set_deadline(id, None);
+        Some(id)
+    }
+}

@@ -1,0 +1,104 @@
+//! What this server is in its cluster, and what it knows of the members beside the configuration that consensus uses.
+
+use std::collections::BTreeMap;
+
+use atomix_protocol::change::Change;
+use atomix_protocol::status::Status;
+use atomix_protocol::{
+    Address, ClusterId, Configuration, Incarnation, Index, LinkId, LocalTime, Member, ServerId,
+};
+
+/// How far this server is on its way from an empty directory to a member of a cluster.
+#[derive(Debug)]
+pub(crate) enum Membership {
+    /// The directory's incarnation is being written. The server talks to no other one until that is durable.
+    Fresh,
+    /// The directory has an incarnation and no configuration.
+    Empty {
+        /// The cluster of the listed servers, if they have one. This server is not in it.
+        outside_of: Option<ClusterId>,
+    },
+    /// A first configuration that names this directory is being written.
+    Adopting(Adoption),
+    /// The server takes part in consensus.
+    Member {
+        /// Whether the configuration was on the disk when the process started.
+        recovered: bool,
+    },
+    /// The directory has a configuration that does not name it.
+    NonMember(NonMember),
+    /// The disk has failed.
+    Failed(Failed),
+}
+
+/// A configuration on its way to the disk.
+#[derive(Debug)]
+pub(crate) struct Adoption {
+    pub(crate) configuration: Configuration,
+    /// The link on which it came. `None` at the server that formed the cluster.
+    pub(crate) from: Option<LinkId>,
+    pub(crate) formed_here: bool,
+}
+
+/// Why a server with a configuration has no vote.
+#[derive(Debug)]
+pub(crate) struct NonMember {
+    pub(crate) configuration: Configuration,
+    pub(crate) notice: String,
+    /// Whether it was a member before.
+    pub(crate) was_removed: bool,
+}
+
+impl NonMember {
+    /// Of a server that a committed configuration no longer names.
+    pub(crate) fn removed(configuration: Configuration) -> Self {
+        let index = configuration.index;
+        let notice = format!(
+            "removed from the cluster by configuration {index}: no vote; to come back, it must join with an empty directory"
+        );
+        NonMember { configuration, notice, was_removed: true }
+    }
+}
+
+/// What remains of a server whose disk has failed. It only answers status requests.
+#[derive(Debug)]
+pub(crate) struct Failed {
+    /// The status at the time of the failure, with its cause.
+    pub(crate) status: Box<Status>,
+    /// The configuration in use at that time.
+    pub(crate) configuration: Option<Configuration>,
+    /// Address of the probable leader, for clients.
+    pub(crate) leader: Option<Address>,
+}
+
+/// What this server knows of the members.
+#[derive(Debug, Default)]
+pub(crate) struct Roster {
+    /// The latest configuration known to be committed. Invariant: its index never goes back.
+    pub(crate) committed: Option<Configuration>,
+    /// Members removed lately, and until when they may still connect.
+    pub(crate) departed: BTreeMap<ServerId, (Member, LocalTime)>,
+    /// Addresses of the members of the cluster that this server asks to join.
+    pub(crate) join_addresses: Vec<Address>,
+    /// Members that answer at another address than the configuration names.
+    pub(crate) moved: BTreeMap<ServerId, Address>,
+}
+
+impl Roster {
+    /// Returns the index of the committed configuration, or zero without one.
+    pub(crate) fn committed_index(&self) -> Index {
+        self.committed.as_ref().map_or(Index::ZERO, |committed| committed.index)
+    }
+
+    /// Returns whether a member with that directory was removed lately. Its earlier join requests are void.
+    pub(crate) fn has_departed(&self, directory: Incarnation) -> bool {
+        self.departed.values().any(|(member, _)| member.incarnation == directory)
+    }
+
+    /// Returns the earlier id of a server that a change would add again. Its directory keeps that id, so the server would never
+    /// use a new one.
+    pub(crate) fn departed_with(&self, change: &Change) -> Option<ServerId> {
+        let had = |member: &Member| change.add.iter().any(|new| new.incarnation == member.incarnation);
+        self.departed.values().find(|(member, _)| had(member)).map(|(member, _)| member.id)
+    }
+}

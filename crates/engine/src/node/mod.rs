@@ -1,0 +1,229 @@
+//! What all parts of a server share: consensus, the replicated state, the links, and the outputs.
+//!
+//! The parts call [`Node`]. It calls none of them. When it closes a link, the engine tells the parts afterwards.
+
+pub(crate) mod accounts;
+mod addresses;
+pub(crate) mod levels;
+pub(crate) mod links;
+pub(crate) mod membership;
+mod peers;
+mod sending;
+
+use atomix_protocol::change::NewMember;
+use atomix_protocol::client::ClientResponse;
+use atomix_protocol::{
+    Address, Configuration, EntryKind, Identity, Index, LocalTime, Member, ServerId, Term, WriteBatch,
+};
+use atomix_raft::{Raft, Refused, Role};
+use atomix_session::table::{Limits, Table};
+use atomix_session::{Access, StateMachine};
+use bytes::Bytes;
+
+use self::accounts::Accounts;
+use self::levels::Levels;
+use self::links::Links;
+use self::membership::{Failed, Membership, Roster};
+use self::peers::Peers;
+use crate::options::Options;
+use crate::output::{Notice, Output, StopReason};
+use crate::stats::Stats;
+use crate::storage::{Disk, Recovered};
+
+/// The shared state of one server.
+pub(crate) struct Node {
+    pub(crate) options: Options,
+    /// The data directory. Invariant: the identity is durable before it is sent to another process.
+    pub(crate) identity: Identity,
+    pub(crate) membership: Membership,
+    pub(crate) roster: Roster,
+    /// Consensus. Invariant: `Some` iff the disk works, and this directory is in its durable configuration, or was at some time since this
+    /// process started.
+    pub(crate) raft: Option<Raft>,
+    /// The term in which this server leads. Invariant: `Some` iff the engine has a `Leader`.
+    pub(crate) leads_in: Option<Term>,
+    /// The replicated sessions.
+    pub(crate) table: Table,
+    /// The replicated resources.
+    pub(crate) machine: Box<dyn StateMachine>,
+    pub(crate) levels: Levels,
+    pub(crate) disk: Disk,
+    pub(crate) links: Links,
+    pub(crate) accounts: Accounts,
+    pub(crate) peers: Peers,
+    pub(crate) stats: Stats,
+    /// The latest time passed in. Invariant: never runs back, even if the driver's clock does.
+    pub(crate) now: LocalTime,
+    pub(crate) outputs: Vec<Output>,
+    pub(crate) stopped: bool,
+}
+
+impl Node {
+    pub(crate) fn new(
+        options: Options,
+        recovered: &Recovered,
+        machine: Box<dyn StateMachine>,
+        now: LocalTime,
+    ) -> Self {
+        Node {
+            identity: recovered.identity.unwrap_or(Identity { incarnation: options.fresh_incarnation }),
+            membership: Membership::Fresh,
+            roster: Roster::default(),
+            raft: None,
+            leads_in: None,
+            table: Table::new(Limits { sessions: options.sessions, window: options.window }),
+            levels: Levels::new(machine.kinds(), machine.further_levels()),
+            machine,
+            disk: Disk::new(recovered, now),
+            links: Links::default(),
+            accounts: Accounts::default(),
+            peers: Peers::new(options.seed),
+            stats: Stats::default(),
+            now,
+            outputs: Vec::new(),
+            stopped: false,
+            options,
+        }
+    }
+
+    /// Passes an input to consensus, if this server takes part in it.
+    pub(crate) fn consensus(&mut self, input: atomix_raft::Input) {
+        let Some(raft) = &mut self.raft else { return };
+        raft.step(self.now, input);
+        // A follower has lost entries that it had acknowledged, without a sign of damage on its disk.
+        if let Some(server) = raft.take_forgetful() {
+            let address = self.record(server).map(|member| member.peer_address.clone()).unwrap_or_default();
+            self.notice(Notice::Forgetful { server, address });
+        }
+    }
+
+    /// Appends an entry of the session table to the log, and returns its index. With `decided_in`, only a leader of that term does.
+    pub(crate) fn propose(&mut self, payload: Bytes, decided_in: Option<Term>) -> Result<Index, Refused> {
+        let Some(raft) = &mut self.raft else { return Err(Refused::NotLeader { leader: None }) };
+        Ok(raft.propose(self.now, EntryKind::Session, payload, decided_in)?.index)
+    }
+
+    /// Adds an output. After a failure of the disk, outputs for the disk are dropped.
+    pub(crate) fn push(&mut self, output: Output) {
+        let is_futile = self.failed().is_some() && output.is_for_disk();
+        if !self.stopped && !is_futile {
+            self.outputs.push(output);
+        }
+    }
+
+    pub(crate) fn notice(&mut self, notice: Notice) {
+        self.push(Output::Notice(notice));
+    }
+
+    /// Writes a batch before there is consensus. Afterwards consensus numbers all writes.
+    pub(crate) fn write_own(&mut self, batch: WriteBatch) {
+        assert!(self.raft.is_none(), "server {}: only consensus writes once it runs", self.options.address);
+        self.push(Output::Write(0, batch));
+    }
+
+    pub(crate) fn stop(&mut self, reason: StopReason) {
+        self.push(Output::Stop(reason));
+        self.stopped = true;
+    }
+
+    /// Returns the configuration in use, once there is one.
+    pub(crate) fn configuration(&self) -> Option<&Configuration> {
+        match (&self.raft, &self.membership) {
+            (Some(raft), _) => Some(raft.configuration()),
+            (None, Membership::NonMember(non_member)) => Some(&non_member.configuration),
+            (None, Membership::Failed(failed)) => failed.configuration.as_ref(),
+            (None, _) => None,
+        }
+    }
+
+    /// Returns this server's id, once its durable configuration names its data directory.
+    pub(crate) fn server(&self) -> Option<ServerId> {
+        match &self.raft {
+            Some(raft) => Some(raft.server()),
+            None => self.own_record(self.configuration()?).map(|member| member.id),
+        }
+    }
+
+    /// Returns the record of this very data directory.
+    pub(crate) fn own_record<'a>(&self, configuration: &'a Configuration) -> Option<&'a Member> {
+        configuration.member_by_incarnation(self.identity.incarnation)
+    }
+
+    pub(crate) fn failed(&self) -> Option<&Failed> {
+        match &self.membership {
+            Membership::Failed(failed) => Some(failed),
+            _ => None,
+        }
+    }
+
+    /// Returns whether this server was started to join a cluster.
+    pub(crate) fn joins(&self) -> bool {
+        !self.options.join.is_empty()
+    }
+
+    /// Returns the record that this server requests.
+    pub(crate) fn join_request(&self) -> NewMember {
+        NewMember {
+            incarnation: self.identity.incarnation,
+            peer_address: self.options.address.clone(),
+            client_address: self.options.client_address.clone(),
+            kind: self.options.kind,
+            priority: self.options.priority,
+        }
+    }
+
+    /// Returns the rules, if the applied state has any.
+    pub(crate) fn rules(&self) -> Option<&dyn Access> {
+        self.machine.access().filter(|access| access.has_rules())
+    }
+
+    /// Returns whether this server leads, as far as consensus has reported.
+    pub(crate) fn leads(&self) -> bool {
+        self.leads_in.is_some()
+    }
+
+    /// Returns whether this server leads, and has applied everything that was committed before its term.
+    pub(crate) fn is_established(&self) -> bool {
+        self.raft.as_ref().is_some_and(|raft| raft.is_established() && self.leads_in == Some(raft.term()))
+    }
+
+    /// Returns whether this server has applied what the present leader had committed a moment ago.
+    pub(crate) fn is_current(&self) -> bool {
+        self.is_established()
+            || self.raft.as_ref().is_some_and(|raft| {
+                raft.is_fresh(self.now, self.options.raft.election_timeout.0)
+                    && raft.entry_term(raft.applied_index()) == Some(raft.term())
+            })
+    }
+
+    /// Returns whether this server can elect itself without another vote.
+    pub(crate) fn is_majority_alone(&self) -> bool {
+        self.raft.as_ref().is_some_and(|raft| raft.is_majority(|server| server == raft.server()))
+    }
+
+    /// Returns the client address of the leader, if one is known. This server names itself only once it is established.
+    pub(crate) fn leader_address(&self) -> Option<Address> {
+        if let Some(failed) = self.failed() {
+            return failed.leader.clone();
+        }
+        let raft = self.raft.as_ref()?;
+        let leader = raft.leader().filter(|leader| *leader != raft.server() || self.is_established())?;
+        raft.configuration().member(leader).map(|member| member.client_address.clone())
+    }
+
+    pub(crate) fn not_leader(&self) -> ClientResponse {
+        let term = match (&self.raft, self.failed()) {
+            (Some(raft), _) => raft.term(),
+            (None, failed) => failed.map_or(Term::ZERO, |failed| failed.status.term),
+        };
+        ClientResponse::NotLeader { leader: self.leader_address(), term }
+    }
+
+    /// Returns the index of a configuration that is committed, but whose removed servers this leader has not noted yet. Until
+    /// then no change starts. Otherwise a removed server could be added a second time, and keep its earlier id.
+    pub(crate) fn unnoted_configuration(&self) -> Option<Index> {
+        let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader)?;
+        let noted = self.roster.committed_index();
+        Some(raft.configuration().index).filter(|index| *index > noted && *index <= raft.commit_index())
+    }
+}

@@ -1,0 +1,212 @@
+//! The other servers: their addresses, the links to them, and when to dial again.
+
+use core::time::Duration;
+use std::collections::BTreeMap;
+
+use atomix_protocol::{Address, ClusterId, Incarnation, LinkId, LocalTime, ServerId};
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{Rng, SeedableRng};
+
+use crate::options::Options;
+
+/// First pause before dialling again.
+const BACKOFF: Duration = Duration::from_millis(10);
+/// Longest pause before dialling again.
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// After a link that was open for this long, the pause is short again.
+const STABLE: Duration = Duration::from_secs(1);
+
+/// An address that this server dials.
+#[derive(Debug, Default)]
+pub(crate) struct Target {
+    /// Whether a member should answer there, and not only a listed server.
+    member: bool,
+    pub(crate) link: Option<LinkId>,
+    /// When to dial. `None` while there is a link, and when none is needed any more.
+    next_dial: Option<LocalTime>,
+    backoff: Duration,
+    open_since: Option<LocalTime>,
+    /// Whether a dial has ended, with or without an answer.
+    asked: bool,
+    /// The cluster of the server that last answered there while this server had none.
+    cluster: Option<ClusterId>,
+    /// Whether a server of another cluster answered there last.
+    foreign: bool,
+    /// Whether a server of this cluster has ever answered there.
+    own: bool,
+    /// Why the server there refuses this one as a member.
+    refused: Option<String>,
+    /// The incarnation of the server there, if it reported on the current link that its directory is empty.
+    pub(crate) empty: Option<Incarnation>,
+}
+
+/// The other servers.
+#[derive(Debug)]
+pub(crate) struct Peers {
+    pub(crate) targets: BTreeMap<Address, Target>,
+    /// Links that this server dialled. Its messages leave on them. A server that does not know this one's address answers on them too.
+    pub(crate) outgoing: BTreeMap<ServerId, LinkId>,
+    /// Links that the other servers dialled. Their messages arrive on them.
+    pub(crate) incoming: BTreeMap<ServerId, LinkId>,
+    probes: u64,
+    /// Source of the jitter between two dials.
+    random: Xoshiro256PlusPlus,
+}
+
+impl Peers {
+    pub(crate) fn new(seed: u64) -> Self {
+        let (targets, outgoing, incoming) = Default::default();
+        Peers { targets, outgoing, incoming, probes: 0, random: Xoshiro256PlusPlus::seed_from_u64(seed) }
+    }
+
+    /// Sets the addresses to dial. The value is whether a member should answer there.
+    pub(crate) fn set_targets(&mut self, now: LocalTime, wanted: BTreeMap<Address, bool>) {
+        self.targets.retain(|address, _| wanted.contains_key(address));
+        for (address, member) in wanted {
+            let target = self.targets.entry(address).or_default();
+            target.member = member;
+            if target.link.is_none() {
+                target.next_dial = Some(now);
+                target.backoff = BACKOFF;
+            }
+        }
+    }
+
+    pub(crate) fn expects_member(&self, address: &Address) -> bool {
+        self.targets.get(address).is_some_and(|target| target.member)
+    }
+
+    pub(crate) fn links_of(&self, server: ServerId) -> Vec<LinkId> {
+        [&self.outgoing, &self.incoming].into_iter().filter_map(|links| links.get(&server).copied()).collect()
+    }
+
+    pub(crate) fn next_probe(&mut self) -> u64 {
+        self.probes += 1;
+        self.probes
+    }
+
+    /// Notes a handshake with a server at a dialled address, without a common cluster.
+    pub(crate) fn met_forming(&mut self, address: &Address, cluster: Option<ClusterId>, now: LocalTime) {
+        if let Some(target) = self.targets.get_mut(address) {
+            target.open_since = Some(now);
+            target.cluster = cluster;
+            target.asked = true;
+        }
+    }
+
+    /// Notes that a server of this cluster answered at a dialled address. Returns whether a member is expected there. An address
+    /// that is only listed is not dialled again.
+    pub(crate) fn met_member(&mut self, address: &Address, now: LocalTime) -> bool {
+        let Some(target) = self.targets.get_mut(address) else { return false };
+        target.asked = true;
+        target.own = true;
+        target.foreign = false;
+        target.refused = None;
+        target.open_since = Some(now);
+        if !target.member {
+            target.link = None;
+            target.next_dial = None;
+        }
+        target.member
+    }
+
+    pub(crate) fn met_foreign(&mut self, address: &Address) {
+        if let Some(target) = self.targets.get_mut(address) {
+            target.foreign = true;
+        }
+    }
+
+    /// Returns whether most of the other listed servers belong to another cluster, and none to this one.
+    pub(crate) fn is_misplaced(&self, options: &Options) -> bool {
+        let foreign = self.listed(options).filter(|target| target.foreign).count();
+        foreign * 2 > self.listed(options).count() && !self.listed(options).any(|target| target.own)
+    }
+
+    /// Returns whether another member of this cluster has ever answered.
+    pub(crate) fn have_met_own(&self) -> bool {
+        self.targets.values().any(|target| target.own)
+    }
+
+    /// Returns whether each of the other listed servers has answered, or was found to be unreachable.
+    pub(crate) fn were_all_asked(&self, options: &Options) -> bool {
+        self.listed(options).all(|target| target.asked)
+    }
+
+    /// Returns how many of the other listed servers belonged to a cluster when they last answered, and whether one of them is
+    /// connected now.
+    pub(crate) fn presence(&self, cluster: ClusterId, options: &Options) -> (usize, bool) {
+        let members = || self.listed(options).filter(|target| target.cluster == Some(cluster));
+        (members().count(), members().any(|target| target.open_since.is_some()))
+    }
+
+    /// Returns the other servers that are listed.
+    fn listed<'a>(&'a self, options: &'a Options) -> impl Iterator<Item = &'a Target> {
+        let is_listed = |address| options.bootstrap.contains(address) || options.join.contains(address);
+        self.targets.iter().filter(move |(address, _)| is_listed(address)).map(|(_, target)| target)
+    }
+
+    /// Returns the addresses at which another cluster answers.
+    pub(crate) fn foreign(&self) -> impl Iterator<Item = &Address> {
+        self.targets.iter().filter(|(_, target)| target.foreign).map(|(address, _)| address)
+    }
+
+    /// Notes that the server at an address refuses this one as a member. Returns whether its reason is new.
+    pub(crate) fn refused(&mut self, address: &Address, detail: &str) -> bool {
+        self.targets
+            .get_mut(address)
+            .is_some_and(|target| target.refused.replace(detail.into()).as_deref() != Some(detail))
+    }
+
+    /// Returns the addresses whose servers refuse this one as a member, with their reasons.
+    pub(crate) fn refusals(&self) -> impl Iterator<Item = (&Address, &str)> {
+        self.targets.iter().filter_map(|(address, target)| Some((address, target.refused.as_deref()?)))
+    }
+
+    /// Makes the next pause the longest one, since the server there will refuse again.
+    pub(crate) fn slow_down(&mut self, address: &Address) {
+        if let Some(target) = self.targets.get_mut(address) {
+            target.backoff = BACKOFF_MAX;
+            target.open_since = None;
+        }
+    }
+
+    /// Notes that a dialled link has closed. The next attempt comes after a growing pause with jitter.
+    pub(crate) fn lost(&mut self, now: LocalTime, address: &Address, link: LinkId) {
+        let Some(target) = self.targets.get_mut(address).filter(|target| target.link == Some(link)) else {
+            return;
+        };
+        target.link = None;
+        target.empty = None;
+        target.asked = true;
+        if target.open_since.take().is_some_and(|since| now.since(since) >= STABLE) {
+            target.backoff = BACKOFF;
+        }
+        let half = u64::try_from(target.backoff.as_micros()).unwrap_or(u64::MAX) / 2;
+        let pause = Duration::from_micros(half + self.random.next_u64() % (half + 1));
+        target.next_dial = Some(now + pause);
+        target.backoff = (target.backoff * 2).min(BACKOFF_MAX);
+    }
+
+    /// Notes that a link to or from a member has closed. Returns whether that member's messages came on it.
+    pub(crate) fn forget(&mut self, server: ServerId, link: LinkId) -> bool {
+        if self.outgoing.get(&server) == Some(&link) {
+            self.outgoing.remove(&server);
+        }
+        if self.incoming.get(&server) == Some(&link) {
+            self.incoming.remove(&server);
+            return true;
+        }
+        false
+    }
+
+    pub(crate) fn next_dial(&self) -> Option<LocalTime> {
+        self.targets.values().filter_map(|target| target.next_dial).min()
+    }
+
+    pub(crate) fn take_due(&mut self, now: LocalTime) -> Option<(Address, &mut Target)> {
+        let (address, target) =
+            self.targets.iter_mut().find(|(_, target)| target.next_dial.is_some_and(|at| at <= now))?;
+        target.next_dial = None;
+        Some((address.clone(), target))
+    }
+}

@@ -1,0 +1,120 @@
+//! Sending frames, and closing links.
+
+use std::sync::Arc;
+
+use atomix_protocol::client::{ClientRequest, ClientResponse, Servers};
+use atomix_protocol::codec::Frame;
+use atomix_protocol::handshake::{Refusal, RefusalReason};
+use atomix_protocol::peer::PeerMessage;
+use atomix_protocol::{GroupId, LinkId, MemberKind, ServerId};
+
+use super::Node;
+use super::accounts::Amounts;
+use super::links::{CONTEST, Stage};
+use crate::output::{Notice, Output};
+
+impl Node {
+    pub(crate) fn send(&mut self, id: LinkId, frame: &Frame) {
+        self.push(Output::Send(id, frame.encode(GroupId::DEFAULT)));
+    }
+
+    /// Sends a message of consensus, or drops it if the server is not connected: consensus repeats what matters. If this server's
+    /// configuration is too old to name the other one's address, the answer goes back on the other one's link. Otherwise that one
+    /// might never be elected.
+    pub(crate) fn send_to(&mut self, to: ServerId, message: PeerMessage) {
+        let links = [&self.peers.outgoing, &self.peers.incoming];
+        if let Some(link) = links.iter().find_map(|links| links.get(&to)).copied() {
+            self.send(link, &Frame::Peer(message));
+        }
+    }
+
+    pub(crate) fn respond(&mut self, id: LinkId, response: ClientResponse) {
+        self.send(id, &Frame::Response(response));
+    }
+
+    /// Sends clients the addresses of the members, since those that a client was started with may all be replaced one day. A removed server
+    /// sends them too.
+    pub(crate) fn tell_servers(&mut self, links: &[LinkId]) {
+        let Some(configuration) = self.roster.committed.as_ref().or(self.configuration()) else { return };
+        let of_kind = |kind| configuration.members.iter().filter(move |member| member.kind == kind);
+        // Reserve members do not know the leader.
+        let members = of_kind(MemberKind::Voter).chain(of_kind(MemberKind::Learner));
+        let addresses = members.map(|member| member.client_address.clone()).collect();
+        let servers = ClientResponse::Servers(Servers { configuration: configuration.index, addresses });
+        links.iter().for_each(|id| self.respond(*id, servers.clone()));
+    }
+
+    /// Keeps a request that can't be decided yet. The engine handles it again after each batch of inputs.
+    pub(crate) fn park(&mut self, id: LinkId, request: ClientRequest) {
+        if let Some(client) = self.links.client_mut(id) {
+            client.parked = Some(request);
+            self.links.parked.insert(id);
+        }
+    }
+
+    /// Closes an accepted link soon, unless the other end answers a probe.
+    pub(crate) fn challenge(&mut self, id: LinkId) {
+        let Some(link) = self.links.link_mut(id) else { return };
+        link.unanswered = link.unanswered.max(1);
+        let probe = self.peers.next_probe();
+        self.send(id, &Frame::Ping(probe));
+        self.links.set_deadline(id, Some(self.now + CONTEST));
+    }
+
+    /// Refuses a request that no correct client sends, and closes the link.
+    pub(crate) fn turn_away(&mut self, id: LinkId, detail: &str) {
+        self.respond(id, ClientResponse::Refused { detail: detail.into() });
+        self.reject(id, detail.into());
+    }
+
+    /// Ends a handshake from this end.
+    pub(crate) fn refuse(&mut self, id: LinkId, reason: RefusalReason, detail: &str) {
+        self.send(id, &Frame::Refusal(Refusal { reason, detail: detail.into() }));
+        if let Some(address) = self.links.link(id).and_then(|link| link.dialed.clone()) {
+            self.peers.slow_down(&address);
+        }
+        self.reject(id, detail.into());
+    }
+
+    /// Closes a link whose other end violated the protocol.
+    pub(crate) fn reject(&mut self, id: LinkId, detail: String) {
+        self.stats.frames_refused += 1;
+        self.notice(Notice::Refused { link: id, detail });
+        self.close(id);
+    }
+
+    /// Closes a link from this end.
+    pub(crate) fn close(&mut self, id: LinkId) {
+        self.push(Output::Close(id));
+        self.on_closed(id);
+    }
+
+    /// Removes a link that has closed, or could not be dialled.
+    pub(crate) fn on_closed(&mut self, id: LinkId) {
+        self.release_connection(id);
+        let Some(link) = self.links.remove(id) else { return };
+        if let Some(address) = &link.dialed {
+            self.peers.lost(self.now, address, id);
+        }
+        if let Stage::Peer(peer) = link.stage {
+            self.levels.forget(peer.server, id);
+            self.levels.changed();
+            if self.peers.forget(peer.server, id) {
+                self.consensus(atomix_raft::Input::LinkClosed { from: peer.server });
+            }
+        }
+        self.links.closed.push_back((id, link.stage));
+    }
+
+    pub(crate) fn account_of(&self, id: LinkId) -> Arc<str> {
+        self.links.link(id).and_then(|link| link.account.clone()).unwrap_or_default()
+    }
+
+    /// Counts a link and its waiting queries no more.
+    pub(crate) fn release_connection(&mut self, id: LinkId) {
+        let bytes = self.links.client(id).map_or(0, |client| client.read_bytes as u64);
+        if let Some(account) = self.links.link_mut(id).and_then(|link| link.account.take()) {
+            self.accounts.release(&account, Amounts { bytes, ..Amounts::connection() });
+        }
+    }
+}

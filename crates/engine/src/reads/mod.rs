@@ -1,0 +1,249 @@
+//! Serving reads: which server may answer a query, and when.
+
+pub(crate) mod readers;
+pub(crate) mod waiting;
+
+use std::collections::BTreeMap;
+
+use atomix_protocol::client::{
+    AnswerHeader, Attach, ClientResponse, Consistency, EndReason, Leadership, NotAnswered, QueryHeader,
+};
+use atomix_protocol::codec::Frame;
+use atomix_protocol::question::Delivered;
+use atomix_protocol::{GroupId, Index, LinkId, LocalTime, SessionId};
+use atomix_session::{Action, QueryContext};
+use bytes::Bytes;
+
+use self::waiting::{LateRead, READ_OVERHEAD, Waiting, WaitingReads};
+use crate::leader::Leader;
+use crate::node::Node;
+use crate::node::accounts::Amounts;
+use crate::output::Output;
+use crate::{access, limits};
+
+/// Most waiting reads of one link.
+const READS: usize = 4_096;
+
+/// Most memory that the waiting queries of all links take together.
+const READ_BYTES: usize = 64 << 20;
+
+/// A follower answers from its own state while the last heartbeat is at most this many heartbeat intervals old.
+const FRESH_HEARTBEATS: u32 = 2;
+
+/// The reads of this server.
+#[derive(Debug, Default)]
+pub(crate) struct Reads {
+    waiting: WaitingReads,
+    /// Attachments of clients that have seen entries which this leader lacks. Each waits for the read that confirms the leadership.
+    attachments: BTreeMap<u64, (LinkId, Attach)>,
+    /// The latest leadership that was reported to clients that read here.
+    reported: Option<Leadership>,
+}
+
+impl Reads {
+    /// Takes a query of a client.
+    pub(crate) fn query(
+        &mut self,
+        node: &mut Node,
+        leader: Option<&mut Leader>,
+        link: LinkId,
+        session: SessionId,
+        header: QueryHeader,
+        query: Bytes,
+    ) {
+        let Some(client) = node.links.client_mut(link) else { return };
+        if query.len() > node.options.command_bytes {
+            node.turn_away(link, "the query is too large");
+            return;
+        }
+        let bytes = query.len() + READ_OVERHEAD;
+        if client.reads >= READS
+            || self.waiting.bytes + bytes > READ_BYTES
+            || limits::check_bytes(node, link, bytes).is_err()
+        {
+            let (ticket, reason) = (header.ticket, NotAnswered::Busy);
+            node.respond(link, ClientResponse::NotAnswered { ticket, reason });
+            return;
+        }
+        let fresh = node.options.raft.heartbeat * FRESH_HEARTBEATS;
+        let served = match (&node.raft, header.consistency) {
+            (None, _) => false,
+            (Some(_), Consistency::Linearizable) => node.leads(),
+            (Some(raft), Consistency::Sequential | Consistency::Causal) => raft.is_fresh(node.now, fresh),
+        };
+        if !served {
+            redirect(node, link, header.ticket);
+            return;
+        }
+        let read = self.add_read(node, LateRead { link, session, header, query });
+        if header.consistency == Consistency::Linearizable {
+            let refused = node.raft.as_mut().is_none_or(|raft| raft.read(node.now, read).is_err());
+            if refused {
+                self.fail(node, &[read]);
+            }
+        } else {
+            self.confirm(node, &[read], Index::ZERO, false);
+            self.serve_all(node, leader);
+        }
+    }
+
+    fn add_read(&mut self, node: &mut Node, read: LateRead) -> u64 {
+        if let Some(client) = node.links.client_mut(read.link) {
+            let bytes = read.query.len() + READ_OVERHEAD;
+            client.reads += 1;
+            client.read_bytes += bytes;
+            node.accounts.add(&node.account_of(read.link), Amounts::bytes(bytes));
+        }
+        self.waiting.add(read, node.now + node.options.read_wait)
+    }
+
+    /// Takes up a read whose answer came too late for the lease. A heartbeat round confirms it now.
+    pub(crate) fn read_again(&mut self, node: &mut Node, late: LateRead) {
+        node.stats.reads_too_late += 1;
+        if node.links.client_mut(late.link).is_some() {
+            let read = self.add_read(node, late);
+            self.confirm_by_round(node, read);
+        }
+    }
+
+    fn confirm_by_round(&mut self, node: &mut Node, read: u64) {
+        let refused = node.raft.as_mut().is_none_or(|raft| raft.read_by_round(node.now, read).is_err());
+        if refused {
+            self.fail(node, &[read]);
+        }
+    }
+
+    /// Marks reads as confirmed. Either a heartbeat round has begun after they came, or the lease allows them for now. Otherwise the
+    /// client accepts a state as fresh as this server's.
+    pub(crate) fn confirm(&mut self, node: &mut Node, reads: &[u64], index: Index, lease: bool) {
+        let (applied, _) = node.table.applied();
+        for read in reads {
+            let waits = self.waiting.confirm(*read, index, lease).is_some_and(|index| index > applied);
+            node.stats.reads_waited += u64::from(waits);
+        }
+    }
+
+    fn take_read(&mut self, node: &mut Node, read: u64) -> Option<LateRead> {
+        let Waiting { read, .. } = self.waiting.remove(read)?;
+        if let Some(client) = node.links.client_mut(read.link) {
+            let bytes = read.query.len() + READ_OVERHEAD;
+            client.reads -= 1;
+            client.read_bytes -= bytes;
+            node.accounts.release(&node.account_of(read.link), Amounts::bytes(bytes));
+        }
+        Some(read)
+    }
+
+    /// Sends the clients of reads that can no longer be confirmed here to the leader.
+    pub(crate) fn fail(&mut self, node: &mut Node, reads: &[u64]) {
+        for read in reads {
+            if let Some(read) = self.take_read(node, *read) {
+                redirect(node, read.link, read.header.ticket);
+            }
+        }
+    }
+
+    pub(crate) fn redirect_link(&mut self, node: &mut Node, link: LinkId) {
+        let reads = self.waiting.of_link(link);
+        self.fail(node, &reads);
+    }
+
+    pub(crate) fn expire(&mut self, node: &mut Node) {
+        while let Some(read) = self.waiting.first_expired(node.now) {
+            if let Some(read) = self.take_read(node, read) {
+                let (ticket, reason) = (read.header.ticket, NotAnswered::TimedOut);
+                node.respond(read.link, ClientResponse::NotAnswered { ticket, reason });
+            }
+        }
+    }
+
+    /// Answers all reads that the state as it is now can answer.
+    pub(crate) fn serve_all(&mut self, node: &mut Node, mut leader: Option<&mut Leader>) {
+        self.tell_readers(node);
+        let (index, _) = node.table.applied();
+        self.waiting.take_reached(index);
+        let mut cursor = 0;
+        while let Some(read) = self.waiting.by_sequence.range(cursor..).next().copied() {
+            cursor = read + 1;
+            self.serve_read(node, leader.as_deref_mut(), read);
+        }
+    }
+
+    /// Answers a query whose index is applied, unless it has to wait for something else.
+    pub(crate) fn serve_read(&mut self, node: &mut Node, leader: Option<&mut Leader>, read: u64) {
+        let Some(waiting) = self.waiting.get_mut(read) else { return };
+        let LateRead { link, session, header, .. } = waiting.read;
+        let Some(info) = node.table.session(session) else {
+            self.take_read(node, read);
+            node.respond(link, ClientResponse::Ended { session, reason: EndReason::Unknown });
+            return;
+        };
+        if info.last_sequence < header.after_sequence {
+            node.stats.reads_waited += u64::from(!core::mem::replace(&mut waiting.waits_for_sequence, true));
+            return;
+        }
+        let leased =
+            node.raft.as_ref().and_then(atomix_raft::Raft::lease_until).filter(|until| node.now <= *until);
+        let not_after = leased.filter(|_| waiting.lease);
+        if waiting.lease && not_after.is_none() {
+            // The read waited for longer than the lease lasts.
+            node.stats.reads_too_late += 1;
+            self.waiting.unconfirm(read);
+            self.confirm_by_round(node, read);
+            return;
+        }
+        // The rules are those of the state that the answer shows.
+        let query = waiting.read.query.clone();
+        if access::authorize(node, link, Action::Query(session, &query)).is_err() {
+            self.take_read(node, read);
+            let reason =
+                if node.links.knows_access(link) { NotAnswered::Forbidden } else { NotAnswered::Busy };
+            return node.respond(link, ClientResponse::NotAnswered { ticket: header.ticket, reason });
+        }
+        let (index, time) = node.table.applied();
+        let body = match Delivered::decode(&query) {
+            Some(Delivered { index }) => {
+                // Only a leader knows what clients have acknowledged.
+                let Some(leader) = leader else { return self.fail(node, &[read]) };
+                if let Some(held) = leader.hold(&node.table, index) {
+                    held.reads.retain(|other| self.waiting.is_waiting(*other) && *other != read);
+                    held.reads.push(read);
+                    self.waiting.by_sequence.remove(&read);
+                    return;
+                }
+                Delivered::answer()
+            }
+            None => {
+                let cx = QueryContext { index, time, session, levels: node.table.levels() };
+                node.machine.query(&cx, &query)
+            }
+        };
+        let answer = AnswerHeader { ticket: header.ticket, index, event_index: info.needed_event };
+        let answer = ClientResponse::Answer(answer, body);
+        let Some(read) = self.take_read(node, read) else { return };
+        node.stats.queries_answered += 1;
+        match not_after {
+            Some(not_after) => {
+                node.stats.reads_by_lease += 1;
+                let frame = Frame::Response(answer).encode(GroupId::DEFAULT);
+                node.push(Output::Answer { link, frame, not_after, read });
+            }
+            None => node.respond(link, answer),
+        }
+    }
+
+    /// Forgets the reads of a closed link.
+    pub(crate) fn forget(&mut self, link: LinkId) {
+        self.waiting.forget(link);
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<LocalTime> {
+        self.waiting.next_deadline()
+    }
+}
+
+fn redirect(node: &mut Node, link: LinkId, ticket: u64) {
+    node.stats.reads_redirected += 1;
+    let reason = NotAnswered::Redirect(node.leader_address());
+    node.respond(link, ClientResponse::NotAnswered { ticket, reason });
+}

@@ -1,0 +1,105 @@
+//! Links that only read, and attachments that need a read: those of clients that have seen more than this server has.
+
+use core::time::Duration;
+
+use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, EndReason};
+use atomix_protocol::{Index, LinkId};
+
+use super::Reads;
+use crate::node::Node;
+use crate::sessions;
+
+/// How long a client that only reads waits for this server to apply the opening of its session.
+const ATTACH_WAIT: Duration = Duration::from_millis(500);
+
+impl Reads {
+    /// Confirms the leadership before it is decided whether a client that is ahead comes from another history. A deposed leader
+    /// lacks entries too.
+    pub(crate) fn confirm_before_attaching(&mut self, node: &mut Node, id: LinkId, attach: Attach) {
+        let read = self.waiting.next_number();
+        match node.raft.as_mut().map(|raft| raft.read_by_round(node.now, read)) {
+            Some(Ok(())) => {
+                self.attachments.insert(read, (id, attach));
+            }
+            _ => node.respond(id, node.not_leader()),
+        }
+    }
+
+    /// Decides on a client that is ahead. A quorum has confirmed that this server led when the client attached, so it has every entry
+    /// of its cluster that the client can have seen. Returns the request, if the client may attach now.
+    pub(crate) fn attach_confirmed(
+        &mut self,
+        node: &mut Node,
+        read: u64,
+        index: Index,
+    ) -> Option<(LinkId, Attach)> {
+        let (id, attach) = self.attachments.remove(&read)?;
+        // A client that has disconnected may be attached on another link.
+        node.links.client(id)?;
+        if node.table.applied().0 < index {
+            self.confirm_before_attaching(node, id, attach);
+        } else if sessions::is_ahead(node, id) {
+            node.respond(id, ClientResponse::Ended { session: attach.session, reason: EndReason::Restored });
+        } else {
+            return Some((id, attach));
+        }
+        None
+    }
+
+    /// Sends clients that are ahead to the next leader, because this server no longer leads.
+    pub(crate) fn redirect_unconfirmed(&mut self, node: &mut Node, reads: &[u64]) {
+        for read in reads {
+            if let Some((id, _)) = self.attachments.remove(read) {
+                node.respond(id, node.not_leader());
+            }
+        }
+    }
+
+    /// Reports a new leadership to the clients that read here, before any answer that shows its entries.
+    pub(crate) fn tell_readers(&mut self, node: &mut Node) {
+        let latest = node.table.leadership();
+        if self.reported == latest {
+            return;
+        }
+        self.reported = latest;
+        let readers: Vec<LinkId> = node.links.readers().collect();
+        readers.into_iter().for_each(|id| sessions::tell_history(node, id));
+    }
+}
+
+/// Attaches a link that only reads, at any server that knows the session. A session's id is the index of the entry that
+/// opened it, so the table is complete for it once that index is applied. The same holds for the entries that the client has
+/// seen.
+pub(crate) fn attach_to_read(node: &mut Node, id: LinkId, attach: Attach) {
+    if node.failed().is_some() {
+        return node.respond(id, node.not_leader());
+    }
+    let session = attach.session;
+    let seen = node.links.client(id).and_then(|client| client.seen).unwrap_or_default();
+    if node.table.applied().0 < seen.index.max(Index(session.0)) {
+        if node.links.link(id).is_some_and(|link| !link.has_deadline()) {
+            node.links.set_deadline(id, Some(node.now + ATTACH_WAIT));
+        }
+        node.park(id, ClientRequest::Attach(attach));
+        return;
+    }
+    node.links.set_deadline(id, None);
+    if sessions::is_ahead(node, id) {
+        // Only a leader decides that the session has ended.
+        return node.respond(id, node.not_leader());
+    }
+    let Some(info) = sessions::find(node, id, &attach) else { return };
+    sessions::tell_history(node, id);
+    if let Some(client) = node.links.client_mut(id) {
+        client.reads_as = Some(session);
+    }
+    node.respond(id, sessions::attached(session, &info));
+}
+
+/// The session did not become known here in time. The client tries another server.
+pub(crate) fn on_attach_deadline(node: &mut Node, id: LinkId) {
+    let parked = node.links.client_mut(id).and_then(|client| client.parked.take());
+    if node.links.parked.remove(&id) && parked.is_some() {
+        node.respond(id, node.not_leader());
+    }
+}

@@ -1,0 +1,163 @@
+//! Reads that wait: for a confirmation of the leadership, for an index, or for a command of their session.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use atomix_protocol::client::QueryHeader;
+use atomix_protocol::{Index, LinkId, LocalTime, SessionId};
+use bytes::Bytes;
+
+/// Memory that a waiting query takes beside its own bytes.
+pub(crate) const READ_OVERHEAD: usize = 256;
+
+/// A read whose answer came after the end of the lease that allowed it. To be given back with
+/// [`Input::TooLate`](crate::Input::TooLate).
+#[derive(Clone, Debug)]
+pub struct LateRead {
+    pub(crate) link: LinkId,
+    pub(crate) session: SessionId,
+    pub(crate) header: QueryHeader,
+    pub(crate) query: Bytes,
+}
+
+/// A query that could not be answered at once.
+#[derive(Debug)]
+pub(crate) struct Waiting {
+    pub(crate) read: LateRead,
+    pub(crate) deadline: LocalTime,
+    /// The index that must be applied before the answer, once it is known.
+    index: Option<Index>,
+    /// Whether the index is applied, but not the command that the query has to follow.
+    pub(crate) waits_for_sequence: bool,
+    /// Whether only the lease confirmed it.
+    pub(crate) lease: bool,
+}
+
+/// Waiting reads by number. All wait for the same time, so the lowest number has the first deadline.
+#[derive(Debug, Default)]
+pub(crate) struct WaitingReads {
+    last: u64,
+    waiting: BTreeMap<u64, Waiting>,
+    /// Memory that the reads in `waiting` take.
+    pub(crate) bytes: usize,
+    /// Reads whose index is not applied yet. Invariant: all are in `waiting`.
+    by_index: BTreeSet<(Index, u64)>,
+    /// Reads whose index is applied, and that wait for a command of their session.
+    pub(crate) by_sequence: BTreeSet<u64>,
+}
+
+impl Waiting {
+    fn size(&self) -> usize {
+        self.read.query.len() + READ_OVERHEAD
+    }
+}
+
+impl WaitingReads {
+    /// Returns a number that no other read has.
+    pub(crate) fn next_number(&mut self) -> u64 {
+        self.last += 1;
+        self.last
+    }
+
+    pub(crate) fn add(&mut self, read: LateRead, deadline: LocalTime) -> u64 {
+        let number = self.next_number();
+        let waiting = Waiting { read, deadline, index: None, waits_for_sequence: false, lease: false };
+        self.bytes += waiting.size();
+        self.waiting.insert(number, waiting);
+        number
+    }
+
+    /// Notes that the answer to a read must show at least `index`. Returns the index that it waits for, which may be a later one.
+    pub(crate) fn confirm(&mut self, read: u64, index: Index, lease: bool) -> Option<Index> {
+        let waiting = self.waiting.get_mut(&read)?;
+        waiting.lease = lease;
+        let index = index.max(waiting.read.header.after_index);
+        waiting.index = Some(index);
+        self.by_index.insert((index, read));
+        Some(index)
+    }
+
+    /// Moves the reads whose index is applied to `by_sequence`. An index that a hostile client makes up costs only the wait.
+    pub(crate) fn take_reached(&mut self, applied: Index) {
+        while let Some((_, read)) = self.by_index.first().copied().filter(|(index, _)| *index <= applied) {
+            self.by_index.pop_first();
+            self.by_sequence.insert(read);
+        }
+    }
+
+    /// Withdraws the confirmation of a read. It has to be confirmed again.
+    pub(crate) fn unconfirm(&mut self, read: u64) {
+        self.by_sequence.remove(&read);
+        let Some(waiting) = self.waiting.get_mut(&read) else { return };
+        if let Some(index) = waiting.index.take() {
+            self.by_index.remove(&(index, read));
+        }
+    }
+
+    pub(crate) fn remove(&mut self, read: u64) -> Option<Waiting> {
+        self.unconfirm(read);
+        let waiting = self.waiting.remove(&read)?;
+        self.bytes -= waiting.size();
+        Some(waiting)
+    }
+
+    /// Forgets the reads of a closed link.
+    pub(crate) fn forget(&mut self, link: LinkId) {
+        for read in self.of_link(link) {
+            self.remove(read);
+        }
+    }
+
+    pub(crate) fn of_link(&self, link: LinkId) -> Vec<u64> {
+        self.waiting.iter().filter(|(_, waiting)| waiting.read.link == link).map(|(read, _)| *read).collect()
+    }
+
+    pub(crate) fn get_mut(&mut self, read: u64) -> Option<&mut Waiting> {
+        self.waiting.get_mut(&read)
+    }
+
+    pub(crate) fn is_waiting(&self, read: u64) -> bool {
+        self.waiting.contains_key(&read)
+    }
+
+    /// Returns the read with the first deadline, if that is over.
+    pub(crate) fn first_expired(&self, now: LocalTime) -> Option<u64> {
+        let (read, waiting) = self.waiting.first_key_value()?;
+        (waiting.deadline <= now).then_some(*read)
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<LocalTime> {
+        self.waiting.values().next().map(|waiting| waiting.deadline)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix_protocol::Sequence;
+    use atomix_protocol::client::Consistency;
+
+    use super::*;
+
+    fn read(link: u64) -> LateRead {
+        let (after_index, after_sequence) = (Index(u64::MAX), Sequence::ZERO);
+        LateRead {
+            link: LinkId(link),
+            session: SessionId(1),
+            header: QueryHeader { ticket: 1, consistency: Consistency::Causal, after_index, after_sequence },
+            query: Bytes::new(),
+        }
+    }
+
+    #[test]
+    fn a_read_that_ends_before_its_index_is_reached_leaves_nothing_behind() {
+        let mut reads = WaitingReads::default();
+        let ends: [fn(&mut WaitingReads, u64); 2] =
+            [|reads, read| drop(reads.remove(read)), |reads, _| reads.forget(LinkId(1))];
+        for end in ends {
+            let read = reads.add(read(1), LocalTime::ZERO);
+            reads.confirm(read, Index::ZERO, false);
+            assert!(reads.bytes > 0, "an empty query takes room too");
+            end(&mut reads, read);
+            assert!(reads.waiting.is_empty() && reads.by_index.is_empty() && reads.bytes == 0, "{reads:?}");
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Snapshots: those of this server's own state, and those received from a leader.
+
+pub(crate) mod backups;
+
+use atomix_protocol::peer::SnapshotMeta;
+use atomix_protocol::{EntryId, Index, LocalTime};
+use atomix_session::RestoreError;
+use bytes::Bytes;
+
+use crate::leader::Leader;
+use crate::node::Node;
+use crate::output::{Notice, Output, StopReason};
+use crate::restore::{Restored, Restoring, Retired};
+
+/// On a full disk a snapshot is due when the log has grown by this share of the usual limit.
+const FULL_SHARE: u64 = 8;
+
+/// The snapshot that is being taken or installed. One at a time.
+#[derive(Debug, Default)]
+enum Work {
+    #[default]
+    Nothing,
+    /// The own state is being written.
+    Taking(EntryId),
+    /// An own snapshot is being published. Chunks of a received one wait until that is done.
+    Publishing(SnapshotMeta),
+    /// A received snapshot is being published.
+    Installing(SnapshotMeta),
+    /// A received snapshot is published, and is being read into a state.
+    Loading(SnapshotMeta),
+}
+
+/// Snapshots of this server.
+#[derive(Debug, Default)]
+pub(crate) struct Snapshots {
+    work: Work,
+    /// Chunks that wait for a publication. Consensus limits their number.
+    held: Vec<Output>,
+    /// The newest published snapshot. The next one is due when the log has outgrown its size.
+    newest: Option<SnapshotMeta>,
+    /// The index that a client's backup has to reach, and until when that request counts.
+    wanted: Option<(Index, LocalTime)>,
+    /// If the state could not be written, the log size at which the next attempt is due. Otherwise zero.
+    failed: u64,
+    /// Whether acknowledgements were logged for the snapshot that is due.
+    folded: bool,
+}
+
+impl Snapshots {
+    pub(crate) fn new(newest: Option<SnapshotMeta>) -> Self {
+        Snapshots { newest, ..Snapshots::default() }
+    }
+
+    /// Starts a snapshot if the log since the last one has outgrown that one. On a full disk it is due sooner, and the size of
+    /// the state does not count, since only a shorter log makes room.
+    pub(crate) fn begin(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
+        let has_panic = has_panic_in_log(node);
+        let Some(raft) = &node.raft else { return };
+        let limit = node.options.snapshot_log_bytes;
+        let size = self.newest.as_ref().map_or(0, |meta| meta.size);
+        let limit = if node.disk.full { limit / FULL_SHARE } else { limit.max(size) };
+        let (newest, applied) = (raft.snapshot_index(), raft.applied_index());
+        let replaces =
+            leader.as_ref().is_some_and(|leader| leader.needs_snapshot_to_replace(newest, applied));
+        let wanted =
+            |(index, until): (Index, LocalTime)| node.now < until && newest < index && index <= applied;
+        let is_wanted = self.wanted.is_some_and(wanted);
+        let due = raft.bytes_since_snapshot() > limit || has_panic || replaces || is_wanted;
+        let due = due && raft.bytes_since_snapshot() >= self.failed;
+        if !due || !raft.may_take_snapshot() || !matches!(self.work, Work::Nothing) {
+            return;
+        }
+        let first = !core::mem::replace(&mut self.folded, true);
+        // Logging acknowledgements first could block the snapshot for ever. It may need room that only the snapshot makes, or the
+        // commit of a follower that waits for this snapshot.
+        if !node.disk.full
+            && !replaces
+            && leader.is_some_and(|leader| leader.fold_before_snapshot(node, first))
+        {
+            return;
+        }
+        self.folded = false;
+        let Some(raft) = &node.raft else { return };
+        let meta = raft.snapshot_point();
+        assert!(
+            meta.last.index == node.table.applied().0,
+            "server {} term {} index {}: the snapshot would not be of the applied state",
+            raft.server(),
+            raft.term(),
+            meta.last.index,
+        );
+        self.work = Work::Taking(meta.last);
+        let source = node.table.snapshot(node.machine.as_ref());
+        node.push(Output::TakeSnapshot(meta, source));
+    }
+
+    /// Returns whether a snapshot is due after a panic.
+    pub(crate) fn is_owed(&self, node: &mut Node) -> bool {
+        has_panic_in_log(node) && self.can_be_written() && !node.disk.full
+    }
+
+    /// The own state is written.
+    pub(crate) fn on_taken(&mut self, node: &mut Node, meta: SnapshotMeta) {
+        if matches!(self.work, Work::Taking(last) if last == meta.last) {
+            node.push(Output::Publish(meta.clone()));
+            self.work = Work::Publishing(meta);
+        }
+    }
+
+    /// The own state can't be written. The log keeps all entries meanwhile, so nothing is lost.
+    pub(crate) fn on_not_taken(&mut self, node: &Node, last: EntryId) {
+        if matches!(self.work, Work::Taking(taking) if taking == last) {
+            self.work = Work::Nothing;
+            let grown = node.raft.as_ref().map_or(0, atomix_raft::Raft::bytes_since_snapshot);
+            self.failed = (2 * grown).max(node.options.snapshot_log_bytes);
+        }
+    }
+
+    /// Returns whether the state could be written at the last attempt.
+    pub(crate) fn can_be_written(&self) -> bool {
+        self.failed == 0
+    }
+
+    /// Writes a chunk of the leader's snapshot. An own snapshot that is being written is abandoned for it.
+    pub(crate) fn write_chunk(
+        &mut self,
+        node: &mut Node,
+        meta: SnapshotMeta,
+        offset: u64,
+        data: Bytes,
+        done: bool,
+    ) {
+        let chunk = Output::WriteChunk { meta, offset, data, done };
+        match self.work {
+            Work::Publishing(_) => {
+                self.held.push(chunk);
+                return;
+            }
+            Work::Taking(_) => {
+                node.stats.snapshots_abandoned += 1;
+                self.work = Work::Nothing;
+            }
+            Work::Nothing | Work::Installing(_) | Work::Loading(_) => {}
+        }
+        node.push(chunk);
+    }
+
+    /// Publishes a received snapshot that is complete and verified.
+    pub(crate) fn install(&mut self, node: &mut Node, meta: SnapshotMeta) {
+        node.push(Output::Publish(meta.clone()));
+        self.work = Work::Installing(meta);
+    }
+
+    /// A snapshot is durably published.
+    pub(crate) fn on_published(&mut self, node: &mut Node, last: EntryId) {
+        match core::mem::take(&mut self.work) {
+            Work::Publishing(meta) if meta.last == last => {
+                self.newest = Some(meta.clone());
+                self.failed = 0;
+                node.stats.snapshots_taken += 1;
+                node.notice(Notice::SnapshotTaken(last.index));
+                node.consensus(atomix_raft::Input::SnapshotPublished { meta });
+                compact(node);
+                for chunk in core::mem::take(&mut self.held) {
+                    node.push(chunk);
+                }
+            }
+            Work::Installing(meta) if meta.last == last => {
+                node.push(match node.machine.fresh() {
+                    Some(machine) => Output::Restore(meta.clone(), Restoring(machine)),
+                    None => Output::LoadSnapshot(meta.clone()),
+                });
+                self.work = Work::Loading(meta);
+            }
+            other => self.work = other,
+        }
+    }
+
+    /// Restores the state machine from a received snapshot, in place, because it can't be created a second time. Returns whether the
+    /// state is replaced.
+    pub(crate) fn on_loaded(&mut self, node: &mut Node, last: EntryId, bytes: &Bytes) -> bool {
+        self.replace_state(node, last, |node| node.table.restore(bytes, node.machine.as_mut()))
+    }
+
+    /// Takes the state that was read from a received snapshot. Returns whether it has replaced the present one.
+    pub(crate) fn on_restored(&mut self, node: &mut Node, last: EntryId, restored: Restored) -> bool {
+        self.replace_state(node, last, |node| {
+            let (sessions, machine) = restored.0?;
+            let retired =
+                Retired(node.table.replace(sessions), core::mem::replace(&mut node.machine, machine));
+            node.push(Output::Retire(retired));
+            Ok(())
+        })
+    }
+
+    fn replace_state(
+        &mut self,
+        node: &mut Node,
+        last: EntryId,
+        replace: impl FnOnce(&mut Node) -> Result<(), RestoreError>,
+    ) -> bool {
+        let meta = match &self.work {
+            Work::Loading(meta) if meta.last == last => meta.clone(),
+            _ => return false,
+        };
+        if let Err(error) = replace(node) {
+            node.stop(StopReason::Restore(error.to_string()));
+            return false;
+        }
+        (self.work, self.newest) = (Work::Nothing, Some(meta));
+        node.stats.snapshots_installed += 1;
+        node.stats.restored_index = last.index;
+        node.notice(Notice::SnapshotInstalled(last.index));
+        node.consensus(atomix_raft::Input::Installed { last });
+        compact(node);
+        true
+    }
+}
+
+/// Returns whether the code of a resource has panicked at an entry that no snapshot covers. After a restart, a corrected
+/// program would apply that entry without a panic, and its state would differ.
+fn has_panic_in_log(node: &mut Node) -> bool {
+    let panicked = node.machine.traced().map(|traced| traced.last_panic()).unwrap_or_default();
+    node.raft
+        .as_ref()
+        .is_some_and(|raft| raft.snapshot_index() < panicked && panicked <= raft.applied_index())
+}
+
+/// Lets storage drop the entries that neither this server nor a follower needs.
+pub(crate) fn compact(node: &mut Node) {
+    if let Some(through) = node.raft.as_ref().map(atomix_raft::Raft::compactable_index) {
+        node.push(Output::Compact(through));
+    }
+}
