@@ -132,11 +132,8 @@ pub(crate) fn admits_joiner(
     let (next, address) =
         (server.or(added).unwrap_or(ServerId(configuration.next_server_id)), &joining.peer_address);
     if node.links.link(id).is_none_or(|link| !link.origin.fits(Some(next), Some(address))) {
-        refuse_certificate(
-            node,
-            id,
-            &format!("the certificate names neither {address} nor the server id {next}"),
-        );
+        let detail = format!("the certificate names neither {address} nor the server id {next}");
+        refuse_certificate(node, id, &detail);
         return false;
     }
     if server.is_none()

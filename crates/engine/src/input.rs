@@ -6,7 +6,7 @@ use atomix_raft::ChunkOutcome;
 use bytes::Bytes;
 
 use crate::origin::Origin;
-use crate::reads::waiting::LateRead;
+use crate::reads::waiting::Read;
 use crate::restore::Restored;
 
 /// One input.
@@ -73,7 +73,7 @@ pub enum Input {
     /// Answer to [`Output::Restore`](crate::Output::Restore).
     Restored(EntryId, Restored),
     /// The answer of [`Output::Answer`](crate::Output::Answer) was dropped, because it came too late for the lease.
-    TooLate(LateRead),
+    TooLate(Read),
     /// The server is to be shut down, and transfers its leadership first. It may be shut down as soon as
     /// [`Engine::is_handing_over`](crate::Engine::is_handing_over) returns false.
     HandOver,

@@ -59,7 +59,7 @@ pub use input::Input;
 pub use options::Options;
 pub use origin::Origin;
 pub use output::{Notice, Output, StopReason};
-pub use reads::waiting::LateRead;
+pub use reads::waiting::Read;
 pub use restore::{Restored, Restoring, Retired};
 pub use stats::Stats;
 pub use storage::Recovered;

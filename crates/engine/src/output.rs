@@ -12,7 +12,7 @@ use atomix_session::SnapshotSource;
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::reads::waiting::LateRead;
+use crate::reads::waiting::Read;
 use crate::restore::{Restoring, Retired};
 
 /// One output. The driver carries outputs out in order.
@@ -36,7 +36,7 @@ pub enum Output {
         /// The end of the lease.
         not_after: LocalTime,
         /// The read, for the report.
-        read: LateRead,
+        read: Read,
     },
     /// Close a link after its earlier frames are sent. Nothing more is reported for it.
     Close(LinkId),

@@ -51,8 +51,6 @@ pub struct Stats {
     pub overflows: u64,
     /// Replies that waited for acknowledgements of events.
     pub replies_held: u64,
-    /// Higher levels of resource kinds that this leader has proposed.
-    pub levels_raised: u64,
     /// States of followers that this leader has begun to replace.
     pub states_replaced: u64,
     /// Leadership transfers because this leader's own state differed from the majority's.
@@ -71,8 +69,6 @@ pub struct Stats {
     pub promotions: u64,
     /// Records of wiped servers that this leader has replaced.
     pub replacements: u64,
-    /// New addresses of members that this leader has logged.
-    pub relocations: u64,
     /// Times that this server became a member of a cluster that it had joined.
     pub taken_in: u64,
     /// Times that this server learned of its removal.

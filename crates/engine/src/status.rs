@@ -162,7 +162,7 @@ fn why_no_leader(node: &Node, reserve: bool) -> String {
 /// its own status shows it.
 fn why_not_elected(node: &Node) -> String {
     let Some(raft) = &node.raft else { return "no leader is known".into() };
-    let reached = |server| server == raft.server() || node.peers.outgoing.contains_key(&server);
+    let reached = |server| server == raft.server() || node.peers.reaches(server);
     if !raft.is_majority(reached) {
         return "no leader is known: a majority of the members must be reachable".into();
     }

@@ -50,11 +50,8 @@ impl Connections {
         {
             // The client of another cluster must not give up.
             if hello.cluster.zip(node.configuration()).is_some_and(|(theirs, ours)| theirs != ours.cluster) {
-                return node.refuse(
-                    id,
-                    RefusalReason::ForeignCluster,
-                    "this server belongs to another cluster",
-                );
+                let detail = "this server belongs to another cluster";
+                return node.refuse(id, RefusalReason::ForeignCluster, detail);
             }
             return access::deny(node, id, denial);
         }
@@ -111,8 +108,7 @@ impl Connections {
     fn admit(&mut self, node: &mut Node, id: LinkId, hello: Hello, server: ServerId) {
         let older = other_processes(node, server, &hello);
         if older.is_empty() {
-            self.establish(node, id, &hello, server);
-            return;
+            return self.establish(node, id, &hello, server);
         }
         let probe = node.peers.next_probe();
         self.contests.insert(probe, id);
@@ -269,8 +265,7 @@ pub(crate) fn on_kinds(node: &mut Node, id: LinkId, from: ServerId, kinds: Vec<(
     let crowded = node.levels.others.len() >= MEMBERS && node.record(from).is_none();
     let long = kinds.len() > KINDS || kinds.iter().any(|(kind, _)| kind.len() > PATH_BYTES);
     if crowded || long {
-        node.reject(id, "too many levels of resource kinds, or too long names".into());
-        return;
+        return node.reject(id, "too many levels of resource kinds, or too long names".into());
     }
     node.levels.others.insert(from, (id, kinds.into_iter().collect()));
     node.levels.changed();

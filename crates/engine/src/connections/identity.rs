@@ -113,7 +113,7 @@ fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result
     if member.incarnation != hello.incarnation {
         return Ok(Remote::Member(server));
     }
-    let is_reached = node.peers.outgoing.contains_key(&server);
+    let is_reached = node.peers.reaches(server);
     match dialed.filter(|address| node.peers.expects_member(address)) {
         Some(address) if *address != member.peer_address && is_reached => {
             refused(format!("server {server} answers at {address}, and should at {}", member.peer_address))

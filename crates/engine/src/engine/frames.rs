@@ -15,6 +15,7 @@ use crate::members::joins;
 use crate::node::Node;
 use crate::node::links::{PROBE_EVERY, Stage};
 use crate::reads::readers;
+use crate::reads::waiting::Read;
 use crate::{access, sessions};
 
 impl Engine {
@@ -96,7 +97,7 @@ impl Engine {
             }
             (ClientRequest::Close, Some((leader, session))) => leader.close_session(node, id, session),
             (ClientRequest::Query(header, query), _) if let Some(session) = session.or(reads_as) => {
-                self.reads.query(node, self.leader.as_mut(), id, session, header, query);
+                self.reads.query(node, self.leader.as_mut(), Read { link: id, session, header, query });
             }
             // Only the leader counts contacts and logs acknowledgements.
             (ClientRequest::KeepAlive(_) | ClientRequest::Acknowledge { .. }, None) => {}

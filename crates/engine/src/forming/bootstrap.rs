@@ -135,8 +135,7 @@ impl Forming {
             return;
         }
         if !is_sound(&configuration) {
-            node.notice(Notice::Refused { link: id, detail: "an invalid configuration".into() });
-            return;
+            return node.notice(Notice::Refused { link: id, detail: "an invalid configuration".into() });
         }
         // A newer configuration of the same cluster does not name this server any more. An id taken from this one would be void.
         if *outside_of == Some(configuration.cluster) && configuration.index < self.absent_from {

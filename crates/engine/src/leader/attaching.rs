@@ -80,8 +80,7 @@ impl Leader {
         // If the client has disconnected, it repeats its request, or the session expires.
         let (Some(info), Some(_)) = (node.table.session(session), node.links.client_mut(id)) else { return };
         if info.key != key {
-            node.turn_away(id, "that attempt opened a session with another key");
-            return;
+            return node.turn_away(id, "that attempt opened a session with another key");
         }
         if !sessions::may_attach(node, id, session, &info) {
             return;

@@ -82,7 +82,7 @@ impl Leader {
     /// Has the state of a follower replaced. One at a time, because a follower that waits for a state commits nothing.
     fn replace_diverged(&self, node: &mut Node, can_snapshot: bool) {
         let reached = |Diverged { server, .. }: &Diverged| {
-            node.peers.outgoing.contains_key(server) && node.levels.knows(*server, AGREEMENT)
+            node.peers.reaches(*server) && node.levels.knows(*server, AGREEMENT)
         };
         let Some(diverged) = self.copies.diverged().find(reached) else { return };
         // The follower commits nothing from then on, and its memory may fill up. So the leader must be able to take a snapshot

@@ -19,7 +19,7 @@ impl Leader {
         // A wiped server that came back has a new id, and its old record names the same address. The old record's state is gone,
         // so its level does not count. Any process can pretend to be the new server, so that one must answer at the address, and
         // the old one must not.
-        let is_there = |member: &Member| node.peers.outgoing.contains_key(&member.id);
+        let is_there = |member: &Member| node.peers.reaches(member.id);
         let is_replaced = |member: &&Member| {
             let address = &member.peer_address;
             !is_there(member)
@@ -45,7 +45,6 @@ impl Leader {
             .collect();
         for raise in raised {
             self.propose_in_term(node, &SessionEntry::RaiseLevel(raise))?;
-            node.stats.levels_raised += 1;
         }
         self.duties.levels_compared = Some(node.levels.changes);
         doubtful.into_iter().for_each(|link| node.challenge(link));

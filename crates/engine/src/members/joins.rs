@@ -24,13 +24,11 @@ pub(crate) fn on_join(node: &mut Node, id: LinkId, joining: &NewMember) {
         _ => (None, None),
     };
     if itself != Some(joining.incarnation) {
-        node.reject(id, "a join request for another data directory than the sender's".into());
-        return;
+        return node.reject(id, "a join request for another data directory than the sender's".into());
     }
     // A long address could make the configuration too large for a frame. It does not appear in the notice either.
     if joining.address_too_long().is_some() {
-        node.reject(id, "a join request with an address that is too long".into());
-        return;
+        return node.reject(id, "a join request with an address that is too long".into());
     }
     if !access::admits_joiner(node, id, server, joining)
         || server.is_some_and(|server| moved::on_new_address(node, server, joining))
@@ -45,7 +43,7 @@ pub(crate) fn on_join(node: &mut Node, id: LinkId, joining: &NewMember) {
     }
     let Some(raft) = &mut node.raft else { return };
     let (own, configuration) = (raft.server(), raft.configuration());
-    let reached = |server| node.peers.outgoing.contains_key(&server);
+    let reached = |server| node.peers.reaches(server);
     let Some(change) = step_towards(configuration, joining, own, reached) else { return };
     let (promotes, replaces) = (!change.set_kind.is_empty(), !change.remove.is_empty());
     match raft.change(node.now, &change) {

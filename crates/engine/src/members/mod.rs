@@ -9,7 +9,6 @@ use atomix_protocol::{Configuration, Index, LinkId, LocalTime, ServerId, Term};
 use atomix_raft::Role;
 
 use crate::node::Node;
-use crate::node::links::Stage;
 use crate::node::membership::{Membership, NonMember};
 use crate::output::Notice;
 
@@ -74,11 +73,7 @@ impl Members {
         if joint {
             return;
         }
-        let clients: Vec<LinkId> = node
-            .links
-            .iter()
-            .filter_map(|(id, link)| matches!(link.stage, Stage::Client(_)).then_some(id))
-            .collect();
+        let clients: Vec<LinkId> = node.links.clients().map(|(id, _)| id).collect();
         node.tell_servers(&clients);
         for waiting in self.changes.extract_if(.., |waiting| waiting.awaits <= index) {
             waiting.answer(node, ManageOutcome::Changed(configuration.clone()));

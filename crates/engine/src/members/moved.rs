@@ -53,12 +53,11 @@ impl Members {
         }
         let is_reached = node.record(own).is_some_and(|record| record.peer_address == new.peer_address);
         if is_reached || node.is_majority_alone() {
-            relocate(node, own, new);
-            return;
+            return relocate(node, own, new);
         }
         // A successor that has moved as well would transfer leadership in its turn.
         let mut moved = node.roster.moved.keys();
-        let waits = moved.any(|server| node.peers.outgoing.contains_key(server));
+        let waits = moved.any(|server| node.peers.reaches(*server));
         if !waits
             && !self.handed_over
             && let Some(raft) = &mut node.raft
@@ -102,7 +101,6 @@ pub(crate) fn on_new_address(node: &mut Node, server: ServerId, new: &NewMember)
 fn relocate(node: &mut Node, server: ServerId, new: &NewMember) {
     let Some(raft) = &mut node.raft else { return };
     if raft.relocate(node.now, server, &new.peer_address, &new.client_address).is_ok() {
-        node.stats.relocations += 1;
         node.notice(Notice::Moved { server, address: new.peer_address.clone() });
     }
 }

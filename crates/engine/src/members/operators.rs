@@ -2,8 +2,8 @@
 
 use atomix_protocol::change::{Change, ChangeRefused, Plan, TransferRefused};
 use atomix_protocol::client::{ClientResponse, Manage, ManageAction, ManageOutcome, Managed};
-use atomix_protocol::{Index, LinkId, ServerId, Term};
-use atomix_raft::Role;
+use atomix_protocol::{Address, EntryId, LinkId, ServerId, Term};
+use atomix_raft::{Raft, Role};
 
 use super::{Members, Waiting};
 use crate::node::Node;
@@ -19,21 +19,19 @@ impl Members {
         let Manage { ticket, action } = manage;
         let busy = self.waiting_on(id) >= WAITING;
         let outcome = match action {
-            ManageAction::Plan(change) => plan(node, &change),
+            ManageAction::Plan(change) => {
+                plan(node, &change).map_or_else(ManageOutcome::ChangeRefused, ManageOutcome::Planned)
+            }
             ManageAction::Change(_) if busy => ManageOutcome::ChangeRefused(ChangeRefused::Busy),
             ManageAction::Transfer(_) if busy => ManageOutcome::TransferRefused(TransferRefused::Pending),
             ManageAction::Change(change) => match start_change(node, &change) {
-                Ok((term, awaits)) => {
-                    self.changes.push(Waiting { link: id, ticket, term, awaits });
-                    return;
+                Ok(EntryId { term, index }) => {
+                    return self.changes.push(Waiting { link: id, ticket, term, awaits: index });
                 }
                 Err(refused) => ManageOutcome::ChangeRefused(refused),
             },
             ManageAction::Transfer(to) => match transfer(node, to) {
-                Ok(term) => {
-                    self.transfers.push(Waiting { link: id, ticket, term, awaits: () });
-                    return;
-                }
+                Ok(term) => return self.transfers.push(Waiting { link: id, ticket, term, awaits: () }),
                 Err(refused) => ManageOutcome::TransferRefused(refused),
             },
         };
@@ -43,8 +41,7 @@ impl Members {
     /// A transfer of leadership has failed. Operators that wait for it learn that.
     pub(crate) fn on_transfer_failed(&mut self, node: &mut Node) {
         for waiting in core::mem::take(&mut self.transfers) {
-            let outcome = ManageOutcome::TransferRefused(TransferRefused::TimedOut);
-            waiting.answer(node, outcome);
+            waiting.answer(node, ManageOutcome::TransferRefused(TransferRefused::TimedOut));
         }
     }
 
@@ -107,51 +104,32 @@ impl Members {
     }
 }
 
-fn plan(node: &Node, change: &Change) -> ManageOutcome {
-    let departed = node.roster.departed_with(change).map(ChangeRefused::AlreadyMember);
-    match node.raft.as_ref().filter(|raft| raft.role() == Role::Leader) {
-        Some(raft) => {
-            let plan = raft.plan(node.now, change);
-            let refused = plan.refused.clone().or(departed);
-            ManageOutcome::Planned(Box::new(Plan { refused, ..plan }))
-        }
-        None => {
-            let leader = node.leader_address();
-            ManageOutcome::ChangeRefused(ChangeRefused::NotLeader { leader })
-        }
-    }
+/// Returns consensus, if it leads. Otherwise the client address of the leader, if that is known.
+fn leading(node: &mut Node) -> Result<&mut Raft, Option<Address>> {
+    let leader = node.leader_address();
+    node.raft.as_mut().filter(|raft| raft.role() == Role::Leader).ok_or(leader)
 }
 
-/// Starts a change. Returns its term, and the index of the configuration with which it is complete.
-fn start_change(node: &mut Node, change: &Change) -> Result<(Term, Index), ChangeRefused> {
+fn plan(node: &mut Node, change: &Change) -> Result<Box<Plan>, ChangeRefused> {
+    let (now, departed) = (node.now, node.roster.departed_with(change));
+    let plan = leading(node).map_err(|leader| ChangeRefused::NotLeader { leader })?.plan(now, change);
+    let refused = plan.refused.clone().or(departed.map(ChangeRefused::AlreadyMember));
+    Ok(Box::new(Plan { refused, ..plan }))
+}
+
+/// Starts a change. Returns the entry of the configuration with which it is complete.
+fn start_change(node: &mut Node, change: &Change) -> Result<EntryId, ChangeRefused> {
     if let Some(index) = node.unnoted_configuration() {
         return Err(ChangeRefused::Pending(index));
     }
-    let departed = node.roster.departed_with(change);
-    let begun = match &mut node.raft {
-        Some(raft) => match departed.filter(|_| raft.role() == Role::Leader) {
-            Some(id) => Err(ChangeRefused::AlreadyMember(id)),
-            None => raft.change(node.now, change),
-        },
-        None => Err(ChangeRefused::NotLeader { leader: None }),
-    };
-    match begun {
-        Ok(entry) => Ok((entry.term, entry.index)),
-        // Consensus knows the leader's id, but not its address.
-        Err(ChangeRefused::NotLeader { .. }) => {
-            Err(ChangeRefused::NotLeader { leader: node.leader_address() })
-        }
-        Err(refused) => Err(refused),
-    }
+    let (now, departed) = (node.now, node.roster.departed_with(change));
+    let raft = leading(node).map_err(|leader| ChangeRefused::NotLeader { leader })?;
+    departed.map_or_else(|| raft.change(now, change), |id| Err(ChangeRefused::AlreadyMember(id)))
 }
 
+/// Starts a transfer of leadership. Returns the present term.
 fn transfer(node: &mut Node, to: Option<ServerId>) -> Result<Term, TransferRefused> {
-    let begun = match &mut node.raft {
-        Some(raft) => raft.transfer(node.now, to).map(|_| raft.term()),
-        None => Err(TransferRefused::NotLeader { leader: None }),
-    };
-    begun.map_err(|refused| match refused {
-        TransferRefused::NotLeader { .. } => TransferRefused::NotLeader { leader: node.leader_address() },
-        refused => refused,
-    })
+    let now = node.now;
+    let raft = leading(node).map_err(|leader| TransferRefused::NotLeader { leader })?;
+    raft.transfer(now, to).map(|_| raft.term())
 }

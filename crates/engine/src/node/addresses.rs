@@ -52,7 +52,7 @@ impl Node {
             if self.roster.moved.remove(&server).is_some() {
                 self.update_targets();
             }
-        } else if !self.peers.outgoing.contains_key(&server) {
+        } else if !self.peers.reaches(server) {
             self.roster.moved.insert(server, address.clone());
             self.update_targets();
         }

@@ -28,13 +28,8 @@ pub(crate) struct Link {
     pub(crate) knows_access: bool,
     /// Probes sent since the last frame arrived.
     pub(crate) unanswered: u32,
-    deadline: Option<LocalTime>,
-}
-
-impl Link {
-    pub(crate) fn has_deadline(&self) -> bool {
-        self.deadline.is_some()
-    }
+    /// When the link is looked at again. Only [`Links::set_deadline`] changes it.
+    pub(crate) deadline: Option<LocalTime>,
 }
 
 /// What a link is used for.
@@ -143,10 +138,8 @@ impl Links {
         }
     }
 
-    /// Returns the links on which queries are answered.
-    pub(crate) fn readers(&self) -> impl Iterator<Item = LinkId> + '_ {
-        let reads = |stage: &Stage| matches!(stage, Stage::Client(client) if client.reads_as.is_some());
-        self.iter().filter(move |(_, link)| reads(&link.stage)).map(|(id, _)| id)
+    pub(crate) fn clients(&self) -> impl Iterator<Item = (LinkId, &ClientLink)> {
+        self.map.keys().filter_map(|id| Some((*id, self.client(*id)?)))
     }
 
     pub(crate) fn client_mut(&mut self, id: LinkId) -> Option<&mut ClientLink> {

@@ -76,6 +76,11 @@ impl Peers {
         self.targets.get(address).is_some_and(|target| target.member)
     }
 
+    /// Returns whether this server has dialled another one, and is connected to it.
+    pub(crate) fn reaches(&self, server: ServerId) -> bool {
+        self.outgoing.contains_key(&server)
+    }
+
     pub(crate) fn links_of(&self, server: ServerId) -> Vec<LinkId> {
         [&self.outgoing, &self.incoming].into_iter().filter_map(|links| links.get(&server).copied()).collect()
     }

@@ -6,15 +6,14 @@ pub(crate) mod waiting;
 use std::collections::BTreeMap;
 
 use atomix_protocol::client::{
-    AnswerHeader, Attach, ClientResponse, Consistency, EndReason, Leadership, NotAnswered, QueryHeader,
+    AnswerHeader, Attach, ClientResponse, Consistency, EndReason, Leadership, NotAnswered,
 };
 use atomix_protocol::codec::Frame;
 use atomix_protocol::question::Delivered;
-use atomix_protocol::{GroupId, Index, LinkId, LocalTime, SessionId};
+use atomix_protocol::{GroupId, Index, LinkId, LocalTime};
 use atomix_session::{Action, QueryContext};
-use bytes::Bytes;
 
-use self::waiting::{LateRead, READ_OVERHEAD, Waiting, WaitingReads};
+use self::waiting::{READ_OVERHEAD, Read, Waiting, WaitingReads};
 use crate::leader::Leader;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
@@ -42,28 +41,18 @@ pub(crate) struct Reads {
 
 impl Reads {
     /// Takes a query of a client.
-    pub(crate) fn query(
-        &mut self,
-        node: &mut Node,
-        leader: Option<&mut Leader>,
-        link: LinkId,
-        session: SessionId,
-        header: QueryHeader,
-        query: Bytes,
-    ) {
+    pub(crate) fn query(&mut self, node: &mut Node, leader: Option<&mut Leader>, read: Read) {
+        let Read { link, header, ref query, .. } = read;
         let Some(client) = node.links.client_mut(link) else { return };
         if query.len() > node.options.command_bytes {
-            node.turn_away(link, "the query is too large");
-            return;
+            return node.turn_away(link, "the query is too large");
         }
         let bytes = query.len() + READ_OVERHEAD;
         if client.reads >= READS
             || self.waiting.bytes + bytes > READ_BYTES
             || limits::check_bytes(node, link, bytes).is_err()
         {
-            let (ticket, reason) = (header.ticket, NotAnswered::Busy);
-            node.respond(link, ClientResponse::NotAnswered { ticket, reason });
-            return;
+            return refuse(node, link, header.ticket, NotAnswered::Busy);
         }
         let fresh = node.options.raft.heartbeat * FRESH_HEARTBEATS;
         let served = match (&node.raft, header.consistency) {
@@ -72,13 +61,11 @@ impl Reads {
             (Some(raft), Consistency::Sequential | Consistency::Causal) => raft.is_fresh(node.now, fresh),
         };
         if !served {
-            redirect(node, link, header.ticket);
-            return;
+            return redirect(node, link, header.ticket);
         }
-        let read = self.add_read(node, LateRead { link, session, header, query });
+        let read = self.add_read(node, read);
         if header.consistency == Consistency::Linearizable {
-            let refused = node.raft.as_mut().is_none_or(|raft| raft.read(node.now, read).is_err());
-            if refused {
+            if node.raft.as_mut().is_none_or(|raft| raft.read(node.now, read).is_err()) {
                 self.fail(node, &[read]);
             }
         } else {
@@ -87,7 +74,7 @@ impl Reads {
         }
     }
 
-    fn add_read(&mut self, node: &mut Node, read: LateRead) -> u64 {
+    fn add_read(&mut self, node: &mut Node, read: Read) -> u64 {
         if let Some(client) = node.links.client_mut(read.link) {
             let bytes = read.query.len() + READ_OVERHEAD;
             client.reads += 1;
@@ -98,7 +85,7 @@ impl Reads {
     }
 
     /// Takes up a read whose answer came too late for the lease. A heartbeat round confirms it now.
-    pub(crate) fn read_again(&mut self, node: &mut Node, late: LateRead) {
+    pub(crate) fn read_again(&mut self, node: &mut Node, late: Read) {
         node.stats.reads_too_late += 1;
         if node.links.client_mut(late.link).is_some() {
             let read = self.add_read(node, late);
@@ -107,8 +94,7 @@ impl Reads {
     }
 
     fn confirm_by_round(&mut self, node: &mut Node, read: u64) {
-        let refused = node.raft.as_mut().is_none_or(|raft| raft.read_by_round(node.now, read).is_err());
-        if refused {
+        if node.raft.as_mut().is_none_or(|raft| raft.read_by_round(node.now, read).is_err()) {
             self.fail(node, &[read]);
         }
     }
@@ -123,7 +109,7 @@ impl Reads {
         }
     }
 
-    fn take_read(&mut self, node: &mut Node, read: u64) -> Option<LateRead> {
+    fn take_read(&mut self, node: &mut Node, read: u64) -> Option<Read> {
         let Waiting { read, .. } = self.waiting.remove(read)?;
         if let Some(client) = node.links.client_mut(read.link) {
             let bytes = read.query.len() + READ_OVERHEAD;
@@ -151,8 +137,7 @@ impl Reads {
     pub(crate) fn expire(&mut self, node: &mut Node) {
         while let Some(read) = self.waiting.first_expired(node.now) {
             if let Some(read) = self.take_read(node, read) {
-                let (ticket, reason) = (read.header.ticket, NotAnswered::TimedOut);
-                node.respond(read.link, ClientResponse::NotAnswered { ticket, reason });
+                refuse(node, read.link, read.header.ticket, NotAnswered::TimedOut);
             }
         }
     }
@@ -172,11 +157,10 @@ impl Reads {
     /// Answers a query whose index is applied, unless it has to wait for something else.
     pub(crate) fn serve_read(&mut self, node: &mut Node, leader: Option<&mut Leader>, read: u64) {
         let Some(waiting) = self.waiting.get_mut(read) else { return };
-        let LateRead { link, session, header, .. } = waiting.read;
+        let Read { link, session, header, .. } = waiting.read;
         let Some(info) = node.table.session(session) else {
             self.take_read(node, read);
-            node.respond(link, ClientResponse::Ended { session, reason: EndReason::Unknown });
-            return;
+            return node.respond(link, ClientResponse::Ended { session, reason: EndReason::Unknown });
         };
         if info.last_sequence < header.after_sequence {
             node.stats.reads_waited += u64::from(!core::mem::replace(&mut waiting.waits_for_sequence, true));
@@ -189,8 +173,7 @@ impl Reads {
             // The read waited for longer than the lease lasts.
             node.stats.reads_too_late += 1;
             self.waiting.unconfirm(read);
-            self.confirm_by_round(node, read);
-            return;
+            return self.confirm_by_round(node, read);
         }
         // The rules are those of the state that the answer shows.
         let query = waiting.read.query.clone();
@@ -198,7 +181,7 @@ impl Reads {
             self.take_read(node, read);
             let reason =
                 if node.links.knows_access(link) { NotAnswered::Forbidden } else { NotAnswered::Busy };
-            return node.respond(link, ClientResponse::NotAnswered { ticket: header.ticket, reason });
+            return refuse(node, link, header.ticket, reason);
         }
         let (index, time) = node.table.applied();
         let body = match Delivered::decode(&query) {
@@ -244,6 +227,9 @@ impl Reads {
 
 fn redirect(node: &mut Node, link: LinkId, ticket: u64) {
     node.stats.reads_redirected += 1;
-    let reason = NotAnswered::Redirect(node.leader_address());
+    refuse(node, link, ticket, NotAnswered::Redirect(node.leader_address()));
+}
+
+fn refuse(node: &mut Node, link: LinkId, ticket: u64, reason: NotAnswered) {
     node.respond(link, ClientResponse::NotAnswered { ticket, reason });
 }

@@ -62,7 +62,8 @@ impl Reads {
             return;
         }
         self.reported = latest;
-        let readers: Vec<LinkId> = node.links.readers().collect();
+        let readers = node.links.clients().filter_map(|(id, client)| client.reads_as.and(Some(id)));
+        let readers: Vec<LinkId> = readers.collect();
         readers.into_iter().for_each(|id| sessions::tell_history(node, id));
     }
 }
@@ -77,7 +78,7 @@ pub(crate) fn attach_to_read(node: &mut Node, id: LinkId, attach: Attach) {
     let session = attach.session;
     let seen = node.links.client(id).and_then(|client| client.seen).unwrap_or_default();
     if node.table.applied().0 < seen.index.max(Index(session.0)) {
-        if node.links.link(id).is_some_and(|link| !link.has_deadline()) {
+        if node.links.link(id).is_some_and(|link| link.deadline.is_none()) {
             node.links.set_deadline(id, Some(node.now + ATTACH_WAIT));
         }
         node.park(id, ClientRequest::Attach(attach));

@@ -9,10 +9,10 @@ use bytes::Bytes;
 /// Memory that a waiting query takes beside its own bytes.
 pub(crate) const READ_OVERHEAD: usize = 256;
 
-/// A read whose answer came after the end of the lease that allowed it. To be given back with
+/// A query of a client. If its answer comes after the end of the lease that allowed it, the driver gives it back with
 /// [`Input::TooLate`](crate::Input::TooLate).
 #[derive(Clone, Debug)]
-pub struct LateRead {
+pub struct Read {
     pub(crate) link: LinkId,
     pub(crate) session: SessionId,
     pub(crate) header: QueryHeader,
@@ -22,7 +22,7 @@ pub struct LateRead {
 /// A query that could not be answered at once.
 #[derive(Debug)]
 pub(crate) struct Waiting {
-    pub(crate) read: LateRead,
+    pub(crate) read: Read,
     pub(crate) deadline: LocalTime,
     /// The index that must be applied before the answer, once it is known.
     index: Option<Index>,
@@ -58,7 +58,7 @@ impl WaitingReads {
         self.last
     }
 
-    pub(crate) fn add(&mut self, read: LateRead, deadline: LocalTime) -> u64 {
+    pub(crate) fn add(&mut self, read: Read, deadline: LocalTime) -> u64 {
         let number = self.next_number();
         let waiting = Waiting { read, deadline, index: None, waits_for_sequence: false, lease: false };
         self.bytes += waiting.size();
@@ -137,9 +137,9 @@ mod tests {
 
     use super::*;
 
-    fn read(link: u64) -> LateRead {
+    fn read(link: u64) -> Read {
         let (after_index, after_sequence) = (Index(u64::MAX), Sequence::ZERO);
-        LateRead {
+        Read {
             link: LinkId(link),
             session: SessionId(1),
             header: QueryHeader { ticket: 1, consistency: Consistency::Causal, after_index, after_sequence },

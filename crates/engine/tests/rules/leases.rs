@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atomix_engine::{Input, LateRead, Output};
+use atomix_engine::{Input, Output, Read};
 use atomix_protocol::client::{ClientRequest, ClientResponse, Consistency, QueryHeader};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::{Index, LinkId, LocalTime, Sequence, SessionId};
@@ -31,7 +31,7 @@ fn answered(solo: &Solo, link: LinkId) -> Vec<u64> {
 }
 
 /// Tickets of answers that depend on the clock, each with its latest time and the read to give back after that.
-fn by_lease(solo: &Solo) -> Vec<(u64, LocalTime, LateRead)> {
+fn by_lease(solo: &Solo) -> Vec<(u64, LocalTime, Read)> {
     let answers = solo.outputs.iter().filter_map(|output| match output {
         Output::Answer { frame, not_after, read, .. } => match Frame::decode(frame) {
             Ok(Frame::Response(ClientResponse::Answer(header, _))) => {

@@ -101,11 +101,7 @@ impl Survey {
         let ending = ending(&segments, &log_segments, &scanned, mark, &manifest, &mut read)?;
         let facts = Facts {
             format,
-            manifest: match (copies.newest(), copies.was_never_complete()) {
-                (Some(_), _) => ManifestState::Whole,
-                (None, true) => ManifestState::NeverComplete,
-                (None, false) => ManifestState::Lost,
-            },
+            manifest: state_of(&copies),
             // A segment without a valid header may have been prepared for a log that never started.
             files: segments.iter().any(|segment| segment.header().is_some())
                 || !listing.snapshots.is_empty()
@@ -196,6 +192,14 @@ impl Survey {
             Verdict::Lost => Some(StorageError::Corrupt(finding::LOST.into())),
             Verdict::Fresh | Verdict::Serve | Verdict::Truncate | Verdict::Abstain => None,
         }
+    }
+}
+
+fn state_of(copies: &Copies) -> ManifestState {
+    match (copies.newest(), copies.was_never_complete()) {
+        (Some(_), _) => ManifestState::Whole,
+        (None, true) => ManifestState::NeverComplete,
+        (None, false) => ManifestState::Lost,
     }
 }
 
