@@ -76,7 +76,7 @@ impl Forming {
         }
     }
 
-    /// Handles a message about forming or joining a cluster. Requests come on accepted links, answers on dialled ones.
+    /// Handles a message about forming a cluster, or finding one. Requests come on accepted links, answers on dialled ones.
     pub(crate) fn on_bootstrap(&mut self, node: &mut Node, id: LinkId, message: BootstrapMessage) {
         let dialed = node.links.link(id).and_then(|link| link.dialed.clone());
         match (message, dialed) {

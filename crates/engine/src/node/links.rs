@@ -28,8 +28,13 @@ pub(crate) struct Link {
     pub(crate) knows_access: bool,
     /// Probes sent since the last frame arrived.
     pub(crate) unanswered: u32,
-    /// When the link is looked at again. Only [`Links::set_deadline`] changes it.
-    pub(crate) deadline: Option<LocalTime>,
+    deadline: Option<LocalTime>,
+}
+
+impl Link {
+    pub(crate) fn has_deadline(&self) -> bool {
+        self.deadline.is_some()
+    }
 }
 
 /// What a link is used for.

@@ -78,7 +78,7 @@ pub(crate) fn attach_to_read(node: &mut Node, id: LinkId, attach: Attach) {
     let session = attach.session;
     let seen = node.links.client(id).and_then(|client| client.seen).unwrap_or_default();
     if node.table.applied().0 < seen.index.max(Index(session.0)) {
-        if node.links.link(id).is_some_and(|link| link.deadline.is_none()) {
+        if node.links.link(id).is_some_and(|link| !link.has_deadline()) {
             node.links.set_deadline(id, Some(node.now + ATTACH_WAIT));
         }
         node.park(id, ClientRequest::Attach(attach));
