@@ -92,7 +92,7 @@ impl World {
 
     /// No change was made whose every request was refused.
     pub(super) fn check_refusals(&self) -> Check {
-        for change in self.console.asked.refused_for_good() {
+        for change in self.console.refused_for_good() {
             let made = self.checker.membership.successor(change.expected).filter(|(before, next)| {
                 let wanted = before.outgoing_voters.is_none() && !is_better(before, change);
                 wanted && same(next, &first_step(before, applied(before, change)))
@@ -105,7 +105,7 @@ impl World {
 
 #[cfg(test)]
 mod tests {
-    use super::super::outsiders::Asked;
+    use super::super::outsiders::Console;
     use super::*;
     use crate::succession::tests::configuration;
 
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn what_was_asked_for_again_and_may_have_been_done_was_not_refused_for_good() {
         let change = |id| Change { remove: vec![ServerId(id)], ..Change::default() };
-        let mut asked = Asked::default();
+        let mut asked = Console::default();
         for id in [1, 2, 1] {
             asked.open.push(change(id));
         }

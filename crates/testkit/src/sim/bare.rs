@@ -1,7 +1,6 @@
 //! Minimal host of Raft, without sessions. Its state machine is a hash of all applied entries.
 
 use atomix_engine::{Input as Common, Notice, Output};
-use atomix_protocol::change::{Change, ChangeRefused, TransferRefused};
 use atomix_protocol::peer::{PeerMessage, SnapshotMeta};
 use atomix_protocol::{Entry, EntryId, EntryKind, Index, LocalTime, ServerId};
 use atomix_raft::{Input as RaftInput, Output as RaftOutput, Raft};
@@ -58,28 +57,10 @@ impl Bare {
         Bare { raft, state, proposed, reads_waiting, snapshot_log_bytes, padding, snapshots, emitted }
     }
 
-    pub(super) fn raft(&self) -> &Raft {
-        &self.raft
-    }
-
     /// Proposes a command with a payload of this size.
     pub(super) fn propose(&mut self, now: LocalTime, proposal: u64, bytes: usize) {
         let accepted = self.raft.propose(now, EntryKind::Session, padded(proposal, bytes), None);
         self.proposed.extend(accepted.map(|id| (id, proposal)));
-    }
-
-    /// Requests a configuration change.
-    pub(super) fn change(&mut self, now: LocalTime, change: &Change) -> Result<EntryId, ChangeRefused> {
-        self.raft.change(now, change)
-    }
-
-    /// Requests a transfer of leadership.
-    pub(super) fn transfer(
-        &mut self,
-        now: LocalTime,
-        to: Option<ServerId>,
-    ) -> Result<ServerId, TransferRefused> {
-        self.raft.transfer(now, to)
     }
 
     /// Handles an input that whole servers have too.

@@ -78,11 +78,6 @@ impl Checker {
         self.leaders.range(term.next()..).any(|(_, leader)| *leader == server)
     }
 
-    /// Takes the situations since the last call.
-    pub(super) fn take_situations(&mut self) -> Vec<Situation> {
-        std::mem::take(&mut self.situations)
-    }
-
     pub(super) fn shadow(&self, server: usize) -> &Shadow {
         &self.shadows[self.directories[server]]
     }
@@ -144,12 +139,12 @@ impl Checker {
         shadow.snapshot = before.max(last);
         shadow.given_snapshot |= last.index > shadow.durable.last().index;
         check!("I6", last.index >= before.index, "snapshot {before} was followed by {last}")?;
-        self.check_snapshot(server, last)
+        self.check_snapshot(last)
     }
 
-    pub(super) fn check_snapshot(&self, server: usize, last: EntryId) -> Check {
-        let (id, committed) = (id_of(server), self.ledger.id_at(last.index));
-        check!("I4", committed == Some(last), "snapshot of {last} on server {id}, committed is {committed:?}")
+    pub(super) fn check_snapshot(&self, last: EntryId) -> Check {
+        let committed = self.ledger.id_at(last.index);
+        check!("I4", committed == Some(last), "snapshot of {last}, committed is {committed:?}")
     }
 
     /// A server sends a message. Everything that a reply promises must be durable.

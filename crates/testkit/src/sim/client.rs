@@ -233,10 +233,6 @@ impl Client {
         self.session.ahead && !self.is_over()
     }
 
-    pub(super) fn session(&self) -> Option<SessionId> {
-        self.session.id
-    }
-
     /// The resources that the users want to open.
     pub(super) fn places(&self, settings: &Settings) -> Vec<Place> {
         let map = self.role.writes || self.role.watches;

@@ -95,7 +95,7 @@ impl World {
         if let ManageAction::Transfer(Some(target)) = action {
             self.strike_target(server, target)?;
         } else if let ManageAction::Change(change) = action {
-            self.console.asked.open.push(change);
+            self.console.open.push(change);
             if self.occurs(Class::M3, 0.3) {
                 self.interrupt_change(server, self.settings.write_time(3));
             }
@@ -117,7 +117,7 @@ impl World {
                 ManageOutcome::Planned(plan) if plan.refused.is_none() => {
                     self.checker.membership.check_planned(change, &plan.configuration)?;
                 }
-                ManageOutcome::ChangeRefused(_) if !is_plan => self.console.asked.refused(change),
+                ManageOutcome::ChangeRefused(_) if !is_plan => self.console.refused(change),
                 _ => {}
             }
         }

@@ -6,10 +6,10 @@ use atomix_engine::Input;
 use atomix_protocol::EntryId;
 use bytes::Bytes;
 
-use super::check::{Check, Subject};
-use super::checker::{Checker, name_of};
+use super::check::Check;
+use super::checker::Checker;
 use super::network::Node;
-use super::storage::{Content, Effect, Found, Running};
+use super::storage::{Content, Found, Running};
 
 /// Number of remembered snapshots.
 const REMEMBERED: usize = 48;
@@ -38,21 +38,21 @@ impl Contents {
 impl Checker {
     /// A storage thread has completed a task.
     pub(super) fn task_done(&mut self, server: Node, running: &Running) -> Check {
-        match running.effect {
-            Effect::Written(token) => self.written(server, token)?,
-            Effect::Refused(token) => self.refused(server, token),
-            Effect::Published(last) => self.published(server, last)?,
-            Effect::None => {}
-        }
         match &running.content {
             Some(Content::Written(last, bytes)) => self.contents.add(*last, bytes.clone()),
             Some(Content::Read(last, bytes)) => self.check_bytes(*last, 0, bytes, true)?,
             None => {}
         }
-        // Checks data that was read for another server.
         running.reports.iter().try_for_each(|report| match report {
+            Input::Written(token) => self.written(server, *token),
+            Input::NotWritten(token, _) => {
+                self.refused(server, *token);
+                Ok(())
+            }
+            Input::Published(last) => self.published(server, *last),
+            // Data that was read for another server.
             Input::Fetched { entries: Some(entries), .. } => {
-                entries.iter().try_for_each(|entry| self.check_entry(server, "read", entry))
+                entries.iter().try_for_each(|entry| self.check_entry("read", entry))
             }
             Input::ChunkRead { last, offset, data: Some(data), .. } => {
                 self.check_bytes(*last, *offset, data, false)
@@ -69,7 +69,7 @@ impl Checker {
     /// Checks what a server has found at its start.
     pub(super) fn check_found(&mut self, server: Node, found: &Found) -> Check {
         if let (Some(meta), Some(bytes)) = (&found.recovered.snapshot, &found.snapshot) {
-            self.check_bytes(meta.last, 0, bytes, true).context(|| name_of(server))?;
+            self.check_bytes(meta.last, 0, bytes, true)?;
         }
         self.recovered(server, &found.recovered, &found.entries)
     }

@@ -5,13 +5,8 @@ use std::collections::BTreeMap;
 use atomix_session::StateMachine;
 
 use super::faults::Class;
-use super::profile::Profile;
+use super::profile::{BOTH, CORE, FULL, Profile};
 use super::versions::Version;
-
-/// Profiles in which a situation can occur.
-const BOTH: &[Profile] = &[Profile::Full, Profile::Core];
-const FULL: &[Profile] = &[Profile::Full];
-const CORE: &[Profile] = &[Profile::Core];
 
 macro_rules! situations {
     ($($(#[$meta:meta])* $name:ident $words:literal $profiles:ident;)*) => {

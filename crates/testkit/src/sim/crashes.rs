@@ -2,8 +2,8 @@
 
 use atomix_storage::StorageError;
 
-use super::check::{Check, hold};
-use super::checker::id_of;
+use super::check::{Check, Subject, hold};
+use super::checker::{id_of, name_of};
 use super::coverage::Situation;
 use super::fault_state::Armed;
 use super::faults::Class;
@@ -17,16 +17,24 @@ use super::upgrades::attempt;
 use super::world::{Event, World};
 
 impl World {
-    /// A process ends in the middle of a write.
-    pub(super) fn on_power_cut(&mut self, server: Node, epoch: u32, armed: Armed) {
-        if self.faults_on && self.servers[server].epoch == epoch && self.servers[server].process.is_some() {
-            self.coverage.fault(armed.class);
-            // If too many servers would be without data, the operator restores the directory.
-            let is_lost = armed.class == Class::D17 && self.is_member(server) && self.may_lose(server);
-            self.crash_for(armed.down, server, armed.loss, armed.silent, &mut Random::of(armed.seed));
-            if is_lost {
-                self.wipe_directory(server);
+    /// Ends the running process after a time, unless all faults end before.
+    pub(super) fn crash_after(&mut self, wait: Time, server: Node, armed: Armed) {
+        self.server_after(wait, server, move |world| {
+            if world.faults_on {
+                world.crash_as_armed(server, armed);
             }
+            Ok(())
+        });
+    }
+
+    /// Carries out a planned crash.
+    pub(super) fn crash_as_armed(&mut self, server: Node, armed: Armed) {
+        self.coverage.fault(armed.class);
+        // If too many servers would be without data, the operator restores the directory.
+        let is_lost = armed.class == Class::D17 && self.is_member(server) && self.may_lose(server);
+        self.crash_for(armed.down, server, armed.loss, armed.silent, &mut Random::of(armed.seed));
+        if is_lost {
+            self.wipe_directory(server);
         }
     }
 
@@ -36,10 +44,8 @@ impl World {
         if at.process.is_none() {
             return;
         }
-        self.coverage.count(
-            Situation::CutInRepair,
-            u64::from(loss == Loss::Power && self.checker.is_repairing(server)),
-        );
+        let in_repair = loss == Loss::Power && self.checker.is_repairing(server);
+        self.coverage.count(Situation::CutInRepair, u64::from(in_repair));
         let damage = at.disk.crash(loss, wear, random);
         at.faults.gone();
         at.rising = Some(Random::of(random.next()));
@@ -130,10 +136,8 @@ impl World {
         }
         self.servers[server].disk.complete(job);
         let (hard_state, snapshot) = (found.recovered.hard_state, found.recovered.snapshot.clone());
-        self.checker.check_found(server, &found)?;
-        for situation in self.checker.take_situations() {
-            self.coverage.count(situation, 1);
-        }
+        self.checker.check_found(server, &found).context(|| name_of(server))?;
+        self.take_checker_situations();
         self.trace.change(self.now, || format!("server {id} starts: {hard_state:?} {snapshot:?}"));
         let damage = found.recovered.damage.clone();
         let version = self.servers[server].version;
@@ -150,7 +154,7 @@ impl World {
         self.coverage.count(Situation::StartedFull, u64::from(full));
         // If disks can be full, the server looks for room regularly.
         if self.swarm.has(Class::D12) {
-            self.after(0, Event::Room { server, epoch: self.servers[server].epoch, lane: LOG });
+            self.server_after(0, server, move |world| world.on_room(server, LOG));
         }
         for other in self.other_servers(server) {
             if self.servers[other].process.is_some() {

@@ -9,6 +9,9 @@ use super::random::Random;
 use super::settings::{MILLISECOND, Time};
 use super::world::{Ending, Event, World};
 
+/// Number of proposals in a burst.
+const BURST: u64 = 6;
+
 /// Links, each as sender and receiver.
 type Links = Vec<(Node, Node)>;
 
@@ -40,7 +43,8 @@ impl World {
         }
         // The old leader gets more entries than the new one will have at first.
         if self.profile == Profile::Core {
-            (0..6).for_each(|n| self.after((1 + 8 * n) * MILLISECOND, Event::Burst(victim)));
+            let burst = move |world: &mut World| world.propose(victim, BURST);
+            (0..6).for_each(|n| self.call_after((1 + 8 * n) * MILLISECOND, burst));
         }
     }
 

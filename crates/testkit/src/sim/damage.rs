@@ -14,7 +14,7 @@ use super::file::Harm;
 use super::loss::Loss;
 use super::network::Node;
 use super::random::{Component, Random};
-use super::server::{Machine, Server};
+use super::server::Server;
 use super::settings::Time;
 use super::storage::{Moment, READS, Task};
 use super::world::{Event, World};
@@ -76,7 +76,7 @@ impl World {
 
     /// Lets the running process crash after a while.
     pub(super) fn relapse_after(&mut self, wait: Time, server: Node, seed: u64) {
-        self.after(wait, Event::Relapse { server, epoch: self.servers[server].epoch, seed });
+        self.server_after(wait, server, move |world| world.on_relapse(server, seed));
     }
 
     /// Starts a stopped server again after a while. More faults may follow.
@@ -86,10 +86,9 @@ impl World {
     }
 
     /// A server crashes because of damage, or during its recovery. More data may be damaged then.
-    pub(super) fn on_relapse(&mut self, server: Node, epoch: u32, seed: u64) {
-        let at = &self.servers[server];
-        if at.epoch != epoch || at.process.is_none() || !self.faults_on && !at.faults.broken {
-            return;
+    fn on_relapse(&mut self, server: Node, seed: u64) -> Check {
+        if !self.faults_on && !self.servers[server].faults.broken {
+            return Ok(());
         }
         let random = &mut Random::of(seed);
         let loss = if self.faults_on && random.chance(0.6) { Loss::Power } else { Loss::Process };
@@ -104,6 +103,7 @@ impl World {
             self.note_harm(Class::D4, server, Part::Log, what);
         }
         self.come_back(server, random.exponential(self.settings.longest_election() / 2), random);
+        Ok(())
     }
 
     /// A server has started.
@@ -195,9 +195,7 @@ impl World {
     /// A server does not use a disk that has failed.
     pub(super) fn check_silent(&self, server: Node, output: &Output) -> Check {
         let at = &self.servers[server];
-        let Some(Machine::Full(engine)) = at.process.as_ref().map(|process| &process.machine) else {
-            return Ok(());
-        };
+        let Some(engine) = at.engine() else { return Ok(()) };
         let failed = at.faults.broken && engine.status(at.clock.read(self.now)).role == "failed";
         check!("storage", !failed, "server {} asks its failed disk for {output:?}", id_of(server))
     }

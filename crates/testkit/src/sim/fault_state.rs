@@ -25,7 +25,7 @@ pub(super) struct Armed {
 }
 
 /// Planned and current faults of a server.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ServerFaults {
     /// The next disk call that the class names fails, and this crash follows.
     pub(super) failing: Option<Armed>,
@@ -33,8 +33,8 @@ pub(super) struct ServerFaults {
     pub(super) broken: bool,
     /// The state machine panics at the first entry after this index.
     pub(super) panics: Option<(Index, Armed)>,
-    /// Slowdown factor of each storage thread.
-    pub(super) lanes: [u64; LANES],
+    /// Slowdown factor of each storage thread, if it is slow.
+    pub(super) lanes: [Option<u64>; LANES],
     /// Number of active faults that prevent new files.
     pub(super) shortages: u32,
     /// Number of logged bytes after which the next process takes snapshots.
@@ -43,21 +43,6 @@ pub(super) struct ServerFaults {
     pub(super) snaps: bool,
     /// Whether the boot clock has restarted and the server has not led since.
     pub(super) rebooted: bool,
-}
-
-impl Default for ServerFaults {
-    fn default() -> Self {
-        ServerFaults {
-            failing: None,
-            broken: false,
-            panics: None,
-            lanes: [1; LANES],
-            shortages: 0,
-            snapshots: None,
-            snaps: false,
-            rebooted: false,
-        }
-    }
 }
 
 impl ServerFaults {

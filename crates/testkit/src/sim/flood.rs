@@ -72,10 +72,7 @@ impl World {
         }
         for number in 0..self.settings.clients {
             if self.clients[number].paused == 0 {
-                let local = self.clients[number].clock.read(self.now);
-                let (client, mut shared) = self.client_and_shared(number);
-                client.flood(local, AT_ONCE, &mut shared);
-                self.drain_client(number)?;
+                self.with_client(number, |client, shared| client.flood(AT_ONCE, shared))?;
             }
         }
         Ok(())

@@ -6,7 +6,7 @@
 use atomix_protocol::codec::Frame;
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::check::{Broken, Check};
+use super::check::Check;
 use super::coverage::Situation;
 use super::faults::Class;
 use super::network::{Node, Parcel, Told};
@@ -19,9 +19,9 @@ const PROBABILITY: f64 = 0.001;
 
 impl World {
     /// Whether the message arrives damaged. Then the message and its connection are lost.
-    pub(super) fn is_damaged(&mut self, parcel: &Parcel) -> Result<bool, Broken> {
+    pub(super) fn is_damaged(&mut self, parcel: &Parcel) -> bool {
         if self.may_damage(&parcel.bytes).is_none() {
-            return Ok(false);
+            return false;
         }
         self.coverage.fault(Class::X2);
         self.coverage.count(Situation::DamageRefused, 1);
@@ -31,7 +31,7 @@ impl World {
             let wait = self.randoms.frames.range(1, 50) * MILLISECOND;
             self.after(wait, Event::Link { at, other, up: true });
         }
-        Ok(true)
+        true
     }
 
     /// Now and then, returns a damaged copy of the frame.

@@ -20,7 +20,7 @@ use super::profile::Profile;
 use super::random::Random;
 use super::server::{Input, Server};
 use super::settings::MILLISECOND;
-use super::world::{Event, World};
+use super::world::World;
 
 /// Mean time between two attempts.
 const MEAN: u64 = 400 * MILLISECOND;
@@ -33,7 +33,7 @@ const ABSURD: [u64; 6] = [0, 1, 1 << 32, (1 << 63) - 1, u64::MAX - 1, u64::MAX];
 impl World {
     pub(super) fn start_hostile(&mut self) {
         if [Class::X3, Class::O2, Class::N12].into_iter().any(|class| self.swarm.has(class)) {
-            self.after(MEAN, Event::Hostile);
+            self.call_after(MEAN, World::on_hostile);
         }
     }
 
@@ -43,7 +43,7 @@ impl World {
             return Ok(());
         }
         let wait = self.randoms.hostile.exponential(MEAN) + MILLISECOND;
-        self.after(wait, Event::Hostile);
+        self.call_after(wait, World::on_hostile);
         if self.profile == Profile::Core {
             return self.speak_to_bare();
         }

@@ -75,11 +75,6 @@ impl World {
         self.faults_on && self.swarm.has(Class::N12) && is_free && self.randoms.hostile.chance(0.3)
     }
 
-    /// The node that answers the dial.
-    pub(super) fn deceive(&self) -> Node {
-        self.impostor_node()
-    }
-
     pub(super) fn tell_impostor(&mut self, told: Told) -> Check {
         match (told, self.impostor.at) {
             (Told::Accepted(connection), _) => {

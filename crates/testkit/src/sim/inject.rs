@@ -12,23 +12,17 @@ use super::storage::{LANES, Moment};
 use super::world::{Ending, Event, Later, World};
 
 impl World {
-    /// Schedules the first fault of each source.
-    pub(super) fn start_faults(&mut self) {
-        for source in 0..self.sources.len() {
-            self.schedule_fault(source);
+    /// Schedules the next fault of a source.
+    pub(super) fn schedule_fault(&mut self, source: usize) {
+        if let Some(planned) = self.sources[source](&self.settings) {
+            self.schedule(planned.at, Event::Fault(source, planned));
         }
     }
 
-    fn schedule_fault(&mut self, source: usize) {
-        let next = self.sources[source](&self.settings);
-        if let Some(fault) = &next {
-            self.schedule(fault.at, Event::Fault(source));
+    pub(super) fn on_fault(&mut self, source: usize, planned: Planned) -> Check {
+        if !self.faults_on {
+            return Ok(());
         }
-        self.next_faults[source] = next;
-    }
-
-    pub(super) fn on_fault(&mut self, source: usize) -> Check {
-        let Some(planned) = self.next_faults[source].take().filter(|_| self.faults_on) else { return Ok(()) };
         self.schedule_fault(source);
         let Planned { class, fault, seed, .. } = planned.clone();
         self.trace.change(self.now, || format!("{class:?}: {fault:?}"));
@@ -127,7 +121,7 @@ impl World {
         match how {
             DiskFault::Hang => at.hung += 1,
             DiskFault::Slow { slower } => at.slower = slower,
-            DiskFault::Lane { lane, slower } => at.faults.lanes[lane % LANES] = slower,
+            DiskFault::Lane { lane, slower } => at.faults.lanes[lane % LANES] = Some(slower),
             DiskFault::Shortage => at.faults.shortages += 1,
             DiskFault::Fill { more } => at.disk.limit(Some(more)),
         }
@@ -138,7 +132,7 @@ impl World {
             match how {
                 DiskFault::Hang => at.hung -= 1,
                 DiskFault::Slow { .. } => at.slower = 1,
-                DiskFault::Lane { lane, .. } => at.faults.lanes[lane % LANES] = 1,
+                DiskFault::Lane { lane, .. } => at.faults.lanes[lane % LANES] = None,
                 DiskFault::Shortage => at.faults.shortages -= 1,
                 DiskFault::Fill { .. } => at.disk.limit(None),
             }
@@ -154,11 +148,7 @@ impl World {
         match how {
             ClientFault::Cut => self.reset_node(class, self.servers.len() + client, false, || true),
             ClientFault::Kill { .. } if self.clients[client].core.is_none() => {}
-            ClientFault::Kill { down } => {
-                self.coverage.fault(class);
-                self.stop_client(client);
-                self.start_client_after(down, client);
-            }
+            ClientFault::Kill { down } => self.lose_client(class, client, down),
             ClientFault::Pause { lasts } => {
                 let holds = |one: &&Client| one.paused == 0 && one.contender.guards().next().is_some();
                 let holders: Vec<usize> = self.clients.iter().filter(holds).map(|one| one.number).collect();
@@ -221,10 +211,12 @@ impl World {
     fn release_disk(&mut self, server: Node) {
         let at = &self.servers[server];
         let Some(process) = at.process.as_ref().filter(|_| at.hung == 0 && at.slower == 1) else { return };
-        let epoch = at.epoch;
-        let running = process.threads.running().into_iter().filter(|(lane, _)| at.faults.lanes[*lane] == 1);
+        let running =
+            process.threads.running().into_iter().filter(|(lane, _)| at.faults.lanes[*lane].is_none());
         for (lane, job) in running.collect::<Vec<_>>() {
-            self.after(self.settings.disk_latency.0, Event::Lane { server, epoch, lane, job });
+            self.server_after(self.settings.disk_latency.0, server, move |world| {
+                world.on_lane(server, lane, job)
+            });
         }
     }
 

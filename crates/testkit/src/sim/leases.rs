@@ -10,7 +10,7 @@ use super::checker::id_of;
 use super::network::Node;
 use super::server::Machine;
 use super::settings::MILLISECOND;
-use super::world::{Event, World};
+use super::world::World;
 
 /// Probability that a machine pauses after a read by lease.
 const STANDSTILL: f64 = 0.02;
@@ -33,19 +33,20 @@ impl World {
         let wait = self.randoms.lease.range(MILLISECOND, longest);
         self.servers[server].paused += 1;
         self.trace.change(self.now, || format!("server {} stands still behind a read", id_of(server)));
-        self.after(wait, Event::Resume { server, epoch: self.servers[server].epoch, emitted });
+        let epoch = self.servers[server].epoch;
+        self.call_after(wait, move |world| world.on_resume(server, epoch, emitted));
         Ok(())
     }
 
     pub(super) fn on_resume(&mut self, server: Node, epoch: u32, emitted: Vec<Emitted>) -> Check {
         let at = &mut self.servers[server];
-        if at.epoch == epoch && at.process.is_some() && at.paused > 1 {
+        if at.lives(epoch) && at.paused > 1 {
             // Another fault still pauses the process.
-            self.after(MILLISECOND, Event::Resume { server, epoch, emitted });
+            self.call_after(MILLISECOND, move |world| world.on_resume(server, epoch, emitted));
             return Ok(());
         }
         at.paused -= 1;
-        if at.epoch != epoch || at.process.is_none() {
+        if !at.lives(epoch) {
             // The paused process has ended. Its successor on the same machine continues.
             return self.wake_server(server);
         }
@@ -68,18 +69,11 @@ impl World {
         let local = self.servers[server].clock.read(self.now);
         let Some(Machine::Full(engine)) = self.servers[server].machine_mut() else { return Ok(()) };
         let Some(output) = engine.in_time(answer, &|| local) else {
-            self.late(server);
+            // The lease has ended. The server handles the consequences at once.
+            self.wake_after(1, server);
             return Ok(());
         };
         check!("I24", local <= end, "answers at {local:?} by a lease that ended at {end:?}")?;
         self.carry_out_common(server, output)
-    }
-
-    /// The lease ended before the answer was sent. The server handles the consequences at once.
-    pub(super) fn late(&mut self, server: Node) {
-        if let Some(process) = self.servers[server].process.as_mut().filter(|process| !process.wake) {
-            process.wake = true;
-            self.after(1, Event::Wake { server, epoch: self.servers[server].epoch });
-        }
     }
 }

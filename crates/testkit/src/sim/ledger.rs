@@ -81,9 +81,9 @@ pub(super) struct Write {
 }
 
 impl Write {
-    /// Applies a part of the write: the truncation if `truncate`, and this number of entries.
-    pub(super) fn apply(&self, log: &mut LogImage, truncate: bool, entries: usize) {
-        if let (true, Some((id, base_chain))) = (truncate, self.truncate_after) {
+    /// Applies a part of the write: its truncation, and this number of entries.
+    pub(super) fn apply(&self, log: &mut LogImage, entries: usize) {
+        if let Some((id, base_chain)) = self.truncate_after {
             log.truncate_after(id, base_chain);
         }
         log.entries.extend(self.entries.iter().take(entries));
@@ -229,7 +229,7 @@ impl Shadow {
     pub(super) fn done(&mut self, token: u64) {
         let write = self.in_flight.remove(0);
         assert_eq!(write.token, token, "writes are done in the order in which they were asked for");
-        write.apply(&mut self.durable, true, write.entries.len());
+        write.apply(&mut self.durable, write.entries.len());
         self.durable_hard_state = write.hard_state.unwrap_or(self.durable_hard_state);
         self.durable_identity = write.identity.or(self.durable_identity);
         self.durable_configuration = write.configuration.or(self.durable_configuration.take());

@@ -29,10 +29,11 @@ impl World {
         self.coverage.fault(Class::S9);
         self.lost_leader = Some(random.next());
         let wait = random.exponential(2 * (self.settings.latency.0 + self.settings.latency.1));
-        self.after(wait, Event::LoseLeader(server, random.next()));
+        let seed = random.next();
+        self.operate_after(wait, move |world| world.remove_leader(server, seed));
         // If the client of that session is paused, it continues in the middle of this.
         let wait = random.below(2 * self.settings.longest_election());
-        let owns = |node: &Node| self.clients[node - self.servers.len()].session() == Some(session);
+        let owns = |node: &Node| self.clients[node - self.servers.len()].session.id == Some(session);
         let pauses = |id: &u64| matches!(&self.active[id], Ending::Call(Class::S8, node, _) if owns(node));
         for pause in self.active.keys().copied().filter(pauses).collect::<Vec<_>>() {
             self.after(wait, Event::End(pause));
@@ -50,9 +51,6 @@ impl World {
 
     /// Stops the leader or cuts it off.
     pub(super) fn remove_leader(&mut self, server: Node, seed: u64) -> Check {
-        if !self.faults_on {
-            return Ok(());
-        }
         let mut random = Random::of(seed);
         let lasts = random.range(self.settings.longest_election(), 4 * self.settings.longest_election());
         if random.chance(0.7) {

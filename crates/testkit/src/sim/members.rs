@@ -11,7 +11,7 @@ use super::profile::Profile;
 use super::random::Random;
 use super::server::{Server, server_at};
 use super::settings::Time;
-use super::world::{Event, World};
+use super::world::World;
 
 impl World {
     /// Whether a server's data directory belongs to a member of the committed configuration.
@@ -74,7 +74,8 @@ impl World {
             let server = &self.servers[node];
             if server.incarnation == member.incarnation && server.given.is_none() {
                 let wait = self.network.delay() + self.draw_absence().unwrap_or(0);
-                self.after(wait, Event::Form(node, Box::new(configuration.clone())));
+                let given = configuration.clone();
+                self.call_after(wait, move |world| world.on_form(node, given));
             }
         }
     }
@@ -95,8 +96,7 @@ impl World {
         let Some(node) = node.filter(|node| self.servers[*node].id.is_none()) else { return };
         if let Some(down) = self.draw_absence() {
             let mut random = Random::of(self.randoms.operator.next());
-            self.crash(node, Loss::Process, false, &mut random);
-            self.after(down, Event::Boot(node));
+            self.crash_for(down, node, Loss::Process, false, &mut random);
         }
     }
 

@@ -116,7 +116,7 @@ impl World {
         // A repairing server relies on a leader's knowledge of its log. Messages to an earlier process don't count,
         // because its links have closed.
         let is_outdated = self.checker.is_repairing(to) && self.servers[to].epoch != parcel.epoch;
-        if is_refused || is_outdated || self.is_damaged(&parcel)? {
+        if is_refused || is_outdated || self.is_damaged(&parcel) {
             return Ok(());
         }
         let message = match Frame::decode(&parcel.bytes) {
@@ -143,7 +143,7 @@ impl World {
         let any = random.below(self.servers.len() as u64) as usize;
         let leader = random.chance(0.8);
         let burst = random.below(self.settings.burst) + 1;
-        self.after(wait, Event::Propose);
+        self.call_after(wait, World::on_propose);
         let server = if leader { self.leader().unwrap_or(any) } else { any };
         self.propose(server, burst)
     }

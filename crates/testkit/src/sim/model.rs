@@ -167,7 +167,7 @@ impl Model {
                 ended = self.end(expire.session, EndReason::Expired);
             }
             Some(SessionEntry::Acknowledge(list)) => {
-                self.situations.extend((!list.is_empty()).then_some(Situation::AcknowledgeFolded));
+                self.note(Situation::AcknowledgeFolded, !list.is_empty());
                 for one in list {
                     let Some(record) = self.sessions.get_mut(&one.session) else { continue };
                     record.acknowledge(one.lowest_unanswered);
@@ -181,13 +181,17 @@ impl Model {
             }
             Some(SessionEntry::RaiseLevel(raise)) if raise.decided_in == term => {
                 let before = self.reference.levels_at(self.applied.previous()).of(&raise.kind);
-                self.situations
-                    .extend((0 < before && before < raise.level).then_some(Situation::LevelRaised));
+                self.note(Situation::LevelRaised, 0 < before && before < raise.level);
             }
             _ => {}
         }
         events.into_iter().try_for_each(|(session, events)| self.add_events(term, session, &events))?;
         Ok(ended)
+    }
+
+    /// Records a situation if it has occurred.
+    fn note(&mut self, situation: Situation, occurred: bool) {
+        self.situations.extend(occurred.then_some(situation));
     }
 
     /// The record of a session that gets events.
@@ -240,13 +244,9 @@ impl Model {
         let before = self.reference.registry_at(self.applied.previous())?;
         let held = inspect::holders(before).iter().any(|request| request.session == session);
         let waited = inspect::waiters(before).iter().any(|request| request.session == session);
-        self.situations
-            .extend((reason == EndReason::Expired && held).then_some(Situation::ExpiredWhileHolding));
-        self.situations
-            .extend((reason == EndReason::Expired && waited).then_some(Situation::ExpiredWhileWaiting));
-        self.situations.extend(
-            (reason == EndReason::TakenOver && (held || waited)).then_some(Situation::GhostTakenOver),
-        );
+        self.note(Situation::ExpiredWhileHolding, reason == EndReason::Expired && held);
+        self.note(Situation::ExpiredWhileWaiting, reason == EndReason::Expired && waited);
+        self.note(Situation::GhostTakenOver, reason == EndReason::TakenOver && (held || waited));
         Some((session, reason))
     }
 
@@ -267,8 +267,7 @@ impl Model {
         let submitted = self.submitted.get(&request);
         check!("I7", submitted == Some(body), "it is {body:?}, submitted was {submitted:?}")?;
         let Some(reply) = reply else { return fail!("I7", "the reference copy has not executed it") };
-        self.situations
-            .extend(is_refusal(&reply, OperationStatus::UnknownOperation).then_some(Situation::LevelRefused));
+        self.note(Situation::LevelRefused, is_refusal(&reply, OperationStatus::UnknownOperation));
         if let Ok(Envelope::Operation(operation, _)) = Envelope::decode(body)
             && operation.number == Acquire::NUMBER
             && let Some(lock) = self.reference.lock_of(operation.instance)

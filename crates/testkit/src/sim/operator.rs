@@ -18,7 +18,7 @@ use super::profile::Profile;
 use super::random::Random;
 use super::server::{Input, Machine, Server, configuration};
 use super::settings::{MILLISECOND, Time};
-use super::world::{Event, Later, Step, World};
+use super::world::{Later, World};
 
 impl World {
     pub(super) fn start_operator(&mut self) {
@@ -41,11 +41,7 @@ impl World {
 
     /// Schedules a step. The step is left out if all faults end before.
     pub(super) fn operate_after(&mut self, wait: Time, step: impl Later) {
-        self.after(wait, Event::Operate(Step(Box::new(step))));
-    }
-
-    pub(super) fn on_operate(&mut self, Step(step): Step) -> Check {
-        if self.faults_on { step(self) } else { Ok(()) }
+        self.call_after(wait, |world| if world.faults_on { step(world) } else { Ok(()) });
     }
 
     /// Takes the operator's regular step.
@@ -97,8 +93,8 @@ impl World {
         self.trace.change(self.now, || format!("operator: {action:?}"));
         match (self.servers[leader].process.as_mut().map(|process| &mut process.machine), action) {
             (Some(Machine::Core(bare)), ManageAction::Change(change)) => {
-                let early = !bare.raft().is_established() && self.swarm.has(Class::M1);
-                let (plan, answer) = (bare.raft().plan(local, &change), bare.change(local, &change));
+                let early = !bare.raft.is_established() && self.swarm.has(Class::M1);
+                let (plan, answer) = (bare.raft.plan(local, &change), bare.raft.change(local, &change));
                 self.trace.change(self.now, || format!("answer: {answer:?}"));
                 let agree = plan.refused.as_ref() == answer.as_ref().err();
                 check!("I13", agree, "{change:?} is planned as {plan:?}, and answered {answer:?}")?;
@@ -110,7 +106,7 @@ impl World {
                 }
             }
             (Some(Machine::Core(bare)), ManageAction::Transfer(to)) => {
-                let answer = bare.transfer(local, to);
+                let answer = bare.raft.transfer(local, to);
                 self.trace.change(self.now, || format!("answer: {answer:?}"));
                 answer.map_or(Ok(()), |target| self.strike_target(leader, target))?;
             }
@@ -207,7 +203,7 @@ impl World {
         if self.leader() == Some(next) && self.servers[next].is_running() {
             let at = &mut self.servers[next];
             if let Some(Machine::Core(bare)) = at.process.as_mut().map(|process| &mut process.machine) {
-                let _refused = bare.transfer(at.clock.read(self.now), None);
+                let _refused = bare.raft.transfer(at.clock.read(self.now), None);
                 self.step(next)?;
             } else {
                 self.give(next, Input::Common(atomix_engine::Input::HandOver))?;

@@ -15,7 +15,9 @@ pub(super) struct Console {
     pub(super) asking: Option<Asking>,
     /// The change in progress when all faults ended. A leader may have received it without handling it.
     pub(super) late: Option<Change>,
-    pub(super) asked: Asked,
+    /// One element for each requested change that may have been carried out, or may still be.
+    pub(super) open: Vec<Change>,
+    refused: Vec<Change>,
 }
 
 #[derive(Debug)]
@@ -31,21 +33,6 @@ pub(super) struct Asking {
 }
 
 impl Console {
-    /// Whether a request is in progress. Its effect on the configuration is not known yet.
-    pub(super) fn is_asking(&self) -> bool {
-        self.asking.is_some()
-    }
-}
-
-/// Requested changes.
-#[derive(Debug, Default)]
-pub(super) struct Asked {
-    /// One element for each request that may have been carried out, or may still be.
-    pub(super) open: Vec<Change>,
-    refused: Vec<Change>,
-}
-
-impl Asked {
     /// The leader has refused one request for this change.
     pub(super) fn refused(&mut self, change: &Change) {
         self.refused.extend(self.open.iter().position(|open| open == change).map(|at| self.open.remove(at)));

@@ -116,10 +116,10 @@ impl World {
             self.start_client_after(wait, client);
         }
         if self.profile == Profile::Core {
-            self.after(100 * MILLISECOND, Event::Propose);
+            self.call_after(100 * MILLISECOND, World::on_propose);
         }
         self.coverage.faults_of(Class::C6, u64::from(self.swarm.has(Class::C6)));
-        self.start_faults();
+        (0..self.sources.len()).for_each(|source| self.schedule_fault(source));
         self.start_operator();
     }
 
@@ -266,7 +266,7 @@ impl World {
         let in_order = self.randoms.side.chance(0.7);
         for client in 0..self.clients.len() {
             // A client between two sessions does not open the next.
-            if in_order && self.clients[client].session().is_some() {
+            if in_order && self.clients[client].session.id.is_some() {
                 self.with_client(client, |client, _| client.close())?;
             } else {
                 self.stop_client(client);
@@ -405,13 +405,12 @@ impl World {
 
     /// Returns the faults so far as a plan.
     pub(super) fn plan(&self, events: u64) -> Plan {
-        let numbers = self.settings.numbers().into_iter();
         Plan {
             profile: self.profile,
             seed: self.seed,
             events,
             until: self.healed_at.unwrap_or(self.now),
-            settings: numbers.map(|(name, value)| (name.to_owned(), value)).collect(),
+            settings: self.settings.numbers(),
             rates: self.swarm.rates(),
             faults: self.struck.clone(),
         }

@@ -18,7 +18,6 @@ use super::settings::{Settings, Time};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
-    #[serde(with = "ProfileName")]
     pub(super) profile: Profile,
     pub(super) seed: u64,
     /// Minimum number of events.
@@ -30,13 +29,6 @@ pub struct Plan {
     pub(super) rates: BTreeMap<Class, f64>,
     /// Ordered by time.
     pub(super) faults: Vec<Planned>,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Profile")]
-enum ProfileName {
-    Full,
-    Core,
 }
 
 /// An invalid plan.

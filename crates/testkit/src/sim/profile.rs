@@ -1,7 +1,14 @@
 //! The two kinds of simulated clusters.
 
+use serde::{Deserialize, Serialize};
+
+/// Profiles in which a class of faults or a situation can occur.
+pub(super) const BOTH: &[Profile] = &[Profile::Full, Profile::Core];
+pub(super) const FULL: &[Profile] = &[Profile::Full];
+pub(super) const CORE: &[Profile] = &[Profile::Core];
+
 /// What is simulated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Profile {
     /// Whole servers and clients.
     Full,

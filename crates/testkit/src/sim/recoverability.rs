@@ -28,7 +28,9 @@ impl World {
     /// Whether each configuration in use still has a quorum without this server.
     pub(super) fn may_do_without(&self, server: Node) -> bool {
         let membership = &self.checker.membership;
-        let Some(latest) = membership.latest().filter(|_| !self.console.is_asking()) else { return false };
+        let Some(latest) = membership.latest().filter(|_| self.console.asking.is_none()) else {
+            return false;
+        };
         let directory = self.checker.directory_of(server);
         let stays = |member: &Member| membership.directory(member.incarnation) != directory;
         let counts = |member: &Member| self.is_whole(member) && self.is_sound(member) && stays(member);

@@ -8,18 +8,17 @@
 use std::fmt::Debug;
 
 use atomix_protocol::peer::PeerMessage;
-use atomix_protocol::{Entry, EntryId, HardState, Index, ServerId};
+use atomix_protocol::{Entry, EntryId, HardState, Index};
 use atomix_raft::Role;
 use atomix_storage::Recovered;
 
-use super::check::{Check, hold};
-use super::checker::{Checker, id_of};
+use super::check::{Check, Subject, hold};
+use super::checker::Checker;
 use super::coverage::Situation;
 use super::ledger::{LogImage, Shadow, Write, chain};
 
 /// The result of a recovery.
 struct Start<'a> {
-    server: ServerId,
     found: &'a Recovered,
     base: EntryId,
     log: LogImage,
@@ -65,18 +64,16 @@ impl Checker {
     pub(super) fn recovered(&mut self, server: usize, found: &Recovered, entries: &[Entry]) -> Check {
         let base = found.snapshot.as_ref().map_or(EntryId::ZERO, |meta| meta.last);
         if base != EntryId::ZERO {
-            self.check_snapshot(server, base)?;
+            self.check_snapshot(base)?;
         }
         let mut log = LogImage::behind(base, self.ledger.chain_at(base.index).unwrap_or(0));
         for entry in entries {
-            self.check_entry(server, "found", entry)?;
-            hold("I15", entry.id.index == log.last().index.next(), || {
-                let all: Vec<_> = entries.iter().map(|entry| entry.id.to_string()).collect();
-                format!("server {}: found {all:?} behind {base}", id_of(server))
-            })?;
+            self.check_entry("found", entry)?;
+            let last = log.last();
+            check!("I15", entry.id.index == last.index.next(), "found {} behind {last}", entry.id)?;
             log.push(entry.id.term, chain(log.last_chain(), entry));
         }
-        let start = Start { server: id_of(server), found, base, log };
+        let start = Start { found, base, log };
         let shadow = self.shadow(server);
         start.check_settings(shadow)?;
         let missing = start.missing(shadow);
@@ -92,11 +89,11 @@ impl Checker {
     }
 
     /// An entry that is read from a disk or sent to another server has its original content.
-    pub(super) fn check_entry(&self, server: usize, how: &str, entry: &Entry) -> Check {
-        let (server, id) = (id_of(server), entry.id);
+    pub(super) fn check_entry(&self, how: &str, entry: &Entry) -> Check {
+        let id = entry.id;
         let known = self.known.find(id).map(|(_, known)| known);
-        check!("I15", known.is_some(), "server {server}: {id} was {how}, and never written")?;
-        check!("I16", known == Some(entry), "server {server}: {id} was {how} with another content")
+        check!("I15", known.is_some(), "{id} was {how}, and never written")?;
+        check!("I16", known == Some(entry), "{id} was {how} with another content")
     }
 
     /// Before a server votes again, it has all committed data that it had acknowledged.
@@ -116,10 +113,8 @@ impl Checker {
             let held = snapshot.index >= last
                 || log.base().index >= last
                 || log.at(last).is_some_and(|(_, chain)| Some(chain) == committed(last));
-            hold("I22", held, || {
-                let has = format!("a log through {} behind a snapshot of {snapshot}", log.last());
-                format!("server {} votes again with {has}, but acknowledged committed {last}", id_of(server))
-            })?;
+            let has = log.last();
+            check!("I22", held, "votes again with {has} behind {snapshot}, but acknowledged {last}")?;
         }
         Ok(())
     }
@@ -127,12 +122,8 @@ impl Checker {
     /// A repairing server stays a follower.
     pub(super) fn check_stands_back(&self, server: usize, role: Option<Role>) -> Check {
         let until = self.shadow(server).repair_until;
-        check!(
-            "I22",
-            until.is_none() || role.is_none_or(|role| role == Role::Follower),
-            "server {} must not vote until {until:?}, and is {role:?}",
-            id_of(server)
-        )
+        let follows = role.is_none_or(|role| role == Role::Follower);
+        check!("I22", until.is_none() || follows, "must not vote until {until:?}, and is {role:?}")
     }
 
     /// A repairing server requests no votes and gives none. Sent entries have their original content.
@@ -144,30 +135,15 @@ impl Checker {
             _ => false,
         };
         let until = self.shadow(server).repair_until;
-        check!(
-            "I22",
-            !takes_part || until.is_none(),
-            "server {} must not vote until {until:?}, and says {message:?}",
-            id_of(server)
-        )?;
+        check!("I22", !takes_part || until.is_none(), "must not vote until {until:?}, and says {message:?}")?;
         let PeerMessage::AppendEntries(append) = message else { return Ok(()) };
         // A leader sends new entries before it writes them.
         let mut known = append.entries.iter().filter(|entry| self.known.find(entry.id).is_some());
-        known.try_for_each(|entry| self.check_entry(server, "sent", entry))
+        known.try_for_each(|entry| self.check_entry("sent", entry))
     }
 }
 
 impl Start<'_> {
-    /// A found value is the durable one, or that of an incomplete write.
-    fn check_value<T: Debug + PartialEq>(&self, found: &T, durable: &T, asked: Vec<T>) -> Check {
-        check!(
-            "I15",
-            found == durable || asked.contains(found),
-            "server {}: found {found:?}, durable was {durable:?}, asked for {asked:?}",
-            self.server
-        )
-    }
-
     /// Checks vote, identity and configuration. Two files have them, so neither a crash nor the damage of one file
     /// loses them.
     fn check_settings(&self, shadow: &Shadow) -> Check {
@@ -175,11 +151,11 @@ impl Start<'_> {
             return Ok(());
         }
         let asked = shadow.asked(|write| write.hard_state).collect();
-        self.check_value(&self.found.hard_state, &shadow.durable_hard_state, asked)?;
+        check_value(&self.found.hard_state, &shadow.durable_hard_state, asked)?;
         let asked = shadow.asked(|write| write.identity).map(Some).collect();
-        self.check_value(&self.found.identity, &shadow.durable_identity, asked)?;
+        check_value(&self.found.identity, &shadow.durable_identity, asked)?;
         let asked = shadow.asked(|write| write.configuration.clone()).map(Some).collect();
-        self.check_value(&self.found.configuration, &shadow.durable_configuration, asked)
+        check_value(&self.found.configuration, &shadow.durable_configuration, asked)
     }
 
     fn is_whole(&self, shadow: &Shadow) -> bool {
@@ -198,8 +174,7 @@ impl Start<'_> {
         hold("I15", self.is_whole(shadow) || (shadow.harmed || more) && written, || {
             let found = format!("a log through {} behind a snapshot of {}", log.last(), self.base);
             let durable = format!("durable was {} behind {}", shadow.durable.last(), shadow.snapshot);
-            let (server, harmed) = (self.server, shadow.harmed);
-            format!("server {server}: found {found}, {durable}; harmed {harmed}, written {written}")
+            format!("found {found}, {durable}; harmed {}, written {written}", shadow.harmed)
         })
     }
 
@@ -214,7 +189,7 @@ impl Start<'_> {
         settled(write)
             && (0..=write.entries.len()).any(|count| {
                 let mut log = shadow.durable.clone();
-                write.apply(&mut log, true, count);
+                write.apply(&mut log, count);
                 self.is_found(&log)
             })
     }
@@ -253,17 +228,17 @@ impl Start<'_> {
         } else {
             durable
         };
-        let repairs = || format!("server {}: repairs until {found:?}", self.server);
         let (least, last) = (before.max(missing), self.log.last());
-        check!(
-            "I15",
-            found >= least,
-            "{}, not {least:?}: durable was {durable:?}, missing {missing:?}, found {last}",
-            repairs()
-        )?;
+        let checked = check!("I15", found >= least, "repairs until {found:?}, not {least:?}");
+        checked.context(|| format!("durable was {durable:?}, missing {missing:?}, found {last}"))?;
         // A server may report a torn write as damage, as long as it still votes.
         let has_reason = found.is_none() || shadow.harmed || before.is_some();
-        check!("L5", has_reason, "{} for {:?}, and nothing was damaged", repairs(), self.found.damage)
+        check!(
+            "L5",
+            has_reason,
+            "repairs until {found:?} for {:?}, and nothing was damaged",
+            self.found.damage
+        )
     }
 
     fn met(&self, shadow: &Shadow) -> impl Iterator<Item = Situation> {
@@ -302,6 +277,12 @@ impl Start<'_> {
             shadow.lost.extend(missing.map(|_| (before.snapshot, before.durable)));
         }
     }
+}
+
+/// A found value is the durable one, or that of an incomplete write.
+fn check_value<T: Debug + PartialEq>(found: &T, durable: &T, asked: Vec<T>) -> Check {
+    let is_known = found == durable || asked.contains(found);
+    check!("I15", is_known, "found {found:?}, durable was {durable:?}, asked for {asked:?}")
 }
 
 impl Shadow {

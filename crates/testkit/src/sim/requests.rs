@@ -92,8 +92,7 @@ impl Client {
     }
 
     /// Writes to the map, as long as the session has room.
-    pub(super) fn flood(&mut self, now: LocalTime, count: u64, shared: &mut Shared<'_>) {
-        self.shown.set(now);
+    pub(super) fn flood(&mut self, count: u64, shared: &mut Shared<'_>) {
         for _ in 0..count {
             let put = self.draw_put(shared.settings);
             let Some(_) = self.call_map(&put, shared) else { return };

@@ -4,11 +4,9 @@
 use atomix_protocol::{LinkId, ServerId};
 
 use super::check::Check;
-use super::checker::id_of;
 use super::faults::Class;
 use super::network::Node;
 use super::outsiders::{Rival, Visit};
-use super::server::Machine;
 use super::world::World;
 
 impl World {
@@ -42,10 +40,7 @@ impl World {
     }
 
     fn links_with(&self, server: Node, other: ServerId) -> Vec<LinkId> {
-        match self.servers[server].process.as_ref().map(|process| &process.machine) {
-            Some(Machine::Full(engine)) => engine.links_with(other),
-            _ => Vec::new(),
-        }
+        self.servers[server].engine().map(|engine| engine.links_with(other)).unwrap_or_default()
     }
 
     /// Before a server steps: checks that the real member was reachable so far.
@@ -62,12 +57,7 @@ impl World {
         let Some(Visit { link, rival: Some(rival), .. }) = visit else { return Ok(()) };
         let Some((_, link)) = self.network.stands(self.impostor_node(), link) else { return Ok(()) };
         let disturbed = rival != self.rival_now(server, rival.real, rival.id);
-        check!(
-            "I14",
-            disturbed || !self.links_with(server, rival.id).contains(&link),
-            "server {} lets in another process as {}, which is reachable",
-            id_of(server),
-            rival.id
-        )
+        let is_linked = self.links_with(server, rival.id).contains(&link);
+        check!("I14", disturbed || !is_linked, "lets in another process as {}, which is reachable", rival.id)
     }
 }

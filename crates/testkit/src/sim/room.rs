@@ -9,7 +9,7 @@ use super::network::Node;
 use super::server::Input as ServerInput;
 use super::settings::{SECOND, Time};
 use super::storage::{LOG, SNAPSHOTS};
-use super::world::{Event, World};
+use super::world::World;
 
 /// Pause between two attempts, and between two looks at the free room.
 const AGAIN: Time = SECOND;
@@ -18,14 +18,10 @@ pub(super) const SNAPSHOT_AGAIN: Time = 5 * SECOND;
 
 impl World {
     /// Tries delayed tasks again.
-    pub(super) fn on_room(&mut self, server: Node, epoch: u32, lane: usize) -> Check {
-        let at = &self.servers[server];
-        if at.epoch != epoch || at.process.is_none() {
-            return Ok(());
-        }
-        let hung = at.hung > 0;
+    pub(super) fn on_room(&mut self, server: Node, lane: usize) -> Check {
+        let hung = self.servers[server].hung > 0;
         if lane == LOG || hung {
-            self.after(AGAIN, Event::Room { server, epoch, lane });
+            self.server_after(AGAIN, server, move |world| world.on_room(server, lane));
         }
         let Some(process) = self.servers[server].process.as_mut().filter(|_| !hung) else { return Ok(()) };
         let told = process.threads.try_again(lane);
@@ -35,12 +31,12 @@ impl World {
 
     /// A thread has begun a task. Counts the fault if the disk was full.
     pub(super) fn look_for_room(&mut self, server: Node) {
-        let (epoch, at) = (self.servers[server].epoch, &mut self.servers[server]);
+        let at = &mut self.servers[server];
         if at.disk.take_refused() && std::mem::take(&mut at.damage.filled) {
             self.coverage.fault(Class::D12);
         }
         if at.process.as_mut().is_some_and(|process| std::mem::take(&mut process.threads.holds)) {
-            self.after(SNAPSHOT_AGAIN, Event::Room { server, epoch, lane: SNAPSHOTS });
+            self.server_after(SNAPSHOT_AGAIN, server, move |world| world.on_room(server, SNAPSHOTS));
         }
     }
 

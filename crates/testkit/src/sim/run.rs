@@ -16,9 +16,6 @@ use super::settings::Time;
 use super::trace::Verbosity;
 use super::world::{Event, World};
 
-/// Number of proposals in a burst.
-const BURST: u64 = 6;
-
 /// Result of a run.
 #[derive(Clone, Debug)]
 pub struct Report {
@@ -119,7 +116,7 @@ impl World {
             let ((time, _), event) = next.remove_entry();
             self.now = time;
             // An omitted fault is no event. So a plan without it has the same length.
-            self.events += u64::from(!matches!(event, Event::Fault(_)));
+            self.events += u64::from(!matches!(event, Event::Fault(..)));
             self.handle(event)?;
         }
         Ok(true)
@@ -129,35 +126,11 @@ impl World {
         match event {
             Event::Network(connection, signal) => self.on_network(connection, signal),
             Event::Message(parcel) => self.on_message(*parcel),
-            Event::Form(server, configuration) => self.on_form(server, *configuration),
-            Event::Operate(step) => self.on_operate(step),
-            Event::ClientFault(class) => self.on_client_fault(class),
-            Event::Hostile => self.on_hostile(),
             Event::Link { at, other, up } => self.on_link(at, other, up),
-            Event::Timer { node, epoch } if node < self.servers.len() => self.on_server_timer(node, epoch),
-            Event::Timer { node, epoch } => self.on_client_timer(node - self.servers.len(), epoch),
-            Event::Resume { server, epoch, emitted } => self.on_resume(server, epoch, emitted),
-            Event::Wake { server, epoch } => self.on_wake(server, epoch),
-            Event::Lane { server, epoch, lane, job } => self.on_lane(server, epoch, lane, job),
-            Event::Think { client, epoch } => self.on_think(client, epoch),
-            Event::Propose => self.on_propose(),
-            Event::Burst(server) => self.propose(server, BURST),
-            Event::Fault(source) => self.on_fault(source),
-            Event::End(ending) => self.on_end(ending),
-            Event::PowerCut { server, epoch, armed } => {
-                self.on_power_cut(server, epoch, armed);
-                Ok(())
-            }
-            Event::Relapse { server, epoch, seed } => {
-                self.on_relapse(server, epoch, seed);
-                Ok(())
-            }
-            Event::Room { server, epoch, lane } => self.on_room(server, epoch, lane),
             Event::Boot(server) => self.boot(server),
-            Event::StartClient { client, epoch } if self.clients[client].epoch != epoch => Ok(()),
-            Event::StartClient { client, .. } => self.start_client(client),
-            Event::LoseLeader(server, seed) => self.remove_leader(server, seed),
-            Event::Write(guard) => self.guarded.write(guard, &self.model, &mut self.coverage),
+            Event::Fault(source, planned) => self.on_fault(source, planned),
+            Event::End(ending) => self.on_end(ending),
+            Event::Call(step) => step(self),
         }
     }
 

@@ -341,6 +341,11 @@ impl Server {
         self.raft().map(Raft::configuration)
     }
 
+    /// Whether the process of this start still exists.
+    pub(super) fn lives(&self, epoch: u32) -> bool {
+        self.epoch == epoch && self.process.is_some()
+    }
+
     pub(super) fn is_running(&self) -> bool {
         self.process.is_some() && self.paused == 0
     }

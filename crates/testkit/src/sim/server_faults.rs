@@ -3,8 +3,8 @@
 use atomix_protocol::{HardState, Term, WriteBatch};
 use atomix_storage::{Storage, StorageError};
 
-use super::check::{Broken, Check};
-use super::checker::id_of;
+use super::check::{Broken, Check, Subject};
+use super::checker::{id_of, name_of};
 use super::coverage::Situation;
 use super::disk::Call;
 use super::fault_state::Armed;
@@ -16,7 +16,7 @@ use super::server::Input;
 use super::settings::Time;
 use super::storage::{LOG, Moment, Task, recover};
 use super::versions::Version;
-use super::world::{Ending, Event, World};
+use super::world::{Ending, World};
 
 impl Armed {
     /// Returns the call that fails in this task, if the fault is for this kind of task.
@@ -69,9 +69,9 @@ impl World {
                 self.raise_term(server, terms)?;
             }
             Restart::Reboot { .. } | Restart::Inflate { .. } => {}
-            Restart::Upgrade => self.replace_binary(class, victim, Version::NEWEST, down, random),
+            Restart::Upgrade => self.set_version(class, server, Version::NEWEST, down, random),
             Restart::Downgrade { map, lock } => {
-                self.replace_binary(class, victim, Version { map, lock }, down, random)
+                self.set_version(class, server, Version { map, lock }, down, random)
             }
         }
         Ok(())
@@ -84,7 +84,7 @@ impl World {
             Err(StorageError::Full(_)) => return Ok(()),
             opened => opened.map_err(|error| storage_failed(server, error))?,
         };
-        self.checker.recovered(server, &found.recovered, &found.entries)?;
+        self.checker.recovered(server, &found.recovered, &found.entries).context(|| name_of(server))?;
         let raised = HardState { term: Term(found.recovered.hard_state.term.0 + terms), voted_for: None };
         let batch = WriteBatch { hard_state: Some(raised), ..WriteBatch::default() };
         self.checker.issued(server, u64::MAX, &batch)?;
@@ -129,7 +129,7 @@ impl World {
                 lane != LOG || at.process.as_mut().is_none_or(|process| process.threads.is_poisoned());
             check!("storage", refuses, "server {} goes on writing after {error}", id_of(server))?;
             let wait = Random::of(armed.seed).exponential(self.settings.disk_latency.1);
-            self.after(wait, Event::PowerCut { server, epoch, armed });
+            self.crash_after(wait, server, armed);
         } else if is_damage && self.checker.is_harmed(server) {
             self.trace.change(self.now, || format!("server {} stops: {error}", id_of(server)));
             self.coverage.count(Situation::ReadRefused, 1);
@@ -142,7 +142,7 @@ impl World {
         at.disk.break_off();
         at.faults.broken = true;
         at.inbox.push_back(Input::Common(atomix_engine::Input::DiskFailed(error.to_string())));
-        self.late(server);
+        self.wake_after(1, server);
         Ok(())
     }
 
@@ -151,7 +151,7 @@ impl World {
         let at = &self.servers[server];
         let is_due = |after| self.faults_on && at.raft().is_some_and(|raft| raft.applied_index() > after);
         let Some((_, crash)) = at.faults.panics.filter(|(after, _)| is_due(*after)) else { return false };
-        self.on_power_cut(server, at.epoch, crash);
+        self.crash_as_armed(server, crash);
         true
     }
 }

@@ -9,7 +9,7 @@ use super::loss::Loss;
 use super::network::Node;
 use super::random::Random;
 use super::settings::MILLISECOND;
-use super::world::{Event, World};
+use super::world::World;
 
 /// Kinds of frames: commands and queries.
 const COMMAND: u8 = 34;
@@ -32,7 +32,7 @@ impl World {
         if kind == Some(QUERY) && self.side_fault(Class::S15, CUT) {
             let (least, mean) = self.settings.latency;
             let wait = least + self.randoms.side.exponential(mean);
-            self.after(wait, Event::ClientFault(Class::S15));
+            self.operate_after(wait, |world| world.on_client_fault(Class::S15));
         }
     }
 
@@ -43,7 +43,7 @@ impl World {
 
     /// Pauses the leader while it confirms a read. Other classes stop the leader, if there are open sessions.
     pub(super) fn on_client_fault(&mut self, class: Class) -> Check {
-        let Some(leader) = self.leader().filter(|_| self.faults_on) else { return Ok(()) };
+        let Some(leader) = self.leader() else { return Ok(()) };
         let (election, random) = (self.settings.longest_election(), &mut self.randoms.side);
         let fault = match class {
             Class::S15 => Fault::pause(leader, false, random.range(election / 2, 3 * election)),
@@ -60,7 +60,7 @@ impl World {
         if self.side_fault(Class::S11, if rare { 0.5 } else { usual }) {
             self.reset_link(Class::S11, server, link);
             if current && self.randoms.side.chance(if rare { 0.8 } else { 0.5 }) {
-                self.after(0, Event::ClientFault(Class::S11));
+                self.operate_after(0, |world| world.on_client_fault(Class::S11));
             }
         }
     }
@@ -83,7 +83,7 @@ impl World {
         self.coverage.count(Situation::SnapshotInstalled, 1);
         if self.swarm.has(Class::S2) && self.randoms.side.chance(0.5) {
             let wait = self.randoms.side.exponential(20 * MILLISECOND);
-            self.after(wait, Event::ClientFault(Class::S2));
+            self.operate_after(wait, |world| world.on_client_fault(Class::S2));
         }
     }
 
@@ -114,7 +114,7 @@ impl World {
     }
 
     /// Kills a client and restarts it later.
-    fn lose_client(&mut self, class: Class, number: usize, down: u64) {
+    pub(super) fn lose_client(&mut self, class: Class, number: usize, down: u64) {
         self.coverage.fault(class);
         self.stop_client(number);
         self.start_client_after(down, number);

@@ -17,11 +17,11 @@ use super::network::{Node, Reach, Told};
 use super::profile::Profile;
 use super::random::Random;
 use super::server::{Input, Machine, Process, server_at};
-use super::settings::MILLISECOND;
+use super::settings::{MILLISECOND, Time};
 use super::slips::with_slip;
 use super::storage::{Moment, Task};
 use super::upgrades::attempt;
-use super::world::{Event, World};
+use super::world::World;
 
 /// Kinds of frames that the checkers read.
 const PRE_VOTE: u8 = 16;
@@ -62,18 +62,22 @@ impl World {
         if self.settings.batch == 0 {
             return self.step(server);
         }
-        process.wake = true;
-        let epoch = at.epoch;
         let wait = self.randoms.workload.below(self.settings.batch);
-        self.after(wait, Event::Wake { server, epoch });
+        self.wake_after(wait, server);
         Ok(())
     }
 
-    pub(super) fn on_wake(&mut self, server: Node, epoch: u32) -> Check {
-        let at = &mut self.servers[server];
-        let Some(process) = at.process.as_mut().filter(|_| at.epoch == epoch) else { return Ok(()) };
-        process.wake = false;
-        if at.is_running() { self.step(server) } else { Ok(()) }
+    /// Lets a server handle its inbox after a time, unless that is scheduled already.
+    pub(super) fn wake_after(&mut self, wait: Time, server: Node) {
+        let Some(process) = self.servers[server].process.as_mut().filter(|process| !process.wake) else {
+            return;
+        };
+        process.wake = true;
+        self.server_after(wait, server, move |world| {
+            let at = &mut world.servers[server];
+            at.process.iter_mut().for_each(|process| process.wake = false);
+            if at.is_running() { world.step(server) } else { Ok(()) }
+        });
     }
 
     /// Handles all inputs in one batch.
@@ -104,7 +108,7 @@ impl World {
         emitted.into_iter().try_for_each(|one| self.carry_out(server, one)).context(|| name_of(server))?;
         self.settle_network();
         self.observe(server).context(|| name_of(server))?;
-        self.check_rival(server)?;
+        self.check_rival(server).context(|| name_of(server))?;
         self.set_server_timer(server);
         let at = &mut self.servers[server];
         let Some(Process { timer, machine, .. }) = &mut at.process else { return Ok(()) };
@@ -162,7 +166,7 @@ impl World {
         if node < self.servers.len() && self.servers[to].address() != *address {
             return self.network.dial_in_vain(self.now, node, link);
         }
-        let to = if node < self.servers.len() && self.is_deceived(to) { self.deceive() } else { to };
+        let to = if node < self.servers.len() && self.is_deceived(to) { self.impostor_node() } else { to };
         self.network.dial(self.now, node, link, to);
     }
 
@@ -252,7 +256,6 @@ impl World {
         self.may_misdirect(server, lane);
         self.may_damage_read(server, lane);
         let at = &mut self.servers[server];
-        let epoch = at.epoch;
         let Some(process) = at.process.as_mut() else { return Ok(()) };
         let started = process.threads.start(lane);
         self.look_for_stray(server);
@@ -266,19 +269,19 @@ impl World {
         let Some(process) = at.process.as_mut() else { return Ok(()) };
         let (least, mean) = self.settings.disk_latency;
         let wait = (least + self.randoms.storage.exponential(mean)).saturating_mul(at.slower);
-        let wait = wait.saturating_mul(at.faults.lanes[lane]);
+        let wait = wait.saturating_mul(at.faults.lanes[lane].unwrap_or(1));
         if let Some(armed) = at.armed.take_if(|armed| process.threads.is_at(lane, armed.moment)) {
             let early = Random::of(armed.seed).below(wait + 1);
-            self.after(early, Event::PowerCut { server, epoch, armed });
+            self.crash_after(early, server, armed);
         }
-        self.after(wait, Event::Lane { server, epoch, lane, job });
+        self.server_after(wait, server, move |world| world.on_lane(server, lane, job));
         Ok(())
     }
 
-    pub(super) fn on_lane(&mut self, server: Node, epoch: u32, lane: usize, job: Job) -> Check {
+    pub(super) fn on_lane(&mut self, server: Node, lane: usize, job: Job) -> Check {
         let foreign = self.is_foreign(server);
         let at = &mut self.servers[server];
-        let Some(process) = at.process.as_mut().filter(|_| at.epoch == epoch) else { return Ok(()) };
+        let Some(process) = at.process.as_mut() else { return Ok(()) };
         let is_at = |moment| process.threads.is_at(lane, moment);
         let lacks_file = at.faults.shortages > 0 && (is_at(Moment::Roll) || is_at(Moment::Snapshot));
         if at.hung > 0 || lacks_file {
@@ -301,13 +304,13 @@ impl World {
         let at = &mut self.servers[server];
         let Some(process) = at.process.as_mut() else { return };
         if let Some(due) = process.timer.set(self.now, &at.clock, process.machine.next_deadline()) {
-            self.schedule(due, Event::Timer { node: server, epoch: self.servers[server].epoch });
+            self.server_after(due - self.now, server, move |world| world.on_server_timer(server));
         }
     }
 
-    pub(super) fn on_server_timer(&mut self, server: Node, epoch: u32) -> Check {
+    fn on_server_timer(&mut self, server: Node) -> Check {
         let at = &mut self.servers[server];
-        let Some(process) = at.process.as_mut().filter(|_| at.epoch == epoch) else { return Ok(()) };
+        let Some(process) = at.process.as_mut() else { return Ok(()) };
         if process.timer.fires(self.now) && at.paused == 0 {
             if process.machine.next_deadline().is_some_and(|deadline| deadline <= at.clock.read(self.now)) {
                 return self.give(server, Input::Common(EngineInput::Tick));
@@ -346,10 +349,8 @@ impl World {
         check!("I17", sessions <= self.settings.server_sessions, "{sessions} sessions are open")
     }
 
-    fn take_checker_situations(&mut self) {
-        for situation in self.checker.take_situations() {
-            self.coverage.count(situation, 1);
-        }
+    pub(super) fn take_checker_situations(&mut self) {
+        self.checker.situations.drain(..).for_each(|situation| self.coverage.count(situation, 1));
     }
 
     fn extend_model(&mut self) -> Check {

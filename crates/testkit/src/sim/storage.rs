@@ -86,22 +86,10 @@ pub(super) enum Moment {
     Snapshot,
 }
 
-/// Effect of a completed task for the checkers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Effect {
-    #[default]
-    None,
-    Written(u64),
-    /// The disk had no room for the write.
-    Refused(u64),
-    Published(EntryId),
-}
-
 /// A task that was carried out and not reported yet.
 #[derive(Debug, Default)]
 pub(super) struct Running {
     pub(super) job: Job,
-    pub(super) effect: Effect,
     pub(super) reports: Vec<Input>,
     pub(super) content: Option<Content>,
     moment: Option<Moment>,
@@ -246,20 +234,18 @@ impl Threads {
         match task {
             Task::Write(token, batch) => {
                 if unless_full(self.storage.write(&batch))?.is_some() {
-                    (run.effect, run.reports) = (Effect::Written(token), vec![Input::Written(token)]);
+                    run.reports.push(Input::Written(token));
                     return Ok(());
                 }
                 self.storage.has_room()?;
                 self.refused = true;
-                (run.effect, run.reports) = (Effect::Refused(token), vec![Input::NotWritten(token, batch)]);
+                run.reports.push(Input::NotWritten(token, batch));
                 run.reports.extend(std::mem::take(&mut self.room).then_some(Input::Room(false)));
             }
             Task::Publish(meta) => {
                 self.waiting.push_back(meta);
-                let last = self.waiting[0].last;
                 if unless_full(self.storage.publish(&self.waiting[0]))?.is_some() {
-                    self.waiting.pop_front();
-                    (run.effect, run.reports) = (Effect::Published(last), vec![Input::Published(last)]);
+                    run.reports.extend(self.waiting.pop_front().map(|meta| Input::Published(meta.last)));
                 }
             }
             Task::Compact(through) => {

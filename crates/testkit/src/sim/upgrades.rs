@@ -12,7 +12,7 @@ use super::check::{Check, said};
 use super::checker::id_of;
 use super::configurations::raise_in;
 use super::coverage::Situation;
-use super::faults::{Class, Target};
+use super::faults::Class;
 use super::loss::Loss;
 use super::membership::holds_log;
 use super::network::Node;
@@ -32,15 +32,14 @@ pub(super) fn attempt<T>(version: Version, act: impl FnOnce() -> T) -> Result<T,
 
 impl World {
     /// Restarts a server with another version.
-    pub(super) fn replace_binary(
+    pub(super) fn set_version(
         &mut self,
         class: Class,
-        victim: Target,
+        first: Node,
         version: Version,
         down: Time,
-        random: &mut Random,
+        r: &mut Random,
     ) {
-        let first = self.victim(victim);
         let count = self.servers.len();
         // An upgrade selects the next server that does not have the version.
         let tried = if class == Class::U1 { count } else { 1 };
@@ -48,8 +47,7 @@ impl World {
         let Some(server) = (first..first + tried).map(|node| node % count).find(differs) else { return };
         self.coverage.fault(class);
         self.servers[server].version = version;
-        self.crash(server, Loss::Process, false, random);
-        self.after(down, Event::Boot(server));
+        self.crash_for(down, server, Loss::Process, false, r);
     }
 
     /// Upgrades all servers to the newest version.

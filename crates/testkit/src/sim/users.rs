@@ -9,7 +9,7 @@ use super::coverage::Situation;
 use super::network::Told;
 use super::server::Server;
 use super::settings::{MILLISECOND, Time};
-use super::world::{Event, World};
+use super::world::World;
 
 impl World {
     /// Starts a client's process, or opens its next session.
@@ -17,15 +17,14 @@ impl World {
         let servers = self.servers.iter().map(Server::address).collect();
         let client = &mut self.clients[number];
         client.start(client.clock.read(self.now), &self.settings, servers);
-        let (epoch, think) = (client.epoch, client.think(&self.settings));
-        self.after(think, Event::Think { client: number, epoch });
+        let wait = client.think(&self.settings);
+        self.client_after(wait, number, move |world| world.on_think(number));
         self.drain_client(number)
     }
 
     /// Starts a client later, unless it changes in between.
     pub(super) fn start_client_after(&mut self, wait: Time, number: usize) {
-        let epoch = self.clients[number].epoch;
-        self.after(wait, Event::StartClient { client: number, epoch });
+        self.client_after(wait, number, move |world| world.start_client(number));
     }
 
     /// Stops a client's process.
@@ -122,15 +121,15 @@ impl World {
 
     fn set_client_timer(&mut self, number: usize) {
         let client = &mut self.clients[number];
-        let (epoch, deadline) = (client.epoch, client.ask_core(Core::next_deadline).flatten());
+        let deadline = client.ask_core(Core::next_deadline).flatten();
         if let Some(due) = client.session.timer.set(self.now, &client.clock, deadline) {
-            self.schedule(due, Event::Timer { node: self.servers.len() + number, epoch });
+            self.client_after(due - self.now, number, move |world| world.on_client_timer(number));
         }
     }
 
-    pub(super) fn on_client_timer(&mut self, number: usize, epoch: u32) -> Check {
+    fn on_client_timer(&mut self, number: usize) -> Check {
         let client = &mut self.clients[number];
-        if client.epoch != epoch || !client.session.timer.fires(self.now) || client.paused > 0 {
+        if !client.session.timer.fires(self.now) || client.paused > 0 {
             return Ok(());
         }
         let local = client.clock.read(self.now);
@@ -144,20 +143,20 @@ impl World {
     }
 
     /// The user begins an operation and plans the next one.
-    pub(super) fn on_think(&mut self, number: usize, epoch: u32) -> Check {
+    fn on_think(&mut self, number: usize) -> Check {
         let client = &mut self.clients[number];
-        if client.epoch != epoch || client.core.is_none() || client.retired {
+        if client.core.is_none() || client.retired {
             return Ok(());
         }
-        let wait = client.think(&self.settings);
+        let (epoch, wait) = (client.epoch, client.think(&self.settings));
         if client.paused > 0 {
-            self.after(wait, Event::Think { client: number, epoch });
+            self.client_after(wait, number, move |world| world.on_think(number));
             return Ok(());
         }
         if client.is_over() {
             // A client core has one session, so the user needs a new core.
             if !client.ends_session() {
-                self.after(wait, Event::Think { client: number, epoch });
+                self.client_after(wait, number, move |world| world.on_think(number));
                 return self.drain_client(number);
             }
             self.disconnect_client(number);
@@ -171,13 +170,13 @@ impl World {
         }
         client.watcher.take(shared.coverage)?;
         client.act(&mut shared);
-        self.after(wait, Event::Think { client: number, epoch });
+        self.client_after(wait, number, move |world| world.on_think(number));
         for guard in std::mem::take(&mut self.clients[number].contender.writes) {
             // Some writes of holders reach the guarded file very late.
             let (random, late) = (&mut self.randoms.guarded, 2 * self.settings.session_timeout.1);
             let wait =
                 if random.chance(0.7) { random.exponential(5 * MILLISECOND) } else { random.below(late) };
-            self.after(wait, Event::Write(guard));
+            self.call_after(wait, move |world| world.guarded.write(guard, &world.model, &mut world.coverage));
         }
         self.drain_client(number)
     }

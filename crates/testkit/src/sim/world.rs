@@ -3,19 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use atomix_protocol::{Configuration, Index};
+use atomix_protocol::Index;
 use atomix_raft::Role;
-use atomix_resource::fencing::FencingToken;
 use parking_lot::Mutex;
 
-use super::bare::Emitted;
 use super::check::Check;
 use super::checker::Checker;
 use super::client::{Client, Shared};
 use super::clock::Clock;
 use super::coverage::Coverage;
-use super::disk::Job;
-use super::fault_state::Armed;
 use super::faults::{Class, Planned, Source, Swarm};
 use super::guarded::Guarded;
 use super::model::Model;
@@ -32,54 +28,21 @@ use super::trace::Trace;
 use super::workload::Meetings;
 
 /// A scheduled event.
-#[derive(Debug)]
 pub(super) enum Event {
     /// An event of a connection.
     Network(ConnectionId, Signal),
     /// A message arrives, without whole servers.
     Message(Box<Parcel>),
-    /// A new server gets its first configuration.
-    Form(Node, Box<Configuration>),
-    /// A fault that depends on what clients are doing.
-    ClientFault(Class),
-    /// A process with a false identity sends messages.
-    Hostile,
-    /// A step of the operator.
-    Operate(Step),
     /// A link opens or closes, without whole servers.
     Link { at: Node, other: Node, up: bool },
-    /// A deadline of a node.
-    Timer { node: Node, epoch: u32 },
-    /// A paused machine carries out the outputs of its last step.
-    Resume { server: Node, epoch: u32, emitted: Vec<Emitted> },
-    /// A server handles its inbox.
-    Wake { server: Node, epoch: u32 },
-    /// A storage thread has completed a task.
-    Lane { server: Node, epoch: u32, lane: usize, job: Job },
-    /// A user of a client begins an operation.
-    Think { client: usize, epoch: u32 },
-    /// Proposals without sessions.
-    Propose,
-    /// Many proposals for one server at once.
-    Burst(Node),
-    /// The next fault of a source.
-    Fault(usize),
-    /// A fault ends.
-    End(u64),
-    /// A server loses power in the middle of a write.
-    PowerCut { server: Node, epoch: u32, armed: Armed },
-    /// A server crashes because of its damaged disk.
-    Relapse { server: Node, epoch: u32, seed: u64 },
-    /// A storage thread repeats a task that found no room.
-    Room { server: Node, epoch: u32, lane: usize },
     /// A server starts.
     Boot(Node),
-    /// A client starts, unless it has changed since.
-    StartClient { client: usize, epoch: u32 },
-    /// A lock holder's write reaches the guarded file.
-    Write(FencingToken),
-    /// The leader is lost.
-    LoseLeader(Node, u64),
+    /// The next fault of a source.
+    Fault(usize, Planned),
+    /// A fault ends.
+    End(u64),
+    /// Any other work, such as a timer, a completed disk task, or a step of a user or the operator.
+    Call(Box<dyn Later>),
 }
 
 /// What happens when a fault ends.
@@ -94,15 +57,6 @@ pub(super) enum Ending {
 pub(super) trait Later: FnOnce(&mut World) -> Check + 'static {}
 
 impl<F: FnOnce(&mut World) -> Check + 'static> Later for F {}
-
-/// A scheduled step of the operator.
-pub(super) struct Step(pub(super) Box<dyn Later>);
-
-impl std::fmt::Debug for Step {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Step")
-    }
-}
 
 /// The whole simulation.
 pub(super) struct World {
@@ -130,8 +84,6 @@ pub(super) struct World {
     pub(super) coverage: Coverage,
     pub(super) trace: Trace,
     pub(super) sources: Vec<Source>,
-    /// The next fault of each source.
-    pub(super) next_faults: Vec<Option<Planned>>,
     /// All faults so far.
     pub(super) struck: Vec<Planned>,
     pub(super) active: BTreeMap<u64, Ending>,
@@ -205,7 +157,6 @@ impl World {
             impostor: Impostor::default(),
             coverage: Coverage::default(),
             trace: Trace { verbosity: options.trace, lines: Vec::new() },
-            next_faults: vec![None; sources.len()],
             sources,
             struck: Vec::new(),
             active: BTreeMap::new(),
@@ -240,6 +191,29 @@ impl World {
 
     pub(super) fn after(&mut self, wait: Time, event: Event) {
         self.schedule(self.now + wait, event);
+    }
+
+    /// Calls `step` after a time.
+    pub(super) fn call_after(&mut self, wait: Time, step: impl Later) {
+        self.after(wait, Event::Call(Box::new(step)));
+    }
+
+    /// Calls `step` after a time, unless the server's present process has ended by then.
+    pub(super) fn server_after(&mut self, wait: Time, server: Node, step: impl Later) {
+        let epoch = self.servers[server].epoch;
+        self.call_after(
+            wait,
+            move |world| if world.servers[server].lives(epoch) { step(world) } else { Ok(()) },
+        );
+    }
+
+    /// Calls `step` after a time, unless the client has started or stopped by then.
+    pub(super) fn client_after(&mut self, wait: Time, client: usize, step: impl Later) {
+        let epoch = self.clients[client].epoch;
+        self.call_after(
+            wait,
+            move |world| if world.clients[client].epoch == epoch { step(world) } else { Ok(()) },
+        );
     }
 
     /// Adds a value to the hash of the run.
