@@ -7,13 +7,12 @@ mod failover;
 mod keys;
 mod lock;
 mod log;
-mod machine;
 mod members;
 mod memory;
 mod programs;
 mod proxy;
 mod recovery;
-mod rounds;
+mod table;
 mod tls;
 mod write;
 
@@ -23,6 +22,7 @@ use std::path::Path;
 use atomix_cli::cluster::Cluster;
 
 use crate::command::{cargo, pass};
+use crate::load::WAIT;
 use crate::server;
 use crate::task::{End, Result, usage};
 
@@ -96,21 +96,27 @@ fn built_in(bench: Bench) -> Result<End> {
 async fn with_servers(bench: Bench) -> Result<End> {
     let executable = server::build()?;
     if bench == Bench::Crowd {
-        crowd::allow_connections()?;
+        measure::machine::allow_connections()?;
     }
     let servers = if bench == Bench::Memory { 1 } else { 3 };
     let mut cluster = Cluster::start(&executable, servers, &[])?;
-    let measured = match bench {
-        Bench::Failover => failover::run(&mut cluster).await,
-        Bench::Lock => lock::run(&cluster).await,
-        Bench::Bus => bus::run(&cluster).await,
-        Bench::Keys => keys::run(&cluster).await,
-        Bench::Members => members::run(&mut cluster, &executable).await,
-        Bench::Memory => memory::run(&cluster).await,
-        Bench::Crowd => crowd::run(&cluster).await,
-        Bench::Tls => tls::run(&cluster, &executable).await,
-        Bench::CatchUp => catch_up::run(&mut cluster, &executable).await,
-        _ => write::run(&cluster).await,
-    };
+    let measured = measure_on(&mut cluster, bench, &executable).await;
     Ok(server::stop(cluster, measured).await?.into())
+}
+
+/// Waits for a leader, and runs a benchmark. Returns whether its checks held.
+async fn measure_on(cluster: &mut Cluster, bench: Bench, executable: &Path) -> Result<bool> {
+    cluster.leader(WAIT).await?;
+    match bench {
+        Bench::Failover => failover::run(cluster).await,
+        Bench::Lock => lock::run(cluster).await,
+        Bench::Bus => bus::run(cluster).await,
+        Bench::Keys => keys::run(cluster).await,
+        Bench::Members => members::run(cluster, executable).await,
+        Bench::Memory => memory::run(cluster).await,
+        Bench::Crowd => crowd::run(cluster).await,
+        Bench::Tls => tls::run(cluster, executable).await,
+        Bench::CatchUp => catch_up::run(cluster, executable).await,
+        _ => write::run(cluster).await,
+    }
 }

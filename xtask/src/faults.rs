@@ -20,7 +20,7 @@ use std::time::Duration;
 use atomix_cli::cluster::Cluster;
 
 use crate::command::words;
-use crate::load::{Clients, Load, WAIT, Writes};
+use crate::load::{Load, WAIT, Writes};
 use crate::server;
 use crate::task::{Context as _, Result};
 
@@ -87,7 +87,7 @@ impl Site {
 
 /// Starts writers that never pause.
 fn load(cluster: &Cluster, writers: u64) -> Load {
-    Load::start(Clients::new(cluster.addresses(), "/load"), Writes::new(writers, 12, 8..908))
+    Load::on(cluster, "/load", Writes::new(writers, 12, 8..908))
 }
 
 /// Waits until a server has ended by itself, and returns how.

@@ -44,7 +44,8 @@ const FAMILY: &str = "bytes futures-core imbl parking_lot postcard serde thiserr
 const DRIVER: &str = "async-trait bytes crc32c crossbeam-channel getrandom metrics parking_lot postcard rand rustix \
     serde thiserror tokio tokio-util tracing";
 const TLS: &str = "async-trait bytes metrics parking_lot rcgen rustls thiserror time tokio tracing yasna";
-const XTASK: &str = "atomix cli macros protocol server storage storage-file testkit transport transport-tcp";
+const XTASK: &str =
+    "atomix cli macros measure protocol server storage storage-file testkit transport transport-tcp";
 
 /// The crate table, bottom up. Blanks separate names. Names of our crates lack the prefix `atomix-`.
 const TABLE: &[(&str, Ours, Outside)] = &[
@@ -72,8 +73,9 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ("cli", Only("atomix"), Any),
     ("testkit", AllBut("atomix cli tests xtask"), Any),
     ("xtask", Only(XTASK), Any),
-    ("peer-bench", Only("atomix"), Any),
-    ("consensus-bench", Only("protocol raft"), Any),
+    ("measure", Only(""), Any),
+    ("peer-bench", Only("atomix measure"), Any),
+    ("consensus-bench", Only("measure protocol raft"), Any),
     // End-to-end tests and examples may use everything, as users do. So the other crates below `tests` need no rows.
     ("tests", AllBut(""), Any),
 ];

@@ -2,7 +2,6 @@
 //!
 //! The fault tasks and the benchmarks share them.
 
-mod figures;
 mod record;
 
 use std::sync::Arc;
@@ -10,11 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use atomix::{Atomix, Consistency, DistributedMap, Transport};
+use atomix_cli::cluster::Cluster;
+use measure::figures::Figures;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use crate::task::{Context as _, Result};
-pub(crate) use figures::Figures;
 pub(crate) use record::{Counts, Record, VALUE, Writes, value};
 
 /// Longest wait for a connection, an operation or progress.
@@ -89,6 +89,11 @@ impl Load {
         Load { shared, writers }
     }
 
+    /// Starts writers that reach the server processes of a cluster over TCP.
+    pub(crate) fn on(cluster: &Cluster, path: &'static str, writes: Writes) -> Self {
+        Load::start(Clients::new(cluster.addresses(), path), writes)
+    }
+
     /// Counts since the start.
     pub(crate) fn counts(&self) -> Counts {
         self.shared.record.lock().counts
@@ -109,6 +114,14 @@ impl Load {
     pub(crate) async fn figures(&self) -> Result<Figures> {
         self.progress(1).await?;
         Ok(self.shared.record.lock().figures.take())
+    }
+
+    /// Waits for the length of a warm-up, and returns the figures of the time after it.
+    pub(crate) async fn measure(&self, warm_up: Duration, length: Duration) -> Result<Figures> {
+        tokio::time::sleep(warm_up).await;
+        self.figures().await?;
+        tokio::time::sleep(length).await;
+        self.figures().await
     }
 
     /// Number of writes that were refused, or whose outcome is unknown.

@@ -192,6 +192,12 @@ impl Cluster {
         self.servers[server].process.as_ref().and_then(Child::id)
     }
 
+    /// Returns the process ids of all running servers.
+    #[must_use]
+    pub fn pids(&self) -> Vec<u32> {
+        (0..self.size()).filter_map(|server| self.pid(server)).collect()
+    }
+
     /// Returns the exit status of a server that has ended by itself. `None` while it runs, and if it was killed.
     pub fn has_ended(&mut self, server: usize) -> Option<String> {
         let ended = self.servers[server].process.as_mut()?.try_wait();

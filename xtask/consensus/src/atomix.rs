@@ -15,10 +15,10 @@ use atomix_protocol::{
 };
 use atomix_raft::{Config, Input, Output, Raft, Recovered, Role};
 use bytes::Bytes;
+use measure::Result;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::load::{Applied, Cluster, Leader};
-use crate::problem::Result;
 
 /// Capacity of a member's channel, as in openraft.
 const CAPACITY: usize = 65_536;

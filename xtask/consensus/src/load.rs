@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
+use measure::Result;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
 use crate::options::Options;
-use crate::problem::Result;
 
 /// Limit on the wait for a leader, for the last replies, and for the followers.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -32,7 +32,7 @@ pub(crate) struct Cluster<L> {
 /// Starts a cluster, and returns its acknowledged writes per second.
 ///
 /// Fails unless each member ends with exactly the acknowledged number of writes.
-pub(crate) fn measure<L: Leader>(
+pub(crate) fn rate<L: Leader>(
     options: &Options,
     clients: usize,
     start: impl Future<Output = Result<Cluster<L>>>,

@@ -8,26 +8,25 @@ mod load;
 #[cfg(feature = "openraft")]
 mod open;
 mod options;
-mod problem;
 
 use clap::Parser;
+use measure::Result;
+use measure::rounds::median;
+use measure::text::{cell, integer};
 
-use load::measure;
+use load::rate;
 use options::Options;
-use problem::Result;
 
 /// Returns the writes per second of one system with a number of outstanding writes.
 type Measure = fn(&Options, usize) -> Result<f64>;
 
 /// Columns of the table. Atomix is first.
 const SYSTEMS: &[(&str, Measure)] = &[
-    ("Atomix", |options, clients| measure(options, clients, atomix::start())),
+    ("Atomix", |options, clients| rate(options, clients, atomix::start())),
     #[cfg(feature = "openraft")]
-    ("openraft", |options, clients| measure(options, clients, open::start(open::Appends::Sequential))),
+    ("openraft", |options, clients| rate(options, clients, open::start(open::Appends::Sequential))),
     #[cfg(feature = "openraft")]
-    ("openraft pipelined", |options, clients| {
-        measure(options, clients, open::start(open::Appends::Pipelined))
-    }),
+    ("openraft pipelined", |options, clients| rate(options, clients, open::start(open::Appends::Pipelined))),
 ];
 
 fn main() -> Result<()> {
@@ -44,7 +43,7 @@ fn main() -> Result<()> {
     println!("\n| outstanding | {} | ratio |", names.join(" | "));
     println!("|{}", "--:|".repeat(names.len() + 2));
     for clients in &options.outstanding {
-        println!("| {} | {} |", grouped(clients.get() as f64), row(&options, clients.get())?);
+        println!("| {} | {} |", integer(clients.get()), row(&options, clients.get())?);
     }
     Ok(())
 }
@@ -58,24 +57,9 @@ fn row(options: &Options, clients: usize) -> Result<String> {
             rates[column].push(rate.map_err(|error| format!("{name}, {clients} outstanding: {error}"))?);
         }
     }
-    let (mut cells, mut medians) = (Vec::new(), Vec::new());
-    for mut rates in rates {
-        rates.sort_by(f64::total_cmp);
-        let last = rates.len() - 1;
-        let median = rates[last / 2].midpoint(rates[rates.len() / 2]);
-        cells.push(format!("{} ({}–{})", grouped(median), grouped(rates[0]), grouped(rates[last])));
-        medians.push(median);
-    }
+    let mut cells: Vec<String> = rates.iter().map(|rates| cell(rates)).collect();
+    let medians: Vec<f64> = rates.iter().map(|rates| median(rates)).collect();
     let best = medians[1..].iter().copied().reduce(f64::max);
     cells.push(best.map_or("–".into(), |best| format!("{:.2} ×", medians[0] / best)));
     Ok(cells.join(" | "))
-}
-
-/// Formats a rounded number with commas between the thousands.
-fn grouped(number: f64) -> String {
-    let mut text = format!("{number:.0}");
-    for at in (1..text.len()).rev().skip(2).step_by(3) {
-        text.insert(at, ',');
-    }
-    text
 }

@@ -4,8 +4,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use clap::Parser;
-
-use crate::problem::Result;
+use measure::text::seconds;
 
 /// Measures consensus alone, with three members in memory, and prints a Markdown table.
 #[derive(Debug, Parser)]
@@ -25,9 +24,4 @@ pub(crate) struct Options {
     /// Threads of the clients' runtime. With 0, the clients run on the members' runtime.
     #[arg(long, default_value = "1")]
     pub(crate) client_threads: usize,
-}
-
-fn seconds(text: &str) -> Result<Duration> {
-    let duration = Duration::try_from_secs_f64(text.parse()?)?;
-    if duration.is_zero() { Err("must be above zero".into()) } else { Ok(duration) }
 }

@@ -1,6 +1,6 @@
 //! Line charts as SVG. The vertical axis is linear and starts at zero, and each point has its figure as a label.
 
-use crate::text::{figure, integer};
+use measure::text::{figure, integer};
 
 const PANEL_WIDTH: f64 = 380.0;
 /// Space beside the first and the last point.

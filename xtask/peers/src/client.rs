@@ -8,8 +8,7 @@ pub(crate) mod floor;
 pub(crate) mod zookeeper;
 
 use bytes::Bytes;
-
-use crate::problem::Result;
+use measure::Result;
 
 /// One connection, with any number of outstanding operations.
 pub(crate) trait Client: Sized + Send + Sync + 'static {

@@ -8,10 +8,10 @@ use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Instant;
 
+use measure::Result;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::problem::Result;
 use crate::system::{Ports, System, address};
 
 /// Ports below the ephemeral range, so that no outgoing connection takes one before its member listens.

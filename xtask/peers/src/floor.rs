@@ -10,20 +10,19 @@
 use std::collections::{HashMap, VecDeque};
 use std::fs::File;
 use std::io::{Read as _, Write as _};
-use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
+use measure::Result;
+use measure::machine::RawFile;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::{JoinSet, yield_now};
-
-use crate::problem::Result;
 
 pub(crate) const PUT: u8 = 1;
 pub(crate) const GET: u8 = 2;
@@ -38,35 +37,11 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let log = Log::create(&options.log)?;
+    let log = RawFile::new(File::create_new(&options.log)?, LOG_BYTES)?;
     if options.followers.is_empty() {
         return follow(&options.listen, log);
     }
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(lead(options, log))
-}
-
-/// A file that is filled with zeros in advance. Appends wrap around at its end.
-struct Log {
-    file: File,
-    offset: u64,
-}
-
-impl Log {
-    fn create(path: &Path) -> Result<Self> {
-        let (mut file, zeros) = (File::create_new(path)?, vec![0; 1 << 20]);
-        (0..LOG_BYTES >> 20).try_for_each(|_| file.write_all(&zeros))?;
-        file.sync_all()?;
-        Ok(Log { file, offset: 0 })
-    }
-
-    fn append(&mut self, bytes: &[u8]) -> Result<()> {
-        if self.offset + bytes.len() as u64 > LOG_BYTES {
-            self.offset = 0;
-        }
-        self.file.write_all_at(bytes, self.offset)?;
-        self.offset += bytes.len() as u64;
-        Ok(self.file.sync_data()?)
-    }
 }
 
 /// Bytes that wait for a connection. A task sends all that have gathered with one call.
@@ -119,7 +94,7 @@ fn key_and_value(mut bytes: &[u8]) -> Result<(&[u8], &[u8])> {
     Ok(bytes.split_at_checked(length.into()).ok_or("a request ends in its key")?)
 }
 
-fn follow(listen: &str, mut log: Log) -> Result<()> {
+fn follow(listen: &str, mut log: RawFile) -> Result<()> {
     let (mut leader, _) = std::net::TcpListener::bind(listen)?.accept()?;
     leader.set_nodelay(true)?;
     let (mut bytes, mut chunk) = (BytesMut::with_capacity(4 << 20), vec![0; 1 << 20]);
@@ -139,7 +114,7 @@ fn follow(listen: &str, mut log: Log) -> Result<()> {
     Ok(())
 }
 
-async fn lead(options: &Options, log: Log) -> Result<()> {
+async fn lead(options: &Options, log: RawFile) -> Result<()> {
     let state = State { durable: vec![0; 1 + options.followers.len()], ..State::default() };
     let leader = Arc::new(Leader { state: Mutex::new(state), arrived: Notify::new() });
     let (mut tasks, mut followers) = (JoinSet::new(), Vec::new());
@@ -197,7 +172,7 @@ impl Leader {
         Ok(())
     }
 
-    async fn replicate(&self, mut log: Log, followers: &[Arc<Outbox>]) -> Result<()> {
+    async fn replicate(&self, mut log: RawFile, followers: &[Arc<Outbox>]) -> Result<()> {
         let mut index = 0;
         loop {
             while self.state.lock().inbox.is_empty() {

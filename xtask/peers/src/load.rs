@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use hdrhistogram::Histogram;
-use parking_lot::Mutex;
+use measure::Result;
+use measure::figures::Figures;
+use measure::text::figure;
+use measure::workers::{PATIENCE, closed_loop, for_each};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::Notify;
@@ -17,14 +19,10 @@ use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::client::Client;
 use crate::machine::Usage;
-use crate::problem::Result;
-use crate::text::figure;
 
 pub(crate) const KEYS: usize = 10_000;
 pub(crate) const VALUE_BYTES: usize = 256;
 const WATCHED: &str = "watched-key-0000000000";
-/// Time after which an operation counts as failed.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Longest wait for dropped clients to close their sessions.
 const CLOSING: Duration = Duration::from_secs(5);
 
@@ -44,29 +42,6 @@ async fn read<C: Client>(client: &C, number: usize) -> Result<()> {
         Ok(bytes) => Err(format!("{} has {bytes} bytes", key(number)).into()),
         Err(problem) => Err(format!("{}: {problem}", key(number)).into()),
     }
-}
-
-/// Runs an operation once for each number. Returns the results in any order.
-async fn for_each<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
-    numbers: Range<usize>,
-    outstanding: usize,
-    operation: impl Fn(usize) -> F + Send + Sync + 'static,
-) -> Result<Vec<T>> {
-    let (shared, mut workers) = (Arc::new((Mutex::new(numbers), operation)), JoinSet::<Result<_>>::new());
-    for shared in std::iter::repeat_n(shared, outstanding) {
-        workers.spawn(async move {
-            let ((numbers, operation), mut results) = (&*shared, Vec::new());
-            loop {
-                let Some(number) = numbers.lock().next() else { return Ok(results) };
-                results.push(timeout(PATIENCE, operation(number)).await??);
-            }
-        });
-    }
-    let mut results = Vec::new();
-    while let Some(worker) = workers.join_next().await {
-        results.extend(worker??);
-    }
-    Ok(results)
 }
 
 /// Connects clients to the addresses in turn.
@@ -123,23 +98,17 @@ pub(crate) async fn verify<C: Client>(address: &str, keys: usize) -> Result<()> 
 }
 
 pub(crate) struct Measured {
-    /// Latencies in microseconds.
-    latencies: Histogram<u64>,
-    pub(crate) per_second: f64,
+    pub(crate) figures: Figures,
     /// Cost of one operation.
     pub(crate) cost: Usage,
-}
-
-impl Measured {
-    pub(crate) fn milliseconds(&self, quantile: f64) -> f64 {
-        self.latencies.value_at_quantile(quantile) as f64 / 1e3
-    }
 }
 
 impl fmt::Display for Measured {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Usage { servers_micros, busy_micros, idle_micros, stolen_micros, switches, disk_kib } = self.cost;
-        let [rate, p50, p99] = [self.per_second, self.milliseconds(0.5), self.milliseconds(0.99)].map(figure);
+        let figures = &self.figures;
+        let [rate, p50, p99] =
+            [figures.rate(), figures.milliseconds(0.5), figures.milliseconds(0.99)].map(figure);
         let [idle, stolen] = [idle_micros, stolen_micros].map(|micros| self.cost.percent(micros));
         write!(
             f,
@@ -255,39 +224,22 @@ impl ClosedLoop {
         clients: &[Arc<C>],
         operation: impl Fn(Arc<C>, usize) -> F + Clone + Send + 'static,
     ) -> Result<Measured> {
-        let (start, mut workers) = (Instant::now() + self.warm_up, JoinSet::<Result<_>>::new());
-        let (end, step, mut latencies) = (start + self.length, self.workers, Histogram::<u64>::new(3)?);
-        for worker in 0..self.workers {
-            let (clients, operation, mut latencies) =
-                (clients.to_vec(), operation.clone(), latencies.clone());
-            workers.spawn(async move {
-                let mut random = Xoshiro256PlusPlus::seed_from_u64(worker as u64);
-                for turn in (worker..).step_by(step) {
-                    let begun = Instant::now();
-                    operation(clients[turn % clients.len()].clone(), random.random::<u64>() as usize).await?;
-                    match Instant::now() {
-                        done if done > end => break,
-                        done if done >= start => latencies.record((done - begun).as_micros() as u64)?,
-                        _ => {}
-                    }
-                }
-                Ok(latencies)
-            });
-        }
-        sleep_until(start.into()).await;
-        let before = Usage::now(&self.servers)?;
-        sleep_until(end.into()).await;
-        let after = Usage::now(&self.servers)?;
-        while let Some(worker) =
-            timeout(PATIENCE, workers.join_next()).await.map_err(|_| "an operation hangs")?
-        {
-            latencies.add(worker??)?;
-        }
-        if latencies.is_empty() {
-            return Err("no operation ended in the measured time".into());
-        }
-        let operations = latencies.len() as f64;
-        let per_second = operations / self.length.as_secs_f64();
-        Ok(Measured { latencies, per_second, cost: after.per_operation(before, operations) })
+        let start = Instant::now() + self.warm_up;
+        let end = start + self.length;
+        let new_worker = |worker| {
+            let (clients, operation) = (clients.to_vec(), operation.clone());
+            let mut random = Xoshiro256PlusPlus::seed_from_u64(worker as u64);
+            move |turn: usize| {
+                operation(clients[turn % clients.len()].clone(), random.random::<u64>() as usize)
+            }
+        };
+        let usage_at = async |time: Instant| {
+            sleep_until(time.into()).await;
+            Usage::now(&self.servers)
+        };
+        let load = closed_loop(self.workers, start..end, new_worker);
+        // The counters are read before the histograms of the workers are merged.
+        let (before, after, figures) = tokio::try_join!(biased; usage_at(start), usage_at(end), load)?;
+        Ok(Measured { cost: after.per_operation(before, figures.count() as f64), figures })
     }
 }

@@ -2,7 +2,8 @@
 
 use std::fs::{self, read_to_string};
 
-use crate::problem::Result;
+use measure::Result;
+use measure::machine::{after, counter, cpu_micros, mib, micros, sum};
 
 /// Counters that only grow. All but `servers_micros` cover the whole machine, with the clients.
 #[derive(Clone, Copy)]
@@ -20,22 +21,16 @@ pub(crate) struct Usage {
 impl Usage {
     /// Reads the counters. `servers` are process ids.
     pub(crate) fn now(servers: &[u32]) -> Result<Self> {
-        let tick = 1e6 / rustix::param::clock_ticks_per_second() as f64;
         let stat = read_to_string("/proc/stat")?;
         let mut usage = Usage {
-            servers_micros: 0.0,
+            servers_micros: cpu_micros(servers)?,
             // User, nice, system, interrupts, soft interrupts.
-            busy_micros: sum(after(&stat, "cpu ")?, &[0, 1, 2, 5, 6])? * tick,
-            idle_micros: sum(after(&stat, "cpu ")?, &[3, 4])? * tick,
-            stolen_micros: sum(after(&stat, "cpu ")?, &[7])? * tick,
+            busy_micros: micros(after(&stat, "cpu ")?, &[0, 1, 2, 5, 6])?,
+            idle_micros: micros(after(&stat, "cpu ")?, &[3, 4])?,
+            stolen_micros: micros(after(&stat, "cpu ")?, &[7])?,
             switches: sum(after(&stat, "ctxt ")?, &[0])?,
             disk_kib: 0.0,
         };
-        for pid in servers {
-            let stat = read_to_string(format!("/proc/{pid}/stat"))?;
-            // User and system time, counted from the end of the program's name.
-            usage.servers_micros += sum(stat.rsplit(')').next().unwrap_or_default(), &[11, 12])? * tick;
-        }
         for disk in fs::read_dir("/sys/block")? {
             let disk = disk?.path();
             // Loop and mapped devices would count the same sectors again.
@@ -64,27 +59,12 @@ impl Usage {
     }
 }
 
-/// Returns the resident memory of a process.
-pub(crate) fn resident_mib(pid: u32) -> Result<f64> {
-    Ok(sum(after(&read_to_string(format!("/proc/{pid}/status"))?, "VmRSS:")?, &[0])? / 1024.0)
-}
-
 /// Names the processor, the memory and the kernel.
 pub(crate) fn describe() -> Result<String> {
     let processors = read_to_string("/proc/cpuinfo")?;
     let model = after(&processors, "model name\t: ").unwrap_or(std::env::consts::ARCH);
     let cores = std::thread::available_parallelism()?;
-    let gib = sum(after(&read_to_string("/proc/meminfo")?, "MemTotal:")?, &[0])? / 1024.0 / 1024.0;
+    let gib = mib(counter("/proc/meminfo", "MemTotal")? << 10) / 1024.0;
     let kernel = read_to_string("/proc/sys/kernel/osrelease")?;
     Ok(format!("{cores} cores ({model}), {gib:.0} GiB, Linux {}", kernel.trim()))
-}
-
-/// Returns the rest of the line that starts with `label`.
-fn after<'a>(text: &'a str, label: &str) -> Result<&'a str> {
-    Ok(text.lines().find_map(|line| line.strip_prefix(label)).ok_or(format!("/proc has no `{label}`"))?)
-}
-
-fn sum(line: &str, columns: &[usize]) -> Result<f64> {
-    let number = |column: &usize| line.split_whitespace().nth(*column)?.parse::<f64>().ok();
-    Ok(columns.iter().map(number).sum::<Option<f64>>().ok_or(format!("unexpected counters: {line}"))?)
 }

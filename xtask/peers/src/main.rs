@@ -10,18 +10,14 @@ mod load;
 mod machine;
 mod outage;
 mod peers;
-mod problem;
 mod scaling;
 mod system;
-mod text;
 
 use std::process::ExitCode;
 
 use clap::Parser;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use measure::Result;
 use tokio::signal::unix::{SignalKind, signal};
-
-use problem::Result;
 
 /// Benchmarks with server processes on loopback
 #[derive(Parser)]
@@ -53,9 +49,7 @@ fn drive(benchmark: impl Future<Output = Result<()>>) -> Result<()> {
     if cfg!(debug_assertions) {
         eprintln!("peer-bench: this is a debug build, so its figures mean nothing");
     }
-    // The servers inherit the limit of open files.
-    let limit = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
+    measure::machine::allow_connections()?;
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?.block_on(async {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;

@@ -3,6 +3,8 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use measure::Result;
+use measure::workers::PATIENCE;
 use rustix::process::Signal;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -11,7 +13,6 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::load::connect;
-use crate::problem::Result;
 
 const KEY: &str = "probe-key-0000000000";
 static VALUE: Bytes = Bytes::from_static(b"x");
@@ -20,7 +21,6 @@ const PERIOD: Duration = Duration::from_millis(2);
 /// Time for which the probes run before the leader fails.
 const LEAD_IN: Duration = Duration::from_secs(1);
 const ATTEMPT: Duration = Duration::from_millis(1_500);
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Waits until a new client has written through the leader. Returns the leader's number.
 ///

@@ -7,9 +7,10 @@ mod row;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::problem::Result;
+use measure::{Result, text};
+
 use crate::system::{Kind, System};
-use crate::{client, machine, text};
+use crate::{client, machine};
 use report::Column;
 use round::Round;
 use row::Row;

@@ -4,13 +4,14 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use measure::Result;
+use measure::text::{self, figure, integer};
+
 use crate::client::atomix::Atomix;
 use crate::cluster::Cluster;
 use crate::load::{Audience, ClosedLoop, KEYS, Measured, VALUE_BYTES, and_close, connect, fill};
 use crate::outage::ready;
-use crate::problem::Result;
 use crate::system::System;
-use crate::text::{self, figure, integer};
 use crate::{chart, machine};
 
 const WARM_UP: Duration = Duration::from_millis(500);
@@ -141,8 +142,9 @@ async fn sweep(options: &Options, system: &System, axis: Axis) -> Result<Vec<(us
 fn report(options: &Options, axis: Axis, points: &[(usize, Measured)]) -> Result<()> {
     let (name, _, conditions) = axis.plan();
     let head = [name, "CPU µs of all servers per write", "writes/s", "p50 ms", "KiB to disk per write"];
-    let figures =
-        |of: &Measured| [of.cost.servers_micros, of.per_second, of.milliseconds(0.5), of.cost.disk_kib];
+    let figures = |of: &Measured| {
+        [of.cost.servers_micros, of.figures.rate(), of.figures.milliseconds(0.5), of.cost.disk_kib]
+    };
     let rows: Vec<_> = points
         .iter()
         .map(|(size, of)| [vec![integer(*size)], figures(of).map(figure).into()].concat())

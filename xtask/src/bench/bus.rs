@@ -1,5 +1,6 @@
 //! `cargo xtask bench bus`: requests over a message bus, beside bare requests and replies over the same transport.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use atomix::{Atomix, DistributedMessageBus, Transport};
@@ -7,11 +8,10 @@ use atomix_cli::cluster::Cluster;
 use atomix_transport::{FrameReceiver, FrameSender};
 use atomix_transport_tcp::TcpTransport;
 use bytes::Bytes;
+use measure::rounds::median;
+use measure::workers::closed_loop;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinSet;
 
-use super::rounds::median;
-use crate::load::Figures;
 use crate::task::{Problem, Result};
 
 /// Numbers of requests in flight.
@@ -22,33 +22,19 @@ const ROUND: Duration = Duration::from_secs(1);
 /// Length of a request and of a reply.
 const MESSAGE: usize = 64;
 
-/// A way to send a message to another client and to wait for its reply.
-trait Requests: Clone + Send + Sync + 'static {
-    fn request(&self, message: Bytes) -> impl Future<Output = Result<Bytes>> + Send;
-}
-
-impl Requests for DistributedMessageBus {
-    async fn request(&self, message: Bytes) -> Result<Bytes> {
-        Ok(self.producer("echo").send(&message).await?)
-    }
-}
-
 /// A message, and the channel for its reply.
 type Request = (Bytes, oneshot::Sender<Bytes>);
 
 /// Requests over a connection whose other end returns each frame.
-#[derive(Clone)]
 struct Bare(mpsc::UnboundedSender<Request>);
 
-impl Requests for Bare {
-    async fn request(&self, message: Bytes) -> Result<Bytes> {
+impl Bare {
+    async fn request(self: Arc<Self>, message: Bytes) -> Result<Bytes> {
         let (sender, answer) = oneshot::channel();
         self.0.send((message, sender))?;
         Ok(answer.await?)
     }
-}
 
-impl Bare {
     async fn start() -> Result<Self> {
         let transport = TcpTransport::default();
         let mut listener = transport.listen("127.0.0.1:0").await?;
@@ -75,13 +61,11 @@ async fn send_all(
     mut requested: mpsc::UnboundedReceiver<Request>,
     waits: mpsc::UnboundedSender<oneshot::Sender<Bytes>>,
 ) -> Result<()> {
-    let mut frames = Vec::new();
-    while let Some(first) = requested.recv().await {
-        let mut next = Some(first);
-        while let Some((message, answer)) = next {
+    let (mut frames, mut requests) = (Vec::new(), Vec::new());
+    while requested.recv_many(&mut requests, usize::MAX).await > 0 {
+        for (message, answer) in requests.drain(..) {
             frames.push(message);
             waits.send(answer)?;
-            next = requested.try_recv().ok();
         }
         sender.send(&mut frames).await?;
     }
@@ -108,7 +92,7 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     println!(
         "bus: messages of {MESSAGE} bytes between two clients in one process, over TCP on loopback; medians of {ROUNDS} alternating rounds of {ROUND:?}"
     );
-    let (one, other) = (open(cluster).await?, open(cluster).await?);
+    let (one, other) = (Arc::new(open(cluster).await?), open(cluster).await?);
     let mut consumer = other.consumer::<Bytes, Bytes>("echo").await?;
     tokio::spawn(async move {
         while let Ok(request) = consumer.next().await {
@@ -117,12 +101,12 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
         }
         Ok::<_, Problem>(())
     });
-    let bare = Bare::start().await?;
+    let bare = Arc::new(Bare::start().await?);
     for outstanding in OUTSTANDING {
         let (mut over_bus, mut over_bare) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
-            over_bus.push(round(&one, outstanding).await?);
-            over_bare.push(round(&bare, outstanding).await?);
+            over_bus.push(round(&one, outstanding, request).await?);
+            over_bare.push(round(&bare, outstanding, Bare::request).await?);
         }
         let ((rate, p50), (bare_rate, bare_p50)) = (medians(over_bus), medians(over_bare));
         println!(
@@ -140,30 +124,26 @@ async fn open(cluster: &Cluster) -> Result<DistributedMessageBus> {
     Ok(bus)
 }
 
+async fn request(bus: Arc<DistributedMessageBus>, message: Bytes) -> Result<Bytes> {
+    Ok(bus.producer("echo").send(&message).await?)
+}
+
 /// Returns the requests per second, and the median of their latency in microseconds.
-async fn round(through: &impl Requests, outstanding: usize) -> Result<(f64, f64)> {
-    let message = Bytes::from(vec![7; MESSAGE]);
-    let begin = Instant::now();
-    let mut clients = JoinSet::new();
-    for _ in 0..outstanding {
-        let (through, message) = (through.clone(), message.clone());
-        clients.spawn(async move {
-            let mut figures = Figures::new();
-            while begin.elapsed() < ROUND {
-                let sent = Instant::now();
-                if through.request(message.clone()).await? != message {
-                    return Err("a reply differs from its request".into());
-                }
-                figures.add(sent);
-            }
-            Ok::<_, Problem>(figures.take())
-        });
-    }
-    let mut all = Figures::new();
-    while let Some(ended) = clients.join_next().await {
-        all.merge(&ended??);
-    }
-    Ok((all.rate(), all.milliseconds(0.5) * 1e3))
+async fn round<T: Send + Sync + 'static, F: Future<Output = Result<Bytes>> + Send + 'static>(
+    through: &Arc<T>,
+    outstanding: usize,
+    request: fn(Arc<T>, Bytes) -> F,
+) -> Result<(f64, f64)> {
+    let (through, begin) = (through.clone(), Instant::now());
+    let echo = move |_| {
+        let reply = request(through.clone(), Bytes::from_static(&[7; MESSAGE]));
+        async move {
+            ensure!(*reply.await? == [7; MESSAGE], "a reply differs from its request");
+            Ok(())
+        }
+    };
+    let figures = closed_loop(outstanding, begin..begin + ROUND, |_| echo.clone()).await?;
+    Ok((figures.rate(), figures.milliseconds(0.5) * 1e3))
 }
 
 fn medians(rounds: Vec<(f64, f64)>) -> (f64, f64) {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use atomix::admin::{Change, ManageAction, ManageOutcome, NewMember, manage};
 use atomix::{Consistency, MemberKind, Status};
 use atomix_cli::cluster::{Cluster, Entry, free_addresses, until};
+use measure::figures::Figures;
 use rustix::process::Signal;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -44,18 +45,14 @@ const PATH: &str = "/bench/state";
 /// Measures. The new servers must get a snapshot and the right contents. Returns whether all cuts happened, and no write failed.
 pub(super) async fn run(cluster: &mut Cluster, executable: &Path) -> Result<bool> {
     println!("catch-up: three server processes, fsync on, {KEYS} keys with {} B each", VALUE.start);
-    cluster.leader(WAIT).await?;
     let (_session, map) = Clients::new(cluster.addresses(), PATH).open(None).await?;
     fill(cluster, &map, 0).await?;
     let state = snapshot_of_leader(cluster).await?;
     ensure!(state >= STATE_BYTES, "the state is {state} B in a snapshot, not {STATE_BYTES} or more");
     println!("from now on a put every {:?}", PACE / WRITERS as u32);
     let writes = Writes { pace: PACE, ..Writes::new(WRITERS, 10, VALUE) };
-    let mut steady = Load::start(Clients::new(cluster.addresses(), "/bench/steady"), writes);
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    steady.figures().await?;
-    tokio::time::sleep(BEFORE).await;
-    report("before", &steady).await?;
+    let mut steady = Load::on(cluster, "/bench/steady", writes);
+    report("before", &steady.measure(Duration::from_secs(1), BEFORE).await?);
 
     println!("\na fourth server:");
     let server = new_server(cluster).await?;
@@ -166,7 +163,7 @@ async fn measure<T>(steady: &Load, catches_up: impl Future<Output = Result<T>>) 
     let begin = Instant::now();
     catches_up.await?;
     println!("caught up after {:.2?}", begin.elapsed());
-    report("meanwhile", steady).await
+    steady.figures().await.map(|figures| report("meanwhile", &figures))
 }
 
 /// Cuts the connection several times while a server receives the snapshot, and waits until it has the snapshot. `begin` starts the transfer.
@@ -197,12 +194,10 @@ async fn receive(
     Ok(())
 }
 
-/// Prints what the writers saw since the last figures.
-async fn report(when: &str, steady: &Load) -> Result<()> {
-    let figures = steady.figures().await?;
+/// Prints what the writers saw.
+fn report(when: &str, figures: &Figures) {
     let (puts, pause) = (figures.count(), figures.longest_pause.as_millis());
     println!("writers {when}: {puts} puts, {}, longest pause {pause} ms", figures.latencies());
-    Ok(())
 }
 
 /// Checks that a server has installed a snapshot beyond index `through` since its start. The server itself must have all keys, and the

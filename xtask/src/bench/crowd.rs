@@ -8,13 +8,12 @@ use atomix_cli::cluster::Cluster;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
 use atomix_protocol::{BootNonce, GroupId};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use measure::machine::resident_mib;
+use measure::rounds::{median, ratios, spread};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
 
-use super::machine::{mib, resident};
-use super::rounds::{median, print_table, ratios, spread};
-use crate::load::{Clients, Load, WAIT, Writes};
+use super::table::print_table;
+use crate::load::{Load, WAIT, Writes};
 use crate::task::{Context as _, Result};
 
 const IDLE: usize = 2_000;
@@ -33,31 +32,22 @@ const GROWTH_MIB: f64 = 64.0;
 /// Greatest factor by which the 99th percentile may grow.
 const WANTED: f64 = 2.0;
 
-/// Raises the limit of open files. Servers that start afterwards inherit it.
-pub(super) fn allow_connections() -> Result<()> {
-    let limit = getrlimit(Resource::Nofile);
-    Ok(setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?)
-}
-
 /// Measures. Returns whether memory and latency stayed within their bounds, the leader stayed, and no write failed.
 pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     println!("crowd: three server processes, {} writers with a put per {:?}", STEADY.writers, STEADY.pace);
     println!(
         "at the leader: {IDLE} idle connections, and {SLOW} that send {PIECE} B of a frame per {PAUSE:?}"
     );
-    let mut load = Load::start(Clients::new(cluster.addresses(), "/bench/crowd"), STEADY);
+    let mut load = Load::on(cluster, "/bench/crowd", STEADY);
     load.progress(1_000).await?;
     let first @ (leader, _) = leadership(cluster).await?;
     let pid = cluster.pid(leader).ok_or("the leader has ended")?;
     // All rounds are compared with the start, because a later crowd reuses the memory of an earlier one.
-    let before = mib(resident(pid)?);
+    let before = resident_mib(pid)?;
     let (mut rows, mut alone, mut crowded, mut growth) = (Vec::new(), Vec::new(), Vec::new(), 0.0);
     for round in 0..ROUNDS {
-        sleep(WARM_UP).await;
-        load.figures().await?;
-        sleep(MEASURED).await;
-        alone.push(load.figures().await?.milliseconds(0.99));
-        let (address, without) = (cluster.addresses().remove(leader), mib(resident(pid)?));
+        alone.push(load.measure(WARM_UP, MEASURED).await?.milliseconds(0.99));
+        let (address, without) = (cluster.addresses().remove(leader), resident_mib(pid)?);
         let crowd =
             spawn_blocking(move || (0..SLOW + IDLE).map(|_| connect(&address)).collect::<Result<Vec<_>>>());
         let crowd = crowd.await?.context("the crowd can't connect")?;
@@ -117,7 +107,7 @@ fn connect(address: &str) -> Result<TcpStream> {
 
 /// Sends pieces of a frame on each socket for the measured time. Returns the most memory of the leader in MiB.
 fn trickle(sockets: &[TcpStream], leader: u32) -> Result<f64> {
-    let (begin, mut piece, mut most) = (Instant::now(), header(FRAME, 0), 0);
+    let (begin, mut piece, mut most) = (Instant::now(), header(FRAME, 0), 0.0);
     let mut due = begin;
     while begin.elapsed() < MEASURED {
         for mut socket in sockets {
@@ -125,9 +115,9 @@ fn trickle(sockets: &[TcpStream], leader: u32) -> Result<f64> {
             due += PAUSE / SLOW as u32;
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
         }
-        (piece, most) = (vec![7; PIECE], resident(leader)?.max(most));
+        (piece, most) = (vec![7; PIECE], resident_mib(leader)?.max(most));
     }
-    Ok(mib(most))
+    Ok(most)
 }
 
 /// Reads what the leader has sent, and fails if the end of the stream follows.

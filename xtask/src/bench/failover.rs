@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use atomix_cli::cluster::Cluster;
 use atomix_protocol::limits::{ELECTION_TIMEOUT, HEARTBEAT, SESSION_TIMEOUT};
+use measure::rounds::median;
 use rustix::process::Signal;
 
-use super::rounds::median;
 use crate::load::{Clients, Load, Map, VALUE, WAIT, Writes};
 use crate::task::{Context as _, Result};
 
@@ -22,7 +22,6 @@ const ON: u64 = 500;
 pub(super) async fn run(cluster: &mut Cluster) -> Result<bool> {
     println!("failover: {WRITERS} writers of {} B, and the default times", VALUE.start);
     println!("heartbeat {HEARTBEAT:?}, election {ELECTION_TIMEOUT:?}, session {SESSION_TIMEOUT:?}");
-    cluster.leader(WAIT).await?;
     let clients = Clients::new(cluster.addresses(), "/bench/failover");
     let (_session, map) = clients.open(None).await?;
     let mut load = Load::start(clients, Writes::new(WRITERS, 1, VALUE));

@@ -4,11 +4,12 @@ use std::time::{Duration, Instant};
 
 use atomix::{Atomix, DistributedMap};
 use atomix_cli::cluster::{Cluster, until};
-use tokio::task::JoinSet;
+use measure::figures::Figures;
+use measure::machine::resident_mib;
+use measure::workers::for_each;
 
-use super::machine::{mib, resident};
-use crate::load::{Clients, Figures, Load, VALUE, WAIT, Writes, value};
-use crate::task::{Problem, Result};
+use crate::load::{Load, VALUE, WAIT, Writes, value};
+use crate::task::Result;
 
 /// Keys of the map.
 const KEYS: u64 = 1_000_000;
@@ -18,8 +19,8 @@ const PAGES: u64 = 5_000;
 /// Entries that expire at the same time.
 const EXPIRING: u64 = 100_000;
 /// Clients that fill the map, and puts in flight of each.
-const CLIENTS: u64 = 4;
-const OUTSTANDING: u64 = 256;
+const CLIENTS: usize = 4;
+const OUTSTANDING: usize = 256;
 const WRITERS: u64 = 64;
 /// How long writes are measured without other work.
 const SPAN: Duration = Duration::from_secs(5);
@@ -31,34 +32,31 @@ type Map = DistributedMap<u64, Vec<u8>>;
 /// Measures. Returns whether all entries expire, and writes are not much slower meanwhile.
 pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     println!("keys: three server processes, fsync on; {KEYS} keys with {} B values", VALUE.start);
-    cluster.leader(WAIT).await?;
     let mut clients = Vec::new();
     for _ in 0..CLIENTS {
         clients.push(Atomix::connect(cluster.addresses()).await?);
     }
     let began = Instant::now();
     fill(&clients, "/bench/keys", KEYS, None).await?;
-    let pids = (0..cluster.size()).filter_map(|server| cluster.pid(server));
-    let sizes = pids.map(|pid| Ok(format!("{:.0}", mib(resident(pid)?)))).collect::<Result<Vec<_>>>()?;
+    let pids = cluster.pids().into_iter();
+    let sizes = pids.map(|pid| Ok(format!("{:.0}", resident_mib(pid)?))).collect::<Result<Vec<_>>>()?;
     println!("filled in {:.1} s; MiB of the servers: {}", began.elapsed().as_secs_f64(), sizes.join(", "));
 
     let writes = Writes::new(WRITERS, 50, VALUE);
-    let mut load = Load::start(Clients::new(cluster.addresses(), "/bench/load"), writes);
+    let mut load = Load::on(cluster, "/bench/load", writes);
     tokio::time::sleep(SPAN).await;
     load.figures().await?;
     let map: Map = clients[0].map("/bench/keys").await?;
-    let mut pages = Figures::new();
+    let mut pages = Figures::default();
     for number in 0..PAGES {
         let from = KEYS / 2 + number * 7 % 1_000;
         let began = Instant::now();
         let page = map.range(from..).limit(PAGE).all().await?;
-        pages.add(began);
-        if page.len() as u64 != PAGE || page[0].0 != from {
-            return Err(format!("a page from {from} on has {} entries", page.len()).into());
-        }
+        pages.add(began, Instant::now());
+        let is_right = page.len() as u64 == PAGE && page[0].0 == from;
+        ensure!(is_right, "a page from {from} on has {} entries", page.len());
     }
-    let [median, late] = [0.5, 0.99].map(|part| pages.milliseconds(part));
-    println!("{PAGES} pages of {PAGE} entries from the middle: p50 {median:.2} ms, p99 {late:.2} ms");
+    println!("{PAGES} pages of {PAGE} entries from the middle: {}", pages.latencies());
     print("while pages are read", &load.figures().await?);
 
     tokio::time::sleep(SPAN).await;
@@ -84,32 +82,25 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
 
 /// Prints the figures of the writers, and returns the 99th percentile in milliseconds.
 fn print(when: &str, figures: &Figures) -> f64 {
-    let [median, late] = [0.5, 0.99].map(|part| figures.milliseconds(part));
-    let rate = figures.rate();
-    println!("writes {when}: {rate:.0}/s with {WRITERS} in flight, p50 {median:.2} ms, p99 {late:.2} ms");
-    late
+    println!("writes {when}: {:.0}/s with {WRITERS} in flight, {}", figures.rate(), figures.latencies());
+    figures.milliseconds(0.99)
 }
 
 /// Writes that many keys. All of them expire at `moment`, if it is given.
 async fn fill(clients: &[Atomix], path: &str, keys: u64, moment: Option<Instant>) -> Result<()> {
-    let mut writers = JoinSet::new();
-    for writer in 0..CLIENTS * OUTSTANDING {
-        let map: Map = clients[(writer % CLIENTS) as usize].map(path).await?;
-        writers.spawn(async move {
-            for key in (writer..keys).step_by((CLIENTS * OUTSTANDING) as usize) {
-                let value = value("", key, &VALUE);
-                match moment {
-                    None => map.put(&key, &value).await?,
-                    Some(moment) => {
-                        map.put_for(&key, &value, moment.saturating_duration_since(Instant::now())).await?
-                    }
-                };
+    let mut maps: Vec<Map> = Vec::new();
+    for client in clients {
+        maps.push(client.map(path).await?);
+    }
+    let put = move |number: usize| {
+        let (map, key) = (maps[number % CLIENTS].clone(), number as u64);
+        async move {
+            let value = value("", key, &VALUE);
+            match moment.map(|moment| moment.saturating_duration_since(Instant::now())) {
+                None => Ok(map.put(&key, &value).await.map(drop)?),
+                Some(left) => Ok(map.put_for(&key, &value, left).await.map(drop)?),
             }
-            Ok::<_, Problem>(())
-        });
-    }
-    while let Some(written) = writers.join_next().await {
-        written??;
-    }
-    Ok(())
+        }
+    };
+    for_each(0..keys as usize, CLIENTS * OUTSTANDING, put).await.map(drop)
 }

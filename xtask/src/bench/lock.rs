@@ -6,10 +6,11 @@ use std::time::Instant;
 
 use atomix::{Atomix, DistributedLock};
 use atomix_cli::cluster::Cluster;
+use measure::figures::Figures;
+use measure::machine::cpu_micros;
 use tokio::task::JoinSet;
 
-use super::machine::Usage;
-use crate::load::{Figures, WAIT};
+use crate::load::WAIT;
 use crate::task::Result;
 
 /// Contenders, each with a session of its own.
@@ -45,16 +46,16 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     };
     let status = async || cluster.status(leader).await.ok_or("the leader does not answer");
     round(WARM_UP).await?;
-    let (before, servers) = (status().await?.commit_index, Usage::of_servers(cluster));
-    let mut waits = Figures::new();
+    let (before, servers) = (status().await?.commit_index, cpu_micros(&cluster.pids())?);
+    let mut waits = Figures::default();
     round(CYCLES).await?.iter().for_each(|of_one| waits.merge(of_one));
     let (waits, cycles) = (waits.take(), CONTENDERS * CYCLES);
-    let cpu = Usage::of_servers(cluster).since(servers).cpu / cycles as u32;
+    let cpu = (cpu_micros(&cluster.pids())? - servers) / cycles as f64;
     let entries = status().await?.commit_index.since(before);
     // Each cycle has one entry that joins the queue. The other entries have handed the lock on.
     let per_hand_over = entries.saturating_sub(cycles) as f64 / cycles as f64;
     println!("{:.0} cycles/s; from asking to having: {}", waits.rate(), waits.latencies());
-    println!("{} CPU us of the servers a cycle", cpu.as_micros());
+    println!("{cpu:.0} CPU us of the servers a cycle");
     println!("{entries} entries committed in {cycles} cycles: {per_hand_over:.3} commits per hand-over");
     let [overlaps, disorder] = [&shared.overlaps, &shared.disorder].map(|count| count.load(Ordering::SeqCst));
     println!("held by two at once: {overlaps}; tokens out of order: {disorder}");
@@ -62,11 +63,11 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
 }
 
 async fn contend(lock: DistributedLock, cycles: u64, shared: Arc<Shared>) -> Result<Figures> {
-    let mut waits = Figures::new();
+    let mut waits = Figures::default();
     for _ in 0..cycles {
         let begin = Instant::now();
         let guard = lock.lock().await?;
-        waits.add(begin);
+        waits.add(begin, Instant::now());
         let token = u64::from(guard.token());
         shared.overlaps.fetch_add(u64::from(shared.held.swap(true, Ordering::SeqCst)), Ordering::SeqCst);
         let earlier = shared.token.fetch_max(token, Ordering::SeqCst);

@@ -17,9 +17,10 @@ use atomix_protocol::{
 use atomix_storage::Storage;
 use atomix_storage_file::{FileOptions, FileStorage, FolderDisk};
 use bytes::Bytes;
+use measure::machine::{PIECE, RawFile, counter};
+use measure::rounds::{median, ratios, spread};
 
-use super::machine::{PIECE, RawFile, counter};
-use super::rounds::{Row, median, print_table, ratios, spread};
+use super::table::{Row, print_table};
 use crate::task::Result;
 
 /// The rows.
@@ -78,8 +79,9 @@ fn measure(Case { entries, batches, rolls }: Case, rows: &mut Vec<Row>) -> Resul
     log.append(entries, WARM_UP)?;
     let bytes = (counter("/proc/thread-self/io", "wchar")? - before) as usize / WARM_UP;
     ensure!(bytes <= entries * RECORD_BYTES + BATCH_BYTES, "batches of {bytes} bytes outgrow the segment");
-    let mut raw = RawFile::new(tempfile::tempfile_in(folder.path())?, length, bytes)?;
-    raw.append(WARM_UP)?;
+    let mut raw = RawFile::new(tempfile::tempfile_in(folder.path())?, length)?;
+    let batch = vec![0x5a; bytes];
+    raw.repeat(&batch, WARM_UP)?;
     let (mut of_log, mut of_raw) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         let (mut log_time, mut raw_time) = (Duration::ZERO, Duration::ZERO);
@@ -88,7 +90,7 @@ fn measure(Case { entries, batches, rolls }: Case, rows: &mut Vec<Row>) -> Resul
             if rolls && turn % (segment as usize / bytes / TURN) == 0 {
                 log_time += log.compact()?;
             }
-            raw_time += raw.append(TURN)?;
+            raw_time += raw.repeat(&batch, TURN)?;
         }
         of_log.push(batches as f64 / log_time.as_secs_f64());
         of_raw.push(batches as f64 / raw_time.as_secs_f64());
@@ -169,11 +171,11 @@ mod tests {
         log.append(4, 10).expect("appends");
         let bytes = (counter("/proc/thread-self/io", "wchar").expect("counted") - before) / 10;
         assert!((4 * ENTRY_BYTES as u64..8 * ENTRY_BYTES as u64).contains(&bytes), "{bytes} bytes a batch");
-        let mut raw =
-            RawFile::new(tempfile::tempfile().expect("a file"), 1 << 20, bytes as usize).expect("creates");
+        let file = tempfile::tempfile().expect("a file");
+        let mut raw = RawFile::new(file.try_clone().expect("a handle"), 1 << 20).expect("creates");
         let before = counter("/proc/thread-self/io", "wchar").expect("counted");
-        raw.append(10).expect("appends");
+        raw.repeat(&vec![0x5a; bytes as usize], 10).expect("appends");
         assert_eq!(counter("/proc/thread-self/io", "wchar").expect("counted") - before, 10 * bytes);
-        assert_eq!(raw.file.metadata().expect("there").len(), 1 << 20, "it does not grow");
+        assert_eq!(file.metadata().expect("there").len(), 1 << 20, "it does not grow");
     }
 }

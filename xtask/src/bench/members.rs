@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use atomix_cli::cluster::{Cluster, Entry};
 
-use super::rounds::{Row, print_table};
-use crate::load::{Clients, Load, VALUE, WAIT, Writes};
+use super::table::{Row, print_table};
+use crate::load::{Load, VALUE, WAIT, Writes};
 use crate::server::{atomix, finish};
 use crate::task::Result;
 
@@ -27,9 +27,7 @@ struct Members<'a> {
 pub(super) async fn run(cluster: &mut Cluster, executable: &Path) -> Result<bool> {
     println!("members: three server processes, fsync on");
     println!("{WRITERS} puts of {} B in flight, and one writer that writes one after another", VALUE.start);
-    cluster.leader(WAIT).await?;
-    let load =
-        |path, writers| Load::start(Clients::new(cluster.addresses(), path), Writes::new(writers, 50, VALUE));
+    let load = |path, writers| Load::on(cluster, path, Writes::new(writers, 50, VALUE));
     let loads = [load("/bench/members", WRITERS), load("/bench/members/one", 1)];
     let mut members = Members { executable, loads, rows: Vec::new() };
     members.figures("(warming up)", None, STEADY).await?;

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use atomix_cli::cluster::Cluster;
 use atomix_cli::table::Table;
 use atomix_protocol::limits;
+use measure::machine::{mib, resident_mib};
 
-use super::machine::{mib, resident};
-use crate::load::{Clients, Load, VALUE, WAIT, Writes};
+use crate::load::{Load, VALUE, WAIT, Writes};
 use crate::server::files;
 use crate::task::Result;
 
@@ -36,9 +36,8 @@ const WANTED: f64 = 2.0;
 pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     println!("memory: one server process, fsync on, a snapshot per {} MiB of log", mib(SNAPSHOT_BYTES));
     println!("{SESSIONS} clients with {OUTSTANDING} puts of {} B in flight each", VALUE.start);
-    cluster.leader(WAIT).await?;
     let loads = ["/bench/memory/0", "/bench/memory/1"]
-        .map(|path| Load::start(Clients::new(cluster.addresses(), path), Writes::new(OUTSTANDING, 1, VALUE)));
+        .map(|path| Load::on(cluster, path, Writes::new(OUTSTANDING, 1, VALUE)));
     let bounded = watch(cluster).await?;
     for mut load in loads {
         load.stop().await;
@@ -62,7 +61,7 @@ async fn watch(cluster: &Cluster) -> Result<bool> {
         let (begin, before, mut memory, mut most) = (Instant::now(), entries, 0.0, 0.0);
         while entries < goal {
             tokio::time::sleep(LOOK).await;
-            memory = mib(resident(pid)?);
+            memory = resident_mib(pid)?;
             most = memory.max(most);
             let status = cluster.status(0).await.ok_or("the server does not answer")?;
             snapshots = status.counters.snapshots_taken;

@@ -13,11 +13,12 @@ use std::time::Instant;
 
 use atomix_storage::Storage;
 use atomix_storage_file::{FileOptions, FileStorage, FolderDisk};
+use measure::machine::{counter, mib};
+use measure::rounds::{median, ratios, spread};
 use rustix::fs::{Advice, fadvise};
 
 use super::log::{ENTRY_BYTES, LogFile};
-use super::machine::{counter, mib};
-use super::rounds::{median, print_table, ratios, spread};
+use super::table::print_table;
 use crate::command::{output, pass};
 use crate::server::{files, used};
 use crate::task::{End, Result};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use atomix::tls::{Authority, TlsTransport, Validity};
 use atomix_cli::cluster::{Cluster, free_addresses};
 use atomix_transport_tcp::TcpTransport;
+use measure::rounds::{median, ratios, spread};
 
-use super::rounds::{median, ratios, spread};
 use crate::load::{Clients, Load, VALUE, Writes};
 use crate::server;
 use crate::task::Result;
@@ -64,10 +64,7 @@ async fn compare(clients: [Clients; 2]) -> Result<bool> {
 async fn rate(clients: Clients) -> Result<f64> {
     let mut load = Load::start(clients, Writes::new(OUTSTANDING, KEYS / OUTSTANDING, VALUE));
     load.progress(1).await?;
-    tokio::time::sleep(WARM_UP).await;
-    load.figures().await?;
-    tokio::time::sleep(MEASURED).await;
-    let figures = load.figures().await?;
+    let figures = load.measure(WARM_UP, MEASURED).await?;
     load.stop().await;
     ensure!(load.failed() == 0, "writes failed: {:?}", load.counts());
     Ok(figures.rate())

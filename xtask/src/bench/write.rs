@@ -1,14 +1,15 @@
 //! `cargo xtask bench write`: durable writes through three servers, beside what the disk gives alone.
 
-use std::time::Duration;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
 use atomix::Counters;
 use atomix_cli::cluster::Cluster;
 use atomix_cli::status::ratio;
+use measure::machine::{RawFile, cpu_micros, switches};
 
-use super::machine::{Usage, durable_writes_per_second};
-use super::rounds::{Row, print_table};
-use crate::load::{Clients, Load, VALUE, WAIT, Writes};
+use super::table::{Row, print_table};
+use crate::load::{Load, VALUE, WAIT, Writes};
 use crate::task::Result;
 
 /// Numbers of writes in flight that are measured.
@@ -20,71 +21,85 @@ const KEYS: u64 = 10_000;
 const WARM_UP: Duration = Duration::from_secs(1);
 const MEASURED: Duration = Duration::from_secs(5);
 const DISK: Duration = Duration::from_secs(2);
+/// One write of the disk alone, and the length of the file that these writes overwrite.
+const BLOCK: &[u8] = &[0x5a; 4 << 10];
+const FILE_BYTES: u64 = 16 << 20;
 
 /// Measures. Returns whether every write was done, and the servers batched.
 pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     println!("write: three server processes, fsync on, one client, closed loop");
     println!("{} B values over {KEYS} keys, {MEASURED:?} each", VALUE.start);
     let directory = cluster.directory(cluster.leader(WAIT).await?);
-    let before = durable_writes_per_second(&directory, DISK)?;
+    let before = durable_writes_per_second(&directory)?;
     let (mut rows, mut passed) = (Vec::new(), true);
     for outstanding in OUTSTANDING {
         passed &= measure(cluster, outstanding, &mut rows).await?;
     }
-    let after = durable_writes_per_second(&directory, DISK)?;
+    let after = durable_writes_per_second(&directory)?;
     print_table(&rows);
     println!("at {BATCHED} outstanding, the last three columns must exceed 1");
     println!("this machine alone, 4 KiB write + fdatasync: {before:.0}/s before, {after:.0}/s after");
     Ok(passed)
 }
 
+/// Returns how many times per second 4 KiB are written and synced, in a zero-filled file in a directory.
+fn durable_writes_per_second(directory: &Path) -> Result<f64> {
+    let mut file = RawFile::new(tempfile::tempfile_in(directory)?, FILE_BYTES)?;
+    let (begin, mut writes) = (Instant::now(), 0.0);
+    while begin.elapsed() < DISK {
+        file.append(BLOCK)?;
+        writes += 1.0;
+    }
+    Ok(writes / begin.elapsed().as_secs_f64())
+}
+
+/// Returns processor microseconds and context switches so far: each of all processes, and of the client alone.
+fn usage(cluster: &Cluster) -> Result<[f64; 4]> {
+    let client = vec![std::process::id()];
+    let all = [cluster.pids(), client.clone()].concat();
+    Ok([cpu_micros(&all)?, cpu_micros(&client)?, switches(&all), switches(&client)])
+}
+
 /// Adds a row. Returns whether it is as required.
 async fn measure(cluster: &Cluster, outstanding: u64, rows: &mut Vec<Row>) -> Result<bool> {
-    let clients = Clients::new(cluster.addresses(), "/bench/write");
-    let mut load = Load::start(clients, Writes::new(outstanding, KEYS / outstanding, VALUE));
+    let mut load = Load::on(cluster, "/bench/write", Writes::new(outstanding, KEYS / outstanding, VALUE));
     tokio::time::sleep(WARM_UP).await;
     let leader = cluster.leader(WAIT).await?;
     let counters = async || cluster.status(leader).await.map(|status| status.counters).unwrap_or_default();
-    let usage = || (Usage::of_servers(cluster), Usage::of(&[std::process::id()]));
     load.figures().await?;
-    let (counters_before, (servers, client)) = (counters().await, usage());
+    let (before, used_before) = (counters().await, usage(cluster)?);
     tokio::time::sleep(MEASURED).await;
     let figures = load.figures().await?;
-    let ((servers_after, client_after), counters_after) = (usage(), counters().await);
+    let (used, after) = (usage(cluster)?, counters().await);
     load.stop().await;
-    let (servers, client) = (servers_after.since(servers), client_after.since(client));
-    let counters = difference(&counters_after, &counters_before);
-    let per_sync = ratio(counters.entries_synced, counters.syncs).unwrap_or(0.0);
-    let per_append = ratio(counters.entries_sent, counters.appends_sent).unwrap_or(0.0);
-    let puts = figures.count().max(1) as f64;
+    let [per_sync, per_append] = batches(&after, &before);
+    let per_put = |column: usize| (used[column] - used_before[column]) / figures.count().max(1) as f64;
+    let [cpu, client_cpu, switches, client_switches] = std::array::from_fn(per_put);
     rows.push(vec![
         ("outstanding", outstanding.to_string()),
         ("puts/s", format!("{:.0}", figures.rate())),
         ("p50 ms", format!("{:.2}", figures.milliseconds(0.5))),
         ("p99 ms", format!("{:.2}", figures.milliseconds(0.99))),
-        ("CPU us/put", format!("{:.0}", (servers.cpu + client.cpu).as_micros() as f64 / puts)),
-        ("of it client", format!("{:.0}", client.cpu.as_micros() as f64 / puts)),
-        ("switches/put", format!("{:.1}", (servers.switches + client.switches) as f64 / puts)),
-        ("of it client", format!("{:.1}", client.switches as f64 / puts)),
+        ("CPU us/put", format!("{cpu:.0}")),
+        ("of it client", format!("{client_cpu:.0}")),
+        ("switches/put", format!("{switches:.1}")),
+        ("of it client", format!("{client_switches:.1}")),
         ("failed", load.failed().to_string()),
         ("entries/sync", format!("{per_sync:.1}")),
         ("entries/append", format!("{per_append:.1}")),
-        ("largest in flight", counters.largest_in_flight.to_string()),
+        // This counter is a maximum since the server's start.
+        ("largest in flight", after.largest_in_flight.to_string()),
     ]);
-    let batched = per_sync > 1.0 && per_append > 1.0 && counters.largest_in_flight > 1;
+    let batched = per_sync > 1.0 && per_append > 1.0 && after.largest_in_flight > 1;
     Ok(load.failed() == 0 && (batched || outstanding != BATCHED))
 }
 
-fn difference(after: &Counters, before: &Counters) -> Counters {
-    Counters {
-        syncs: after.syncs.saturating_sub(before.syncs),
-        entries_synced: after.entries_synced.saturating_sub(before.entries_synced),
-        appends_sent: after.appends_sent.saturating_sub(before.appends_sent),
-        entries_sent: after.entries_sent.saturating_sub(before.entries_sent),
-        // This counter is a maximum since the server's start, and no sum.
-        largest_in_flight: after.largest_in_flight,
-        ..Counters::default()
-    }
+/// Returns the entries per sync and the entries per append, between two readings of the counters.
+fn batches(after: &Counters, before: &Counters) -> [f64; 2] {
+    let grown = |counter: fn(&Counters) -> u64| counter(after).saturating_sub(counter(before));
+    let per_sync = ratio(grown(|of| of.entries_synced), grown(|of| of.syncs));
+    let per_append = ratio(grown(|of| of.entries_sent), grown(|of| of.appends_sent));
+    [per_sync.unwrap_or(0.0), per_append.unwrap_or(0.0)]
 }
 
 #[cfg(test)]
@@ -93,9 +108,8 @@ mod tests {
 
     #[test]
     fn counters_are_those_of_the_measured_time() {
-        let before = Counters { syncs: 5, entries_synced: 10, largest_in_flight: 1, ..Counters::default() };
-        let after = Counters { syncs: 7, entries_synced: 20, largest_in_flight: 3, ..Counters::default() };
-        let between = difference(&after, &before);
-        assert_eq!((between.syncs, between.entries_synced, between.largest_in_flight), (2, 10, 3));
+        let before = Counters { syncs: 5, entries_synced: 10, appends_sent: 1, ..Counters::default() };
+        let after = Counters { syncs: 7, entries_synced: 20, appends_sent: 3, entries_sent: 6, ..before };
+        assert_eq!(batches(&after, &before), [5.0, 3.0]);
     }
 }

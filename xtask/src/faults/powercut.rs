@@ -67,8 +67,7 @@ pub(crate) async fn run(asked: &Asked) -> Result<End> {
 
 /// Kills the process group of each server. If strace alone is killed while it starts, it leaves a stopped child behind.
 async fn kill_with_strace(site: &mut Site) -> Result<()> {
-    let pids = (0..site.cluster.size()).filter_map(|server| site.cluster.pid(server));
-    for group in pids.filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
+    for group in site.cluster.pids().into_iter().filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
         kill_process_group(group, Signal::KILL)?;
     }
     site.kill().await

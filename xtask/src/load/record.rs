@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use atomix::{MapError, NotDone, ResourceError};
+use measure::figures::Figures;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::figures::Figures;
 use crate::task::Result;
 
 /// Length of the values that the benchmarks write.
@@ -67,7 +67,7 @@ struct Written {
 impl Record {
     pub(super) fn new(writes: &Writes) -> Self {
         let (keys, bytes) = (BTreeMap::new(), writes.bytes.clone());
-        Record { keys, bytes, counts: Counts::default(), figures: Figures::new() }
+        Record { keys, bytes, counts: Counts::default(), figures: Figures::default() }
     }
 
     /// Records a write before it is sent.
@@ -82,7 +82,7 @@ impl Record {
             None => {
                 written.acknowledged = number;
                 self.counts.acknowledged += 1;
-                self.figures.add(begin);
+                self.figures.add(begin, Instant::now());
             }
             Some(error) if error.is_not_done() => {
                 written.refused.insert(number);

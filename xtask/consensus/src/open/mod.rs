@@ -11,10 +11,10 @@ mod types;
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
+use measure::Result;
 use openraft::Config;
 
 use crate::load::{Applied, Cluster, Leader};
-use crate::problem::Result;
 use log::Log;
 use machine::Machine;
 use network::Network;

@@ -2,10 +2,10 @@
 
 use atomix::{DistributedLock, DistributedMap, DistributedTopic, MapStream, Messages};
 use bytes::Bytes;
+use measure::Result;
 use tokio::sync::OnceCell;
 
 use super::Client;
-use crate::problem::Result;
 
 pub(crate) struct Atomix {
     session: atomix::Atomix,

@@ -3,12 +3,12 @@
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
+use measure::Result;
 use prost::Message;
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 
 use super::Client;
-use crate::problem::Result;
 
 /// Lifetime of a lock holder's lease. It is longer than any measurement.
 const LEASE_SECONDS: i64 = 7_200;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use measure::Result;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use zookeeper_client::{self as zk, Acls, CreateMode, CreateSequence, Error};
 
 use super::Client;
-use crate::problem::Result;
 
 const KEYS: &str = "/pb";
 const LOCK: &str = "/lock";

@@ -1,11 +1,12 @@
 //! The table of the comparison.
 
 use clap::ValueEnum as _;
+use measure::rounds::median;
+use measure::text::{self, figure};
 
 use super::Options;
 use super::row::{MILLION, Row, Target};
 use crate::system::{Kind, System};
-use crate::text::{self, figure};
 
 /// The figure of one measurement, or `None` if the measurement failed.
 pub(super) type Sample = (Row, Option<f64>);
@@ -16,16 +17,12 @@ pub(super) struct Column {
 }
 
 impl Column {
-    fn sorted(&self, row: Row) -> Vec<f64> {
-        let mut values: Vec<f64> =
-            self.samples.iter().filter(|(of, _)| *of == row).filter_map(|(_, value)| *value).collect();
-        values.sort_by(f64::total_cmp);
-        values
+    fn values(&self, row: Row) -> Vec<f64> {
+        self.samples.iter().filter(|(of, _)| *of == row).filter_map(|(_, value)| *value).collect()
     }
 
     fn median(&self, row: Row) -> Option<f64> {
-        let values = self.sorted(row);
-        Some(values.get(values.len() / 2)?.midpoint(values[(values.len() - 1) / 2]))
+        Some(median(&self.values(row))).filter(|median| !median.is_nan())
     }
 
     fn failures(&self, row: Row) -> usize {
@@ -33,10 +30,7 @@ impl Column {
     }
 
     fn cell(&self, row: Row, atomix: Option<&Column>) -> String {
-        let mut cell = self.median(row).map_or("–".into(), figure);
-        if let [least, .., most] = self.sorted(row)[..] {
-            cell += &format!(" ({}–{})", figure(least), figure(most));
-        }
+        let mut cell = text::cell(&self.values(row));
         let base = atomix
             .filter(|atomix| atomix.system.name != self.system.name)
             .and_then(|atomix| atomix.median(row));

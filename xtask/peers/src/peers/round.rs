@@ -2,6 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use clap::ValueEnum as _;
+use measure::Result;
+use measure::machine;
+use measure::text::figure;
 use rustix::process::Signal;
 
 use super::Options;
@@ -10,22 +14,9 @@ use super::row::{Row, Target};
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::load::{Audience, ClosedLoop, KEYS, VALUE_BYTES, and_close, connect, fill, verify};
-use crate::machine;
 use crate::outage::{failover, ready};
-use crate::problem::Result;
 use crate::system::{Kind, System};
-use crate::text::figure;
 
-/// The rows that share a cluster, with their outstanding operations.
-const LOADS: [(Row, usize); 7] = [
-    (Row::Write1, 1),
-    (Row::Write64, 64),
-    (Row::Write256, 256),
-    (Row::Read, 256),
-    (Row::Lock, 8),
-    (Row::Watch, 1),
-    (Row::Topic, 1),
-];
 const WATCHERS: Audience = Audience::Watchers(1_000);
 const SUBSCRIBERS: Audience = Audience::Subscribers { subscribers: 1_000, connections: 50 };
 const WARM_UP: Duration = Duration::from_secs(1);
@@ -47,26 +38,22 @@ pub(super) struct Round<'a> {
 impl<'a> Round<'a> {
     pub(super) async fn run<C: Client>(mut self) {
         let mut shared = None;
-        for (row, workers) in LOADS {
-            if self.wants(row)
-                && let Err(problem) = self.load::<C>(&mut shared, row, workers).await
-            {
+        for &row in Row::value_variants() {
+            let measured = match row {
+                _ if !self.wants(row) => continue,
+                Row::Kill | Row::Freeze | Row::Start | Row::Million => {
+                    // These rows start clusters of their own.
+                    drop(shared.take());
+                    if row == Row::Million { self.million::<C>().await } else { self.outages::<C>(row).await }
+                }
+                _ => self.load::<C>(&mut shared, row).await,
+            };
+            if let Err(problem) = measured {
                 self.record(row, None, &problem.to_string());
+                if row == Row::Million {
+                    self.record(Row::ColdStart, None, &problem.to_string());
+                }
             }
-        }
-        drop(shared);
-        for row in [Row::Kill, Row::Freeze, Row::Start] {
-            if self.wants(row)
-                && let Err(problem) = self.outages::<C>(row).await
-            {
-                self.record(row, None, &problem.to_string());
-            }
-        }
-        if self.wants(Row::Million)
-            && let Err(problem) = self.million::<C>().await
-        {
-            self.record(Row::Million, None, &problem.to_string());
-            self.record(Row::ColdStart, None, &problem.to_string());
         }
     }
 
@@ -106,12 +93,13 @@ impl<'a> Round<'a> {
     }
 
     /// Measures a load on the shared cluster. After a failure, the next load gets a fresh cluster.
-    async fn load<C: Client>(
-        &mut self,
-        shared: &mut Option<Cluster<'a>>,
-        row: Row,
-        workers: usize,
-    ) -> Result<()> {
+    async fn load<C: Client>(&mut self, shared: &mut Option<Cluster<'a>>, row: Row) -> Result<()> {
+        let workers = match row {
+            Row::Write256 | Row::Read => 256,
+            Row::Write64 => 64,
+            Row::Lock => 8,
+            _ => 1,
+        };
         let mut cluster = match shared.take() {
             Some(cluster) => cluster,
             None => self.warm::<C>().await?,
@@ -131,7 +119,7 @@ impl<'a> Round<'a> {
         };
         let measured = and_close(measure).await;
         let measured = cluster.check().and(measured)?;
-        let value = if row.is_rate() { measured.per_second } else { measured.milliseconds(0.5) };
+        let value = if row.is_rate() { measured.figures.rate() } else { measured.figures.milliseconds(0.5) };
         self.record(row, Some(value), &measured.to_string());
         *shared = Some(cluster);
         Ok(())

@@ -1,9 +1,10 @@
 //! The rows of the comparison, and the targets for Atomix.
 
-use crate::text::integer;
+use measure::text::integer;
 
 pub(super) const MILLION: usize = 1_000_000;
 
+// A round measures the rows in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Row {
     Write1,

@@ -1,0 +1,70 @@
+//! Tasks that each have one operation outstanding. One failed operation fails all of them.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::{timeout, timeout_at};
+
+use crate::Result;
+use crate::figures::Figures;
+
+/// Time after which an operation counts as failed.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Runs an operation once for each number. Returns the results in any order.
+pub async fn for_each<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
+    numbers: Range<usize>,
+    outstanding: usize,
+    operation: impl Fn(usize) -> F + Send + Sync + 'static,
+) -> Result<Vec<T>> {
+    let (shared, mut workers) = (Arc::new((Mutex::new(numbers), operation)), JoinSet::<Result<_>>::new());
+    for shared in std::iter::repeat_n(shared, outstanding) {
+        workers.spawn(async move {
+            let ((numbers, operation), mut results) = (&*shared, Vec::new());
+            loop {
+                let Some(number) = numbers.lock().next() else { return Ok(results) };
+                results.push(timeout(PATIENCE, operation(number)).await??);
+            }
+        });
+    }
+    let mut results = Vec::new();
+    while let Some(worker) = workers.join_next().await {
+        results.extend(worker??);
+    }
+    Ok(results)
+}
+
+/// Repeats operations until the end of `span`. Returns the figures of those that end within it.
+///
+/// `new_worker` gets a worker's number, and returns its operation. The operation gets a turn, which no other operation has.
+pub async fn closed_loop<O: FnMut(usize) -> F + Send + 'static, F: Future<Output = Result<()>> + Send>(
+    workers: usize,
+    Range { start, end }: Range<Instant>,
+    new_worker: impl Fn(usize) -> O,
+) -> Result<Figures> {
+    let (mut tasks, mut all) = (JoinSet::<Result<_>>::new(), Figures::default());
+    for worker in 0..workers {
+        let (mut operation, mut figures) = (new_worker(worker), Figures::default());
+        tasks.spawn(async move {
+            for turn in (worker..).step_by(workers) {
+                let begun = Instant::now();
+                operation(turn).await?;
+                match Instant::now() {
+                    done if done > end => break,
+                    done if done >= start => figures.add(begun, done),
+                    _ => {}
+                }
+            }
+            Ok(figures)
+        });
+    }
+    let limit = (end + PATIENCE).into();
+    while let Some(worker) = timeout_at(limit, tasks.join_next()).await.map_err(|_| "an operation hangs")? {
+        all.merge(&worker??);
+    }
+    all.time = end - start;
+    if all.count() > 0 { Ok(all) } else { Err("no operation ended in the measured time".into()) }
+}

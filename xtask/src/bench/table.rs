@@ -1,0 +1,12 @@
+//! Tables of results.
+
+use atomix_cli::table::Table;
+
+/// A row of a table: the head of each column, and the cell.
+pub(super) type Row = Vec<(&'static str, String)>;
+
+pub(super) fn print_table(rows: &[Row]) {
+    let mut table = Table::new(rows.iter().take(1).flatten().map(|(head, _)| *head));
+    rows.iter().for_each(|row| table.row(row.iter().map(|(_, cell)| cell)));
+    println!("{table}");
+}
