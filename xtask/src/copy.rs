@@ -1,27 +1,38 @@
-//! Copies of sources, which tasks change and build.
+//! Copies of folders in memory: sources that tasks check, change or build, and data directories.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-/// Reads all files below a path relative to `root`.
-pub(crate) fn read(root: &Path, path: &Path, files: &mut BTreeMap<PathBuf, Vec<u8>>) -> std::io::Result<()> {
-    let place = root.join(path);
-    if place.is_dir() {
-        for entry in fs::read_dir(place)? {
-            read(root, &path.join(entry?.file_name()), files)?;
+/// Contents of files, by their relative paths.
+pub(crate) type Files = BTreeMap<String, Vec<u8>>;
+
+/// Reads all files below a folder.
+pub(crate) fn read(folder: &Path) -> io::Result<Files> {
+    read_some(folder, &[""])
+}
+
+/// Reads some files and folders below `root`.
+pub(crate) fn read_some(root: &Path, paths: &[&str]) -> io::Result<Files> {
+    let (mut files, mut unread) = (Files::new(), Vec::from_iter(paths.iter().map(PathBuf::from)));
+    while let Some(path) = unread.pop() {
+        let place = root.join(&path);
+        if place.is_dir() {
+            for entry in fs::read_dir(place)? {
+                unread.push(path.join(entry?.file_name()));
+            }
+        } else {
+            let named = |error| io::Error::other(format!("{}: {error}", place.display()));
+            files.insert(path.display().to_string(), fs::read(&place).map_err(named)?);
         }
-    } else {
-        files.insert(path.into(), fs::read(place)?);
     }
-    Ok(())
+    Ok(files)
 }
 
 /// Makes these files the only ones in a folder. Writes only files that differ, so that cargo compiles only what has changed.
-pub(crate) fn write(folder: &Path, files: &BTreeMap<PathBuf, Vec<u8>>) -> std::io::Result<()> {
+pub(crate) fn write(folder: &Path, files: &Files) -> io::Result<()> {
     fs::create_dir_all(folder)?;
-    let mut there = BTreeMap::new();
-    read(folder, Path::new(""), &mut there)?;
+    let there = read(folder)?;
     for path in there.keys().filter(|path| !files.contains_key(*path)) {
         fs::remove_file(folder.join(path))?;
     }

@@ -38,7 +38,7 @@ use tempfile::TempDir;
 use tokio::task::JoinSet;
 
 use crate::task::{Context as _, End, Result};
-use crate::{mutants, server};
+use crate::{copy, mutants, server};
 use draw::Draw;
 use round::Cluster;
 use tally::Tally;
@@ -127,7 +127,7 @@ async fn one(asked: Asked, number: u64, tally: Arc<Mutex<Tally>>) -> Result<()> 
     let flips = asked.share(number);
     for flip in 0..flips {
         if let Err(problem) = round(&mut cluster, flip, number, flips).await {
-            let _ = cluster.evidence.write(&home.path().join("damaged"));
+            let _ = copy::write(&home.path().join("damaged"), &cluster.evidence);
             bail!("cluster {number}, flip {flip}: {problem}\n  kept: {}", home.keep().display());
         }
         let mut tally = tally.lock();

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::thread;
 
+use atomix_testkit::sim::Profile;
 use parking_lot::Mutex;
 
 use crate::task::Result;
@@ -10,6 +11,12 @@ use crate::task::Result;
 /// Silences the messages of panics. The simulator catches panics of the code under test, and reports them as violations.
 pub(crate) fn hush() {
     std::panic::set_hook(Box::new(|_| {}));
+}
+
+/// Parses the name of a profile.
+pub(crate) fn profile(text: &str) -> Result<Profile, String> {
+    let mut profiles = [Profile::Full, Profile::Core].into_iter();
+    profiles.find(|profile| profile.as_str() == text).ok_or_else(|| "a profile is full or core".into())
 }
 
 /// Runs seeds on several threads, and passes the results to `take` in any order. Starts no more seeds after it returns false.

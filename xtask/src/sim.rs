@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::mutants;
-use crate::seeds::{each_seed, hush};
+use crate::seeds::{each_seed, hush, profile};
 use crate::task::{End, Result, usage};
 use atomix_testkit::sim::{self, Class, Coverage, Mark, Options, Profile, Report, Verbosity, Violation};
 
@@ -98,11 +98,6 @@ impl Asked {
 fn range(text: &str) -> Result<Range<u64>, String> {
     let range = text.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
     range.ok_or_else(|| "a range is A..B".into())
-}
-
-fn profile(text: &str) -> Result<Profile, String> {
-    let mut profiles = [Profile::Full, Profile::Core].into_iter();
-    profiles.find(|profile| profile.as_str() == text).ok_or_else(|| "a profile is full or core".into())
 }
 
 fn class(text: &str) -> Result<Class, String> {

@@ -3,42 +3,16 @@
 //! This code reads the format independently of the code that wrote the files. It accepts a directory only if every byte that matters is
 //! right. So each reading also checks the server that has written the directory.
 
-use std::collections::BTreeMap;
-use std::io;
 use std::ops::Range;
-use std::path::Path;
 
 use super::log::{self, Contents, LogFile};
 use super::snapshots::{self, SnapshotFile};
+use crate::copy::Files;
 
 /// Length of every header.
 pub(super) const HEADER: usize = 64;
 /// Length of each of the two slots in the file `mark`.
 const SLOT: usize = 512;
-
-/// The files of a directory, in memory.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Image {
-    pub(super) files: BTreeMap<String, Vec<u8>>,
-}
-
-impl Image {
-    /// Reads all files of a directory.
-    pub(super) fn of(directory: &Path) -> io::Result<Image> {
-        let mut files = BTreeMap::new();
-        for item in std::fs::read_dir(directory)? {
-            let item = item?;
-            files.insert(item.file_name().to_string_lossy().into_owned(), std::fs::read(item.path())?);
-        }
-        Ok(Image { files })
-    }
-
-    /// Writes all files to a new directory.
-    pub(super) fn write(&self, directory: &Path) -> io::Result<()> {
-        std::fs::create_dir_all(directory)?;
-        self.files.iter().try_for_each(|(name, bytes)| std::fs::write(directory.join(name), bytes))
-    }
-}
 
 /// The meaning of a byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -128,7 +102,7 @@ impl Layout {
     ///
     /// # Errors
     /// If the directory is damaged.
-    pub(super) fn of(image: &Image) -> Result<Layout, String> {
+    pub(super) fn of(image: &Files) -> Result<Layout, String> {
         let snapshots = snapshots::read(image)?;
         let log = log::read(image)?;
         let contents = log::contents(&log)?;
@@ -144,7 +118,7 @@ impl Layout {
         layout.mark(image, &mut parts);
         layout.of_snapshots(usable, &mut parts);
         layout.of_log(usable, &mut parts);
-        for (name, bytes) in image.files.iter().filter(|(name, _)| name.ends_with(".seg")) {
+        for (name, bytes) in image.iter().filter(|(name, _)| name.ends_with(".seg")) {
             if layout.log.iter().all(|file| file.name != *name) {
                 parts.push(part(name, 0..bytes.len(), Class::UnusedSegment, Effect::None));
             }
@@ -178,10 +152,10 @@ impl Layout {
         }
     }
 
-    fn manifests(&self, image: &Image, parts: &mut Vec<Part>) -> Result<(), String> {
+    fn manifests(&self, image: &Files, parts: &mut Vec<Part>) -> Result<(), String> {
         let mut generations = Vec::new();
         for name in ["manifest-0", "manifest-1"] {
-            let bytes = image.files.get(name).ok_or(format!("{name} is missing"))?;
+            let bytes = image.get(name).ok_or(format!("{name} is missing"))?;
             let header = header(bytes, 0, *b"ATOMIXMF").ok_or(format!("{name}: its header fails"))?;
             let end = HEADER + u32_at(header, 24) as usize;
             let payload = bytes.get(HEADER..end).ok_or(format!("{name} is too short"))?;
@@ -195,8 +169,8 @@ impl Layout {
         Ok(())
     }
 
-    fn mark(&mut self, image: &Image, parts: &mut Vec<Part>) {
-        let Some(bytes) = image.files.get("mark") else { return };
+    fn mark(&mut self, image: &Files, parts: &mut Vec<Part>) {
+        let Some(bytes) = image.get("mark") else { return };
         let batch = |at| header(bytes, at, *b"ATOMIXMK").map(|header| u64_at(header, 32));
         let newer = usize::from(batch(SLOT) > batch(0));
         for slot in [0, 1] {
@@ -308,7 +282,7 @@ pub(super) mod tests {
     }
 
     /// Several segments, a truncation, two snapshots.
-    pub(in crate::flips) fn written() -> Image {
+    pub(in crate::flips) fn written() -> Files {
         let folder = tempfile::tempdir().expect("a directory");
         let disk = FolderDisk::open(folder.path()).expect("opened");
         let mut storage =
@@ -324,7 +298,7 @@ pub(super) mod tests {
         publish(&mut storage, id(1, 9));
         storage.write(&batch(None, vec![entry(2, 13)])).expect("written");
         drop(storage);
-        Image::of(folder.path()).expect("read")
+        crate::copy::read(folder.path()).expect("read")
     }
 
     #[test]
@@ -335,7 +309,7 @@ pub(super) mod tests {
         let wanted: Vec<_> = (1..=13).map(|index| (index, if index > 10 { 2 } else { 1 })).collect();
         assert_eq!((entries, layout.last()), (wanted, 13));
         assert!(layout.log.len() > 2 && layout.snapshots.len() == 2, "{layout:?}");
-        for (name, bytes) in image.files.iter().filter(|(name, _)| *name != "lock") {
+        for (name, bytes) in image.iter().filter(|(name, _)| *name != "lock") {
             for at in 0..bytes.len() {
                 let parts = layout.parts.iter().filter(|part| part.file == *name && part.bytes.contains(&at));
                 assert_eq!(parts.count(), 1, "{name} at {at}");
@@ -353,7 +327,7 @@ pub(super) mod tests {
         for part in layout.parts.iter().filter(|part| part.effect != Effect::None) {
             for at in [part.bytes.start, part.bytes.end - 1] {
                 let mut flipped = image.clone();
-                let byte = flipped.files.get_mut(&part.file).and_then(|bytes| bytes.get_mut(at));
+                let byte = flipped.get_mut(&part.file).and_then(|bytes| bytes.get_mut(at));
                 *byte.expect("there") ^= 0x10;
                 let found = Layout::of(&flipped);
                 let seen = found.is_err_and(|words| !words.is_empty());

@@ -1,6 +1,7 @@
 //! Reads the bytes of the log.
 
-use super::layout::{HEADER, Image, header, u32_at, u64_at};
+use super::layout::{HEADER, header, u32_at, u64_at};
+use crate::copy::Files;
 use crate::server::segment_number;
 
 /// Records begin at multiples of this.
@@ -65,10 +66,10 @@ impl Record {
 ///
 /// # Errors
 /// If a segment does not follow the one before, or has no valid header.
-pub(super) fn read(image: &Image) -> Result<Vec<LogFile>, String> {
+pub(super) fn read(image: &Files) -> Result<Vec<LogFile>, String> {
     let (mut files, mut headless) = (Vec::<LogFile>::new(), Vec::new());
     // The names have a fixed length, so their order is that of the numbers.
-    for (name, bytes) in &image.files {
+    for (name, bytes) in image {
         let Some(number) = segment_number(name) else { continue };
         let Some(file) = segment(name, number, bytes) else {
             headless.push(name);

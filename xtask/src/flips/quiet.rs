@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::layout::{Image, Layout};
+use super::layout::Layout;
 use super::reader::Reader;
 use super::round::Cluster;
 use super::servers::{SERVERS, address};
+use crate::copy;
 use crate::task::{Context as _, Result};
 
 impl Cluster {
@@ -40,7 +41,8 @@ impl Cluster {
     fn compare_logs(&self, committed: u64) -> Result<()> {
         let mut all = BTreeMap::new();
         for server in 0..SERVERS {
-            let layout = Layout::of(&Image::of(&self.servers.directory(server))?).context(address(server))?;
+            let layout =
+                Layout::of(&copy::read(&self.servers.directory(server))?).context(address(server))?;
             for entry in layout.contents.entries.iter().filter(|entry| entry.id.0 <= committed) {
                 let (index, own) = (entry.id.0, (entry.id, entry.content));
                 let (other, first) = *all.entry(index).or_insert((server, own));

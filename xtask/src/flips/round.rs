@@ -12,11 +12,12 @@ use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 
 use super::draw::{self, Draw, Flip};
-use super::layout::{Class, Effect, Image, Layout, Part, part};
+use super::layout::{Class, Effect, Layout, Part, part};
 use super::reader::Reader;
 use super::servers::{ELECTION, SERVERS, Servers, address};
 use super::tally::Tally;
 use super::verify;
+use crate::copy::{self, Files};
 use crate::load::{Load, Writes};
 use crate::server::{segment_number, used};
 use crate::task::{Context as _, Result};
@@ -35,7 +36,7 @@ pub(super) struct Cluster {
     pub(super) draw: Draw,
     pub(super) tally: Arc<Mutex<Tally>>,
     /// The damaged directory before the start of its server. It helps to explain a failure.
-    pub(super) evidence: Image,
+    pub(super) evidence: Files,
 }
 
 impl Cluster {
@@ -46,7 +47,7 @@ impl Cluster {
         for server in 0..SERVERS {
             servers.until(server, "has no snapshots", |status| status.counters.snapshots_taken >= 2).await?;
         }
-        Ok(Cluster { servers, load, draw, tally, evidence: Image::default() })
+        Ok(Cluster { servers, load, draw, tally, evidence: Files::new() })
     }
 
     /// Stops a server, flips a bit of its files, starts the server, and checks the effects. `detected` chooses a bit whose flip a start
@@ -75,7 +76,7 @@ impl Cluster {
         let durable = status.durable_index.min(status.commit_index).0;
         let in_good_order = self.draw.random_ratio(3, 4);
         self.servers.stop(server, in_good_order).await?;
-        self.evidence = Image::of(&self.servers.directory(server))?;
+        self.evidence = copy::read(&self.servers.directory(server))?;
         let layout = Layout::of(&self.evidence).context(format!("{} after its stop", address(server)))?;
         let last = layout.last();
         ensure!(last >= durable, "entries of {} end at {last}, and {durable} was durable", address(server));
@@ -87,7 +88,7 @@ impl Cluster {
     pub(super) async fn recover(&mut self, reader: Reader, layout: Layout, hit: Option<&Part>) -> Result<()> {
         let (server, directory) = (reader.server, self.servers.directory(reader.server));
         let abstains = hit.is_some_and(|part| part.effect == Effect::Abstains);
-        self.evidence = Image::of(&directory)?;
+        self.evidence = copy::read(&directory)?;
         let meant = hit.filter(|part| part.class.means_something()).map(|part| part.file.as_str());
         verify::look(&directory, &layout, meant).await.context("atomix log verify")?;
         self.tally.lock().verified += u64::from(meant.is_some());
@@ -109,7 +110,7 @@ impl Cluster {
         self.tally.lock().without_vote.extend(abstains.then(|| begin.elapsed()));
         self.end_reader(reader).await?;
         self.all_run().await?;
-        self.evidence = Image::default();
+        self.evidence = Files::new();
         Ok(())
     }
 
@@ -158,12 +159,12 @@ impl Cluster {
     async fn flip_again(&mut self, server: usize, last: u64) -> Result<()> {
         self.servers.stop(server, false).await?;
         let directory = self.servers.directory(server);
-        let image = Image::of(&directory)?;
-        let files = image.files.iter().filter(|(_, bytes)| used(bytes) > 0);
+        let image = copy::read(&directory)?;
+        let files = image.iter().filter(|(_, bytes)| used(bytes) > 0);
         let (file, bytes) = files.choose(&mut self.draw).ok_or("there is nothing to flip")?;
         let flip = Flip::within(&mut self.draw, &part(file, 0..used(bytes), Class::Unused, Effect::None));
         turn(&directory, &flip)?;
-        self.evidence = Image::of(&directory)?;
+        self.evidence = copy::read(&directory)?;
         self.servers.start(server, false).await.context(format!("and {flip}: does not start"))?;
         self.check_no_vote(server, last).context(format!("and {flip} before the repair"))?;
         self.tally.lock().twice += 1;

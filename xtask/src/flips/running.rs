@@ -10,11 +10,12 @@ use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
 use super::draw::{self, Flip};
-use super::layout::{Class, Image, Layout, Part, Side};
+use super::layout::{Class, Layout, Part, Side};
 use super::reader::Reader;
 use super::round::{Cluster, turn};
 use super::servers::{SERVERS, address};
 use super::verify;
+use crate::copy::{self, Files};
 use crate::task::{Context as _, Result};
 
 /// After so many writes, a leader has an entry no longer in memory, but still in its log.
@@ -111,7 +112,7 @@ impl Cluster {
             ensure!(problem.to_string().contains(CORRUPT), "{place}: {problem}");
         }
         let (layout, hit) =
-            undo(&flip, Image::of(&self.servers.directory(reader.server))?).context(&place)?;
+            undo(&flip, copy::read(&self.servers.directory(reader.server))?).context(&place)?;
         self.recover(reader, layout, hit.as_ref()).await.context(place)?;
         *self.tally.lock().running.entry(how).or_default() += 1;
         Ok(())
@@ -128,7 +129,7 @@ impl Cluster {
             turn(&directory, &Flip::within(&mut self.draw, part))?;
         }
         let text = format!("both manifests of {}", address(server));
-        let mut before = Image::of(&directory)?.files;
+        let mut before = copy::read(&directory)?;
         let report = verify::inspect(directory.clone()).await.context(&text)?;
         ensure!(report.verdict == Verdict::Lost, "{text}: atomix log verify finds {:?}", report.findings);
         let started = self.servers.start(server, false).await;
@@ -136,7 +137,7 @@ impl Cluster {
             Err(Some(ServerError::Storage(StorageError::Corrupt(words)))) if words.contains("manifest") => {}
             _ => bail!("{text}: the start should be refused: {started:?}"),
         }
-        let mut after = Image::of(&directory)?.files;
+        let mut after = copy::read(&directory)?;
         // The server writes the time of each start to the lock file.
         before.remove("lock");
         after.remove("lock");
@@ -151,9 +152,9 @@ impl Cluster {
 
 /// Returns the undamaged layout of what a server has left, and the part that was hit if the flipped byte is still there. A directory
 /// with the flip holds less or can't be read. So of the two directories that differ in this bit, the better one is the undamaged one.
-fn undo(flip: &Flip, mut image: Image) -> Result<(Layout, Option<Part>)> {
+fn undo(flip: &Flip, mut image: Files) -> Result<(Layout, Option<Part>)> {
     let found = Layout::of(&image);
-    if let Some(byte) = image.files.get_mut(&flip.part.file).and_then(|bytes| bytes.get_mut(flip.at)) {
+    if let Some(byte) = image.get_mut(&flip.part.file).and_then(|bytes| bytes.get_mut(flip.at)) {
         *byte ^= 1 << flip.bit;
     }
     match (found, Layout::of(&image)) {
@@ -173,7 +174,7 @@ fn undo(flip: &Flip, mut image: Image) -> Result<(Layout, Option<Part>)> {
 async fn read_live(directory: &Path) -> Result<Layout> {
     let mut last = String::new();
     for _ in 0..ATTEMPTS {
-        match Image::of(directory).map_err(|error| error.to_string()).and_then(|image| Layout::of(&image)) {
+        match copy::read(directory).map_err(|error| error.to_string()).and_then(|image| Layout::of(&image)) {
             Ok(layout) => return Ok(layout),
             Err(problem) => last = problem,
         }

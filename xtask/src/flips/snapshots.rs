@@ -3,7 +3,8 @@
 use atomix_protocol::codec;
 use atomix_protocol::peer::SnapshotMeta;
 
-use super::layout::{HEADER, Image, header, u32_at, u64_at};
+use super::layout::{HEADER, header, u32_at, u64_at};
+use crate::copy::Files;
 
 /// A published snapshot.
 #[derive(Clone, Debug)]
@@ -21,9 +22,9 @@ pub(super) struct SnapshotFile {
 ///
 /// # Errors
 /// If a file has another name than a snapshot.
-pub(super) fn read(image: &Image) -> Result<Vec<SnapshotFile>, String> {
+pub(super) fn read(image: &Files) -> Result<Vec<SnapshotFile>, String> {
     let mut snapshots = Vec::new();
-    for (name, bytes) in image.files.iter().filter(|(name, _)| name.ends_with(".snap")) {
+    for (name, bytes) in image.iter().filter(|(name, _)| name.ends_with(".snap")) {
         let numbers = name.strip_prefix("snapshot-").and_then(|rest| rest.strip_suffix(".snap"));
         let numbers = numbers.and_then(|rest| rest.split_once('-'));
         let hex = |text| u64::from_str_radix(text, 16).ok();

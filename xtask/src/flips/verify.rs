@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use atomix_storage_file::inspect::{Inspection, Report};
 
-use super::layout::{Image, Layout};
+use super::layout::Layout;
+use crate::copy;
 use crate::task::Result;
 
 /// Checks a directory in which a bit of a file was flipped, or no bit.
@@ -22,9 +23,9 @@ pub(super) async fn look(directory: &Path, layout: &Layout, flipped: Option<&str
 /// Inspects a directory, and checks that this leaves it as it is.
 pub(super) async fn inspect(directory: PathBuf) -> Result<Report> {
     let inspecting = tokio::task::spawn_blocking(move || {
-        let before = Image::of(&directory)?;
+        let before = copy::read(&directory)?;
         let report = Inspection::of_directory(&directory)?.report()?;
-        ensure!(before.files == Image::of(&directory)?.files, "the inspection has changed the directory");
+        ensure!(before == copy::read(&directory)?, "the inspection has changed the directory");
         Ok(report)
     });
     inspecting.await?
@@ -43,7 +44,7 @@ mod tests {
         let layout = Layout::of(&image).expect("whole");
         for (number, part) in layout.parts.iter().enumerate() {
             let directory = folder.path().join(number.to_string());
-            image.write(&directory).expect("written");
+            copy::write(&directory, &image).expect("written");
             look(&directory, &layout, None).await.expect("nothing is damaged");
             let at = part.bytes.start + part.bytes.len() / 2;
             turn(&directory, &Flip { part: part.clone(), at, bit: 2 }).expect("flipped");

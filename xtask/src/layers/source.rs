@@ -1,6 +1,5 @@
 //! Checks the sources: `no_std`, the ban list, the length of files, and the common lints.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
@@ -45,13 +44,10 @@ fn check_package(metadata: &Metadata, package: &Package, found: &mut Source) -> 
             found.violations.push(format!("{} lacks {line} in its root", package.name));
         }
     }
-    let mut files = BTreeMap::new();
-    if package.folder().join("src").is_dir() {
-        copy::read(package.folder(), Path::new("src"), &mut files)?;
-    }
-    for (path, text) in files.into_iter().filter(|(path, _)| path.extension().is_some_and(|end| end == "rs"))
-    {
-        let (path, text) = (package.folder().join(path), String::from_utf8(text)?);
+    let sources = package.folder().join("src");
+    let files = if sources.is_dir() { copy::read(&sources)? } else { copy::Files::new() };
+    for (path, text) in files.into_iter().filter(|(path, _)| path.ends_with(".rs")) {
+        let (path, text) = (sources.join(path), String::from_utf8(text)?);
         let name = path.strip_prefix(&metadata.workspace_root).unwrap_or(&path).display().to_string();
         found.files += 1;
         if decides(package, &path) && !has_line(&root, BAN_LIST) && !has_line(&text, BAN_LIST) {

@@ -1,13 +1,14 @@
 //! The mutants: patches in `xtask/mutants`, each with a description at its head.
 
-use std::fs;
 use std::path::Path;
 
 use atomix_testkit::sim::{self, Profile};
 
 use super::patch::{self, Hunk};
 use super::test::Test;
-use crate::task::{Result, usage};
+use crate::copy;
+use crate::seeds::profile;
+use crate::task::{Context as _, Result, usage};
 
 /// The folder of the patches.
 pub(crate) const FOLDER: &str = "xtask/mutants";
@@ -41,19 +42,12 @@ pub(crate) struct Mutant {
 impl Mutant {
     /// Reads all mutants, in the order of their names.
     pub(crate) fn all(root: &Path) -> Result<Vec<Mutant>> {
-        let folder = root.join(FOLDER);
-        let failed = |error| format!("{}: {error}", folder.display());
         let mut mutants = Vec::new();
-        for entry in fs::read_dir(&folder).map_err(failed)? {
-            let path = entry.map_err(failed)?.path();
-            if path.extension().is_some_and(|extension| extension == "patch") {
-                let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-                let text = fs::read_to_string(&path).map_err(failed)?;
-                let mutant = Mutant::parse(&name, &text);
-                mutants.push(mutant.map_err(|problem| format!("{FOLDER}/{name}.patch: {problem}"))?);
-            }
+        for (file, bytes) in copy::read(&root.join(FOLDER))? {
+            let Some(name) = file.strip_suffix(".patch") else { continue };
+            let mutant = Mutant::parse(name, &String::from_utf8_lossy(&bytes));
+            mutants.push(mutant.context(format!("{FOLDER}/{file}"))?);
         }
-        mutants.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(mutants)
     }
 
@@ -69,12 +63,7 @@ impl Mutant {
         let field = |wanted: &str| {
             head.lines().find_map(|line| line.strip_prefix(wanted)?.strip_prefix(": ")).map(str::trim)
         };
-        let seeds = match field("seeds") {
-            None => None,
-            Some("core") => Some(Profile::Core),
-            Some("full") => Some(Profile::Full),
-            Some(other) => return Err(format!("seeds: there is no profile `{other}`").into()),
-        };
+        let seeds = field("seeds").map(profile).transpose().context("seeds")?;
         let directed = field("directed").map(|name| {
             let found = SCENARIOS.into_iter().find(|(other, _)| *other == name);
             found.ok_or(format!("directed: there is no scenario `{name}`"))
@@ -89,15 +78,11 @@ impl Mutant {
             checkers,
             hunks: patch::parse(text)?,
         };
-        if mutant.is_simulated() && mutant.checkers.is_empty() {
-            return Err("`checkers:` is missing: the invariants whose violation catches it".into());
-        }
-        if !mutant.is_simulated() && mutant.test.is_none() {
-            return Err("`seeds:`, `directed:` or `test:` is missing: what must catch it".into());
-        }
-        if mutant.directed.is_some() && mutant.test.is_some() {
-            return Err("it has both `directed:` and `test:`".into());
-        }
+        let (is_simulated, has_test) = (mutant.is_simulated(), mutant.test.is_some());
+        let has_checkers = !is_simulated || !mutant.checkers.is_empty();
+        ensure!(has_checkers, "`checkers:` is missing: the invariants whose violation catches it");
+        ensure!(is_simulated || has_test, "`seeds:`, `directed:` or `test:` is missing: what must catch it");
+        ensure!(mutant.directed.is_none() || !has_test, "it has both `directed:` and `test:`");
         mutant.check_switches()?;
         Ok(mutant)
     }
@@ -107,9 +92,7 @@ impl Mutant {
         let added = self.hunks.iter().flat_map(Hunk::added);
         let calls = added.flat_map(|line| line.split("mutant::active(\"").skip(1));
         let switches: Vec<&str> = calls.filter_map(|call| call.split('"').next()).collect();
-        if switches.is_empty() {
-            return Err(format!("nothing in it calls `mutant::active(\"{}\")`", self.name).into());
-        }
+        ensure!(!switches.is_empty(), "nothing in it calls `mutant::active(\"{}\")`", self.name);
         let other = switches.iter().find(|name| **name != self.name);
         other.map_or(Ok(()), |name| Err(format!("it uses the switch of `{name}`").into()))
     }
@@ -147,7 +130,7 @@ mod tests {
     fn what_is_missing_in_a_head_is_named() {
         for (good, bad, problem) in [
             ("bug: it is wrong\n", "", "`bug:` is missing: what is wrong, in words"),
-            ("core", "small", "seeds: there is no profile `small`"),
+            ("core", "small", "seeds: a profile is full or core"),
             ("test: raft rules", "directed:", "directed: there is no scenario `figure_8`"),
             ("raft rules", "raft", "test: expected CRATE TARGET NAME"),
             ("fails: lost\n", "", "`fails:` is missing: a part of the test's message"),
@@ -166,8 +149,7 @@ mod tests {
         let root = crate::task::root();
         for mutant in Mutant::all(root).expect("readable") {
             let Some(test) = mutant.test else { continue };
-            let mut files = std::collections::BTreeMap::new();
-            crate::copy::read(root, &Path::new("crates").join(&test.package), &mut files).expect("readable");
+            let files = copy::read(&root.join("crates").join(&test.package)).expect("readable");
             let function = format!("fn {}(", test.name.rsplit("::").next().expect("a name"));
             let exists = files.values().any(|bytes| String::from_utf8_lossy(bytes).contains(&function));
             assert!(exists, "{}: {} has no test {}", mutant.name, test.package, test.name);
@@ -180,7 +162,7 @@ mod tests {
         let root = crate::task::root();
         let mutants = Mutant::all(root).expect("readable");
         let patches = mutants.iter().map(|mutant| (mutant.name.as_str(), mutant.hunks.as_slice()));
-        let read = |path: &Path| fs::read_to_string(root.join(path)).map_err(|error| error.to_string());
+        let read = |path: &str| std::fs::read_to_string(root.join(path)).map_err(|error| error.to_string());
         assert_eq!(patch::apply(patches, read).err().unwrap_or_default(), [""; 0]);
     }
 }

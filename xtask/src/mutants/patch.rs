@@ -4,7 +4,6 @@
 //! only if both replace the same line.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 /// A change to one place of a file.
 #[derive(Debug, PartialEq, Eq)]
@@ -112,7 +111,7 @@ impl Hunk {
 /// Applies all patches, each with its name, and returns the files that they change.
 pub(super) fn apply<'a>(
     patches: impl IntoIterator<Item = (&'a str, &'a [Hunk])>,
-    read: impl Fn(&Path) -> Result<String, String>,
+    read: impl Fn(&str) -> Result<String, String>,
 ) -> Result<BTreeMap<String, String>, Vec<String>> {
     let mut by_file: BTreeMap<&str, Vec<(&str, &Hunk)>> = BTreeMap::new();
     for (patch, hunks) in patches {
@@ -120,7 +119,7 @@ pub(super) fn apply<'a>(
     }
     let (mut changed, mut problems) = (BTreeMap::new(), Vec::new());
     for (file, hunks) in by_file {
-        match read(Path::new(file)) {
+        match read(file) {
             Ok(text) => {
                 changed.insert(file.to_owned(), merged(file, &text, &hunks, &mut problems));
             }

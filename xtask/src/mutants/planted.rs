@@ -3,7 +3,6 @@
 //! An environment variable selects the bug of a process, so that one build serves all mutants. The copy is in the target folder. The task
 //! writes only files that differ, so that cargo compiles only what has changed.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -14,7 +13,7 @@ use super::test::Test;
 use crate::command::{cargo, output, pass};
 use crate::copy;
 use crate::metadata::Metadata;
-use crate::task::{End, Result};
+use crate::task::{Context as _, End, Result};
 
 /// The package and binary of the copy.
 const PACKAGE: &str = "xtask-mutants";
@@ -57,7 +56,7 @@ impl Planted {
         let target = Metadata::load()?.target_directory;
         let folder = target.join("mutants");
         let files = source(crate::task::root(), mutants)?;
-        copy::write(&folder, &files).map_err(|error| format!("{}: {error}", folder.display()))?;
+        copy::write(&folder, &files).context(folder.display())?;
         Ok(Planted { folder, target })
     }
 
@@ -73,8 +72,7 @@ impl Planted {
         build.args(["--offline", "--package", PACKAGE]);
         build.args((PROFILE == "release").then_some("--release"));
         build.args((!with_servers).then_some("--no-default-features"));
-        pass(&mut build)
-            .map_err(|problem| format!("the source with all mutants does not build: {problem}").into())
+        pass(&mut build).context("the source with all mutants does not build")
     }
 
     /// Builds and runs a test, with one bug or none. Returns the report of its panic, if it fails.
@@ -99,20 +97,17 @@ impl Planted {
 }
 
 /// Returns all files of the copy.
-fn source(root: &Path, mutants: &[Mutant]) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
-    let mut files = BTreeMap::new();
-    for name in COPIED {
-        copy::read(root, Path::new(name), &mut files).map_err(|error| format!("{name}: {error}"))?;
-    }
-    let text = |path: &Path| {
-        let bytes = files.get(path).ok_or(format!("there is no {}", path.display()))?;
-        String::from_utf8(bytes.clone()).map_err(|_| format!("{} is no text", path.display()))
+fn source(root: &Path, mutants: &[Mutant]) -> Result<copy::Files> {
+    let mut files = copy::read_some(root, &COPIED)?;
+    let text = |path: &str| {
+        let bytes = files.get(path).ok_or(format!("there is no {path}"))?;
+        String::from_utf8(bytes.clone()).map_err(|_| format!("{path} is no text"))
     };
     let patches = mutants.iter().map(|mutant| (mutant.name.as_str(), mutant.hunks.as_slice()));
     let changed = patch::apply(patches, text).map_err(|problems| problems.join("\n"))?;
-    files.extend(changed.into_iter().map(|(path, text)| (path.into(), text.into_bytes())));
+    files.extend(changed.into_iter().map(|(path, text)| (path, text.into_bytes())));
     for (path, bytes) in &mut files {
-        if path.file_name().is_some_and(|name| name == "Cargo.toml") {
+        if Path::new(path).ends_with("Cargo.toml") {
             *bytes = manifest(path, &String::from_utf8_lossy(bytes)).into_bytes();
         }
     }
@@ -124,10 +119,10 @@ fn source(root: &Path, mutants: &[Mutant]) -> Result<BTreeMap<PathBuf, Vec<u8>>>
 
 /// Returns a manifest of the copy, in which each crate can use the switch. Versions and the name of this tool differ from the original, so
 /// that cargo does not confuse the binaries of the two sources.
-fn manifest(path: &Path, text: &str) -> String {
+fn manifest(path: &str, text: &str) -> String {
     let rewrite = |line: &str| match line {
         "name = \"xtask\"" => format!("name = \"{PACKAGE}\"\n"),
-        "[dependencies]" if path.starts_with("crates") => format!("{line}\nmutant.path = \"../mutant\"\n"),
+        "[dependencies]" if path.starts_with("crates/") => format!("{line}\nmutant.path = \"../mutant\"\n"),
         _ if line.starts_with("version = \"") => format!("{}+mutants\"\n", line.trim_end_matches('"')),
         _ => format!("{line}\n"),
     };

@@ -1,12 +1,9 @@
 //! Programs written against the public API of a released version compile unchanged against this tree, and pass.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-
 use tokio::process::Command;
 
 use super::release::{Release, WAIT, with_our_profiles};
-use crate::copy;
+use crate::copy::{self, Files};
 use crate::server::finish;
 use crate::task::{Context as _, Result, root};
 
@@ -28,18 +25,17 @@ pub(super) async fn check(release: &Release) -> Result<String> {
 }
 
 /// Returns the names of the programs with such a file.
-fn names(files: &BTreeMap<PathBuf, Vec<u8>>, file: &str) -> Vec<String> {
-    let folders = files.keys().filter_map(|path| path.to_str()?.strip_suffix(file)?.strip_suffix('/'));
+fn names(files: &Files, file: &str) -> Vec<String> {
+    let folders = files.keys().filter_map(|path| path.strip_suffix(file)?.strip_suffix('/'));
     folders.map(str::to_owned).collect()
 }
 
 /// Returns the files of the programs. Their dependencies refer to this tree instead of `ATOMIX`.
-fn sources(release: &Release) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
-    let mut files = BTreeMap::new();
-    copy::read(&release.folder.join("programs"), Path::new(""), &mut files)?;
+fn sources(release: &Release) -> Result<Files> {
+    let mut files = copy::read(&release.folder.join("programs"))?;
     let manifest = release.text("programs/Cargo.toml")?.replace("ATOMIX/", &format!("{}/", root().display()));
     let names = names(&files, "Cargo.toml");
     files.insert("Cargo.toml".into(), with_our_profiles(&manifest, names)?.into_bytes());
-    copy::read(root(), Path::new("Cargo.lock"), &mut files)?;
+    files.extend(copy::read_some(root(), &["Cargo.lock"])?);
     Ok(files)
 }

@@ -16,15 +16,10 @@ pub(super) struct Tree {
 impl Tree {
     /// Reads all files to which a row may refer.
     pub(super) fn read(root: &Path) -> Result<Tree> {
-        let mut files = BTreeMap::new();
-        for folder in ["crates", "docs", "tests", "xtask"] {
-            copy::read(root, Path::new(folder), &mut files)?;
-        }
-        let texts = files.into_iter().filter_map(|(path, bytes)| {
-            let name = path.to_str()?.replace('\\', "/");
-            let is_text = [".rs", ".md", ".txt"].iter().any(|end| name.ends_with(end));
-            if is_text { Some((name, String::from_utf8(bytes).ok()?)) } else { None }
-        });
+        let mut files = copy::read_some(root, &["crates", "docs", "tests", "xtask"])?;
+        files.retain(|path, _| [".rs", ".md", ".txt"].iter().any(|end| path.ends_with(end)));
+        let texts =
+            files.into_iter().filter_map(|(path, bytes)| Some((path, String::from_utf8(bytes).ok()?)));
         Ok(Tree::from(texts.collect()))
     }
 
