@@ -51,13 +51,6 @@ impl Site {
         Ok((0..self.cluster.size()).try_for_each(|server| self.cluster.start_server_under(server, &under))?)
     }
 
-    async fn kill(&mut self) -> Result<()> {
-        for server in 0..self.cluster.size() {
-            self.cluster.kill(server).await?;
-        }
-        Ok(())
-    }
-
     /// Checks that the cluster has all acknowledged writes, that all servers run, and that none reports damage. `each` also
     /// checks the data of every single server.
     async fn check(&mut self, each: bool) -> Result<()> {

@@ -156,7 +156,7 @@ impl Load {
     }
 }
 
-/// Waits until `look` finds something.
+/// Waits until `look` finds something. Unlike `until` of the command line, it can run in a spawned task.
 pub(crate) async fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> Result<T> {
     let begin = Instant::now();
     loop {

@@ -214,6 +214,17 @@ impl Cluster {
         if process.try_wait()?.is_none() { process.kill().await } else { Ok(()) }
     }
 
+    /// Kills all servers, and waits for their end.
+    ///
+    /// # Errors
+    /// If the system refuses.
+    pub async fn kill_all(&mut self) -> io::Result<()> {
+        for server in 0..self.size() {
+            self.kill(server).await?;
+        }
+        Ok(())
+    }
+
     /// Sends a signal to a running server.
     ///
     /// # Errors
@@ -275,9 +286,7 @@ impl Cluster {
     /// # Errors
     /// If the system refuses, or the guard does not end.
     pub async fn stop(mut self) -> Result {
-        for server in 0..self.size() {
-            self.kill(server).await?;
-        }
+        self.kill_all().await?;
         drop(self.lease);
         let _ = in_time("the guard to end", Duration::from_secs(10), self.guard.wait()).await?;
         ensure(!self.root.exists(), format!("{} could not be removed", self.root.display()))

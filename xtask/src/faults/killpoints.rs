@@ -146,7 +146,7 @@ async fn attempts(site: &mut Site, points: &RefCell<Points>) -> Result<u64> {
 
 /// Tries a point, and returns whether the server reached it. Afterwards the server must start and have all acknowledged writes.
 async fn attempt(site: &mut Site, when: When, point: &Point) -> Result<bool> {
-    site.kill().await?;
+    site.cluster.kill_all().await?;
     if when != When::Again {
         empty(site)?;
     }
@@ -155,7 +155,7 @@ async fn attempt(site: &mut Site, when: When, point: &Point) -> Result<bool> {
     if let Ok(ended) = &reached {
         ensure!(ended.contains("SIGKILL"), "{ended}");
     }
-    site.kill().await?;
+    site.cluster.kill_all().await?;
     site.start(&[])?;
     site.check(false).await?;
     Ok(reached.is_ok())
@@ -187,7 +187,7 @@ async fn look(site: &mut Site, after: Duration) -> Result<(BTreeSet<Point>, BTre
     site.start(&strace::looking(&trace))?;
     site.cluster.leader(WAIT).await?;
     tokio::time::sleep(after).await;
-    site.kill().await?;
+    site.cluster.kill_all().await?;
     let calls = strace::read(&strace::written(&trace)?, &site.cluster.directory(0));
     ensure!(!calls.is_empty(), "strace has recorded no call on the data directory");
     Ok(calls.into_iter().unzip())

@@ -70,7 +70,7 @@ async fn kill_with_strace(site: &mut Site) -> Result<()> {
     for group in site.cluster.pids().into_iter().filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
         kill_process_group(group, Signal::KILL)?;
     }
-    site.kill().await
+    Ok(site.cluster.kill_all().await?)
 }
 
 async fn cuts(asked: &Asked, disk: &Disk, sites: &mut [Site], tears: bool) -> Result<End> {
@@ -103,7 +103,7 @@ async fn cuts(asked: &Asked, disk: &Disk, sites: &mut [Site], tears: bool) -> Re
         }
         disk.cut(if random.random_bool(0.75) { Journal::Lost } else { Journal::Written })?;
         for site in sites.iter_mut() {
-            site.kill().await?;
+            site.cluster.kill_all().await?;
         }
         disk.unmount()?;
         sectors.iter().try_for_each(|(place, bytes)| disk.put(*place, bytes))?;

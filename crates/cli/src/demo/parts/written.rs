@@ -40,9 +40,7 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     let users = every_server(stage).await?;
     let writes = leader_killed(stage).await?;
     stage.part("(c) all three are killed, and restarted");
-    for server in 0..stage.cluster.size() {
-        stage.cluster.kill(server).await?;
-    }
+    stage.cluster.kill_all().await?;
     stage.step("all three were killed");
     (0..stage.cluster.size()).try_for_each(|server| stage.cluster.start_server(server))?;
     let leader = stage.cluster.leader(WAIT).await?;
