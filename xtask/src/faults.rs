@@ -20,7 +20,7 @@ use std::time::Duration;
 use atomix_cli::cluster::Cluster;
 
 use crate::command::words;
-use crate::load::{Clients, Load, WAIT, Writes};
+use crate::load::{Load, WAIT, Writes};
 use crate::server;
 use crate::task::{Context as _, Result};
 
@@ -49,13 +49,6 @@ impl Site {
     fn start(&mut self, under: &[String]) -> Result<()> {
         let under: Vec<&str> = under.iter().map(String::as_str).collect();
         Ok((0..self.cluster.size()).try_for_each(|server| self.cluster.start_server_under(server, &under))?)
-    }
-
-    async fn kill(&mut self) -> Result<()> {
-        for server in 0..self.cluster.size() {
-            self.cluster.kill(server).await?;
-        }
-        Ok(())
     }
 
     /// Checks that the cluster has all acknowledged writes, that all servers run, and that none reports damage. `each` also
@@ -87,7 +80,7 @@ impl Site {
 
 /// Starts writers that never pause.
 fn load(cluster: &Cluster, writers: u64) -> Load {
-    Load::start(Clients::new(cluster.addresses(), "/load"), Writes::new(writers, 12, 8..908))
+    Load::on(cluster, "/load", Writes::new(writers, 12, 8..908))
 }
 
 /// Waits until a server has ended by itself, and returns how.

@@ -192,6 +192,12 @@ impl Cluster {
         self.servers[server].process.as_ref().and_then(Child::id)
     }
 
+    /// Returns the process ids of all running servers.
+    #[must_use]
+    pub fn pids(&self) -> Vec<u32> {
+        (0..self.size()).filter_map(|server| self.pid(server)).collect()
+    }
+
     /// Returns the exit status of a server that has ended by itself. `None` while it runs, and if it was killed.
     pub fn has_ended(&mut self, server: usize) -> Option<String> {
         let ended = self.servers[server].process.as_mut()?.try_wait();
@@ -206,6 +212,17 @@ impl Cluster {
         let Some(mut process) = self.servers[server].process.take() else { return Ok(()) };
         // `kill` fails for a process that has ended by itself.
         if process.try_wait()?.is_none() { process.kill().await } else { Ok(()) }
+    }
+
+    /// Kills all servers, and waits for their end.
+    ///
+    /// # Errors
+    /// If the system refuses.
+    pub async fn kill_all(&mut self) -> io::Result<()> {
+        for server in 0..self.size() {
+            self.kill(server).await?;
+        }
+        Ok(())
     }
 
     /// Sends a signal to a running server.
@@ -269,9 +286,7 @@ impl Cluster {
     /// # Errors
     /// If the system refuses, or the guard does not end.
     pub async fn stop(mut self) -> Result {
-        for server in 0..self.size() {
-            self.kill(server).await?;
-        }
+        self.kill_all().await?;
         drop(self.lease);
         let _ = in_time("the guard to end", Duration::from_secs(10), self.guard.wait()).await?;
         ensure(!self.root.exists(), format!("{} could not be removed", self.root.display()))
