@@ -61,8 +61,6 @@ pub struct Stats {
     pub duplicate_refused: u64,
     /// Times that this server continued the interrupted forming of a cluster.
     pub bootstrap_resumed: u64,
-    /// Times that the listed servers had a cluster without this one.
-    pub joiner: u64,
     /// Joining servers that this leader has added.
     pub joins: u64,
     /// Joining servers that this leader has promoted.

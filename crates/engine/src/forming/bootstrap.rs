@@ -169,7 +169,6 @@ impl Forming {
             self.absent_from = self.absent_from.max(configuration.index);
         } else {
             self.absent_from = configuration.index;
-            node.stats.joiner += 1;
             node.notice(Notice::Joiner { cluster, asks: node.joins() });
         }
         joining::ask_members(node, configuration);
