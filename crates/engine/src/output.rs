@@ -291,7 +291,9 @@ impl fmt::Debug for Output {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Output::Dial(link, address) => write!(f, "Dial({link}, {address})"),
-            Output::Send(link, frame) => write!(f, "Send({link}, {}B)", frame.len()),
+            Output::Send(link, frame) => {
+                write!(f, "Send({link}, kind {}, {}B)", frame.first().unwrap_or(&0), frame.len())
+            }
             Output::Answer { link, not_after, .. } => write!(f, "Answer({link}, until {not_after:?})"),
             Output::Close(link) => write!(f, "Close({link})"),
             Output::Write(token, batch) => write!(f, "Write({token}, {} entries)", batch.entries.len()),

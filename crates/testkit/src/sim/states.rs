@@ -25,6 +25,7 @@ impl World {
     /// the open sessions and the levels of the committed log.
     pub(super) fn force_compare(&mut self, server: Node, applied: Index) -> Check {
         let Some(process) = &self.servers[server].process else { return Ok(()) };
+        let table = self.compare_table(&process.machine, applied);
         // With slips, the servers must find wrong copies themselves.
         if !self.slips() {
             // The reference copy is hashed only for the first server.
@@ -34,11 +35,17 @@ impl World {
                 Machine::Core(bare) => (bare.state, self.checker.ledger.chain_at(applied)),
                 Machine::Full(engine) => (digest(engine.table(), engine.machine()), reference()),
             };
-            check!("I5", Some(own) == expected, "the state at {applied} is not that of the committed log")?;
+            let cause = table.as_ref().err().map(|broken| format!("; {}", broken.detail)).unwrap_or_default();
+            let is_equal = Some(own) == expected;
+            check!("I5", is_equal, "the state at {applied} is not that of the committed log{cause}")?;
             let (_, first) = self.checker.digests.entry(applied).or_insert((own, server));
             self.coverage.digests += u64::from(*first != server);
         }
-        let Machine::Full(engine) = &process.machine else { return Ok(()) };
+        table
+    }
+
+    fn compare_table(&self, machine: &Machine, applied: Index) -> Check {
+        let Machine::Full(engine) = machine else { return Ok(()) };
         let found: BTreeSet<_> = engine.table().sessions().map(|(session, _)| session).collect();
         let expected: BTreeSet<_> = self.model.open_at(applied).collect();
         let invariant = if found.is_superset(&expected) { "I7" } else { "I21" };
