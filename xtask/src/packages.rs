@@ -1,4 +1,4 @@
-//! `cargo xtask packages`: packages every crate, and compiles clients for platforms on which no test runs.
+//! `cargo xtask packages`: packages every published crate, and compiles clients for platforms on which no test runs.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,8 +10,8 @@ use crate::task::{End, Result};
 const PLATFORMS: [&str; 2] = ["x86_64-pc-windows-gnu", "x86_64-apple-darwin"];
 
 pub(crate) fn run() -> Result<End> {
-    // Cargo refuses a dependency without a version, and a missing file that the manifest names.
-    pass(&mut cargo(&["package", "--workspace", "--no-verify", "--locked", "--allow-dirty", "--quiet"]))?;
+    // The default members are the published crates. Cargo refuses a dependency without a version, and a missing file.
+    pass(&mut cargo(&["package", "--no-verify", "--locked", "--allow-dirty", "--quiet"]))?;
     let (present, missing): (Vec<&str>, Vec<&str>) =
         PLATFORMS.iter().partition(|platform| is_installed(platform));
     for platform in present {
