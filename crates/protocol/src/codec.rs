@@ -59,6 +59,10 @@ pub enum DecodeError {
 /// Never for the types of this crate: encoding into memory can't fail.
 #[must_use]
 pub fn to_bytes<T: Serialize + ?Sized>(value: &T) -> Bytes {
+    // Most values are small. They get one allocation of their exact length, where a growing vector needs several.
+    if let Ok(small) = postcard::to_slice(value, &mut [0; 1_024]) {
+        return Bytes::copy_from_slice(small);
+    }
     Bytes::from(postcard::to_allocvec(value).expect("encoding into memory can't fail"))
 }
 

@@ -1,13 +1,14 @@
 //! The table's record of one open session.
 
+use std::collections::VecDeque;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_protocol::client::{ReplyHeader, ReplyOutcome};
 use atomix_protocol::session::Open;
 use atomix_protocol::{ClientId, Index, Sequence, SessionKey};
 use bytes::Bytes;
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::outbox::Outbox;
@@ -37,12 +38,14 @@ pub(super) struct Record {
     /// then gets no more events and will expire. Its outbox is empty.
     pub(super) given_up: bool,
     /// Replies that the client may still request: all from some sequence through `last_sequence`, none below
-    /// `lowest_unanswered`.
-    pub(super) replies: OrdMap<Sequence, KeptReply>,
+    /// `lowest_unanswered`. A snapshot shares the queue until the session's next change, which copies at most one window.
+    pub(super) replies: Arc<VecDeque<KeptReply>>,
 }
 
 /// Index of an event that never exists.
 const NEVER: Index = Index(u64::MAX);
+/// A queue with room for four times this many replies never shrinks.
+const FEW_REPLIES: usize = 4;
 
 /// A reply that is kept until the client has it.
 ///
@@ -85,7 +88,7 @@ impl Record {
             lowest_unanswered: Sequence(1),
             outbox: Outbox::default(),
             given_up: false,
-            replies: OrdMap::new(),
+            replies: Arc::default(),
         }
     }
 
@@ -112,17 +115,24 @@ impl Record {
             return false;
         }
         self.lowest_unanswered = lowest;
-        while let Some((sequence, _)) = self.replies.get_min().filter(|(sequence, _)| *sequence < lowest) {
-            let sequence = *sequence;
-            self.replies.remove(&sequence);
+        let answered = self.position(lowest).unwrap_or(0);
+        let replies = Arc::make_mut(&mut self.replies);
+        replies.drain(..answered);
+        if replies.capacity() > 4 * replies.len().max(FEW_REPLIES) {
+            replies.shrink_to(2 * replies.len());
         }
         true
+    }
+
+    /// Returns where the reply of `sequence` is, or would be, in `replies`. Returns `None` for a sequence before the first.
+    fn position(&self, sequence: Sequence) -> Option<usize> {
+        self.replies.len().checked_sub(usize::try_from(self.last_sequence.next().since(sequence)).ok()?)
     }
 
     /// Consumes the next sequence and keeps its reply.
     pub(super) fn keep(&mut self, sequence: Sequence, reply: KeptReply) {
         self.last_sequence = sequence;
-        self.replies.insert(sequence, reply);
+        Arc::make_mut(&mut self.replies).push_back(reply);
     }
 
     /// Returns the event that the client must have before it gets results from after `event`. A session that was given
@@ -140,7 +150,7 @@ impl Record {
     /// Returns the kept reply of a consumed sequence, or the notice that it is gone. The flag states whether the reply
     /// may have to wait for acknowledgements.
     pub(super) fn answer(&self, sequence: Sequence) -> (ReplyHeader, Bytes, bool) {
-        match self.replies.get(&sequence) {
+        match self.position(sequence).and_then(|position| self.replies.get(position)) {
             Some(reply) => (self.header(sequence, reply), reply.body.clone(), reply.atomic),
             None => {
                 let header = ReplyHeader {
@@ -214,6 +224,27 @@ mod tests {
                 "sequence {sequence} window {window}"
             );
         }
+    }
+
+    #[test]
+    fn a_kept_reply_is_found_by_its_sequence_and_a_clone_keeps_its_own() {
+        let mut record = record();
+        let clone = record.clone();
+        record.trim(Sequence(3));
+        // The index of a reply is its sequence, and zero if the reply is gone.
+        let found =
+            |record: &Record| [0, 1, 2, 3, 4].map(|sequence| record.answer(Sequence(sequence)).0.index.0);
+        assert_eq!(found(&record), [0, 0, 0, 3, 4]);
+        assert_eq!(found(&clone), [0, 1, 2, 3, 4]);
+    }
+
+    #[test]
+    fn a_burst_of_commands_leaves_no_large_queue() {
+        let mut record = record();
+        let reply = record.replies[0].clone();
+        (5..=1_000).for_each(|sequence| record.keep(Sequence(sequence), reply.clone()));
+        record.trim(Sequence(1_000));
+        assert!(record.replies.len() == 1 && record.replies.capacity() <= 4 * FEW_REPLIES);
     }
 
     #[test]

@@ -16,6 +16,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::sync::Arc;
 
 use atomix_protocol::client::Leadership;
 use atomix_protocol::{ClientId, ClusterTime, Index, InstanceId, Sequence, SessionId, SessionKey, codec};
@@ -362,7 +363,7 @@ impl SessionImage {
             given_up: record.given_up,
             trimmed: record.outbox.trimmed(),
             events: record.outbox.iter().map(|(index, stored)| EventImage::of(index, stored)).collect(),
-            replies: record.replies.values().cloned().collect(),
+            replies: record.replies.iter().cloned().collect(),
         }
     }
 
@@ -373,8 +374,6 @@ impl SessionImage {
         if lowest < Sequence(1) || lowest > self.last_sequence.next() || (kept > 0 && first < lowest.0) {
             return Err(malformed("the sequences of a session are inconsistent"));
         }
-        let replies =
-            self.replies.into_iter().zip(first..).map(|(reply, sequence)| (Sequence(sequence), reply));
         if self.given_up && !self.events.is_empty() {
             return Err(malformed("a session that was given up has events"));
         }
@@ -396,7 +395,7 @@ impl SessionImage {
             lowest_unanswered: lowest,
             outbox,
             given_up: self.given_up,
-            replies: replies.collect(),
+            replies: Arc::new(self.replies.into()),
         })
     }
 }
