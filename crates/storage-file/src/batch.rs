@@ -1,8 +1,11 @@
-//! Encodes a batch for the log: its records, then a trailer. The payloads of entries are not copied.
+//! Encodes a batch for the log: its records, then a trailer. Long payloads are not copied.
 
 use atomix_protocol::{ClusterTime, Entry, EntryId, WriteBatch};
 
 use crate::format::{ALIGNMENT, HEADER, Kind, RecordHeader, record_bytes};
+
+/// Longest payload that is copied next to its header. The kernel takes longer for one more part of a write than such a copy takes.
+const COPIED: usize = 1_024;
 
 /// Position and key that all records of a batch share.
 #[derive(Clone, Copy, Debug)]
@@ -23,11 +26,11 @@ pub(crate) fn entry_bytes(entry: &Entry) -> u64 {
     record_bytes(entry.payload.len() as u64)
 }
 
-/// The bytes of a batch. Headers are in `own`; payloads are borrowed from the entries.
+/// The bytes of a batch. Headers and short payloads are in `own`; long payloads are borrowed from the entries.
 #[derive(Debug)]
 pub(crate) struct Encoded<'a> {
     own: Vec<u8>,
-    /// Payloads, each with the length of `own` that precedes it.
+    /// Long payloads, each with the length of `own` that precedes it.
     payloads: Vec<(usize, &'a [u8])>,
     place: Place,
     chain: u32,
@@ -50,16 +53,19 @@ impl<'a> Encoded<'a> {
     ) -> Encoded<'a> {
         scratch.clear();
         scratch.extend_from_slice(front);
-        let payloads = Vec::with_capacity(batch.entries.len());
         let mut encoded =
-            Encoded { own: scratch, payloads, place, chain, count: 0, length: 0, entries_at: 0 };
+            Encoded { own: scratch, payloads: Vec::new(), place, chain, count: 0, length: 0, entries_at: 0 };
         if let Some(id) = batch.truncate_after {
             encoded.record(Kind::TruncateAfter, 0, id, ClusterTime::ZERO, &[]);
         }
         encoded.entries_at = encoded.length;
         for entry in &batch.entries {
             encoded.record(Kind::Entry, entry.kind as u8, entry.id, entry.time, &entry.payload);
-            encoded.payloads.push((encoded.own.len(), &entry.payload));
+            if entry.payload.len() <= COPIED {
+                encoded.own.extend_from_slice(&entry.payload);
+            } else {
+                encoded.payloads.push((encoded.own.len(), &entry.payload));
+            }
             encoded.align(entry.payload.len());
         }
         let count = encoded.count.to_le_bytes();
