@@ -1,6 +1,6 @@
 //! `cargo xtask bench failover`: how long writes pause when the leader dies or freezes.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use atomix_cli::cluster::Cluster;
 use atomix_protocol::limits::{ELECTION_TIMEOUT, HEARTBEAT, SESSION_TIMEOUT};
@@ -10,10 +10,8 @@ use rustix::process::Signal;
 use crate::load::{Clients, Load, Map, VALUE, WAIT, Writes};
 use crate::task::{Context as _, Result};
 
-/// Leaders killed.
-const KILLS: usize = 10;
-/// Leaders frozen.
-const STOPS: usize = 5;
+/// Leaders that fail in each row.
+const TRIALS: usize = 7;
 const WRITERS: u64 = 16;
 /// Writes between two trials.
 const ON: u64 = 500;
@@ -25,8 +23,11 @@ pub(super) async fn run(cluster: &mut Cluster) -> Result<bool> {
     let clients = Clients::new(cluster.addresses(), "/bench/failover");
     let (_session, map) = clients.open(None).await?;
     let mut load = Load::start(clients, Writes::new(WRITERS, 1, VALUE));
-    let after_kill = trials(cluster, &map, &load, Signal::KILL).await?;
-    trials(cluster, &map, &load, Signal::STOP).await?;
+    // A restarted server gives no vote for the shortest election timeout. Only the last row kills a leader within that time.
+    let rest = ELECTION_TIMEOUT.0;
+    let after_kill = trials("SIGKILL", cluster, &map, &load, Signal::KILL, rest).await?;
+    trials("SIGSTOP", cluster, &map, &load, Signal::STOP, rest).await?;
+    trials("SIGKILL right after a restart", cluster, &map, &load, Signal::KILL, Duration::ZERO).await?;
     load.stop().await;
     println!("write load meanwhile: {} acknowledged, {} failed", load.acknowledged(), load.failed());
     let bound = ELECTION_TIMEOUT.0.as_secs_f64() * 1e3 / 2.0;
@@ -34,11 +35,19 @@ pub(super) async fn run(cluster: &mut Cluster) -> Result<bool> {
     Ok(after_kill < bound && load.failed() == 0)
 }
 
-/// Sends signals to leaders. Returns the median time until the next acknowledged write in milliseconds.
-async fn trials(cluster: &mut Cluster, map: &Map, load: &Load, signal: Signal) -> Result<f64> {
-    let (name, trials) = if signal == Signal::STOP { ("SIGSTOP", STOPS) } else { ("SIGKILL", KILLS) };
+/// Sends signals to leaders, each `rest` after the last one has caught up. Returns the median time until the next acknowledged
+/// write in milliseconds.
+async fn trials(
+    name: &str,
+    cluster: &mut Cluster,
+    map: &Map,
+    load: &Load,
+    signal: Signal,
+    rest: Duration,
+) -> Result<f64> {
     let mut times = Vec::new();
-    for trial in 0..trials {
+    for trial in 0..TRIALS {
+        tokio::time::sleep(rest).await;
         load.progress(ON).await?;
         let victim = cluster.leader(WAIT).await?;
         let begin = Instant::now();
