@@ -143,6 +143,19 @@ mod tests {
         assert_eq!(passed(&["b"]), "ci passed; skipped, since this machine can't do it: b");
     }
 
+    /// A dependency with other features is compiled twice, with all crates that use it. That costs CI minutes.
+    #[test]
+    fn this_tool_gives_its_dependencies_the_features_that_tests_give_them() {
+        let tree = |selection: &str| -> std::collections::BTreeSet<String> {
+            let line = format!("tree --locked --prefix none --format {{p}}[{{f}}] {selection}");
+            let printed = output(&mut cargo(&words(&line))).expect("cargo runs");
+            printed.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+        };
+        let (tool, tests) = (tree("--package xtask --edges normal,build"), tree("--workspace"));
+        let others: Vec<_> = tool.difference(&tests).collect();
+        assert!(others.is_empty(), "{others:?} lack features; add them in xtask/Cargo.toml");
+    }
+
     #[test]
     fn a_step_that_skips_has_not_passed() {
         for (script, expected) in [

@@ -19,9 +19,9 @@ const LOCK_CLIENT: &str = "example-lock-client";
 const REDB_SERVER: &str = "atomix-redb";
 
 pub(crate) fn run() -> Result<End> {
-    // The whole workspace in one call: cargo then gives dependencies the features that they have in tests, and compiles
-    // nothing again.
-    pass(&mut cargo(&["build", "--quiet", "--locked", "--workspace", "--bins"]))?;
+    // With the whole workspace, dependencies have the features that they have in tests. So cargo compiles none again.
+    let mut build = cargo(&["build", "--quiet", "--locked", "--workspace"]);
+    pass(build.args(["--bin", "example-*", "--bin", "atomix", "--bin", REDB_SERVER]))?;
     let target = Metadata::load()?.target_directory.join("debug");
     for example in ["embedded", "election", "group", "messages", "ledger", "own-storage"] {
         pass(&mut Command::new(target.join(format!("example-{example}"))))?;

@@ -25,7 +25,7 @@ use crate::{
 /// }
 /// ```
 pub fn run(register: impl FnOnce(Registry) -> Registry) -> ExitCode {
-    start(register, |builder, data_dir| Ok(builder.data_dir(data_dir)))
+    start(Box::new(register), Box::new(|builder, data_dir| Ok(builder.data_dir(data_dir))))
 }
 
 /// Runs the binary `atomix` inside a program whose servers use another storage than data directories.
@@ -39,14 +39,16 @@ pub fn run(register: impl FnOnce(Registry) -> Registry) -> ExitCode {
 /// }
 /// ```
 pub fn run_over(open: impl FnOnce(&Path) -> Result<Box<dyn Storage>, Failure>) -> ExitCode {
-    start(|registry| registry, |builder, data_dir| Ok(builder.storage(open(data_dir)?)))
+    start(Box::new(|registry| registry), Box::new(|builder, data_dir| Ok(builder.storage(open(data_dir)?))))
 }
 
-/// Runs the command line. `store` gives a server its storage at the path that `--data-dir` names.
-fn start(
-    register: impl FnOnce(Registry) -> Registry,
-    store: impl FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>,
-) -> ExitCode {
+/// Adds a program's kinds of resources.
+type Register<'a> = Box<dyn FnOnce(Registry) -> Registry + 'a>;
+/// Gives a server its storage at the path that `--data-dir` names.
+type Store<'a> = Box<dyn FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder> + 'a>;
+
+/// Runs the command line. It is not generic, because every program would then compile all commands again.
+fn start(register: Register<'_>, store: Store<'_>) -> ExitCode {
     let command = Command::parse();
     let mut runtime = match command {
         // One thread takes a write from the socket to the log and back. Handing it to another thread would cost more than it gains.
@@ -64,11 +66,7 @@ fn start(
 }
 
 /// Runs a command. Returns the exit code.
-async fn execute(
-    command: Command,
-    register: impl FnOnce(Registry) -> Registry,
-    store: impl FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>,
-) -> Result<u8> {
+async fn execute(command: Command, register: Register<'_>, store: Store<'_>) -> Result<u8> {
     match command {
         Command::Demo => demo::run().await?,
         Command::Serve(args) => serve::run(config::load(&args)?, register, store).await?,
