@@ -35,6 +35,7 @@ use crate::encoding::Encoding;
 use crate::map::op::Entry;
 use crate::map::{DistributedMap, Entries, MapError, read_key, table_map};
 use crate::set::SetStream;
+use crate::table::op::Scope;
 use crate::table::{MultiMaps, Span, Table, When};
 
 /// A replicated multimap from `K` to sets of `V`. See [the module](crate::multimap).
@@ -99,7 +100,7 @@ where
         W: Serialize + ?Sized,
     {
         let put = self.0.set(&(key, value), &(), When::Absent);
-        async move { Ok(put?.await?.1.done) }
+        async move { Ok(put?.reply.await?.1.done) }
     }
 
     /// Returns all values of a key. They are read in pages: see [`DistributedMap::entries`].
@@ -164,7 +165,7 @@ where
         W: Serialize + ?Sized,
     {
         let remove = self.0.unset(&(key, value), When::Present);
-        async move { Ok(remove?.await?.1.done) }
+        async move { Ok(remove?.reply.await?.1.done) }
     }
 
     /// Removes a key, and returns its values. Up to 1,000 values and 256 KiB are removed at once, more of them in steps.
@@ -232,7 +233,7 @@ where
         K: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let changes = self.0.watch_span(pairs_of(key));
+        let changes = self.0.watch_scope(pairs_of(key).map(Scope::Span));
         async move { Ok(SetStream(changes.await?)) }
     }
 }

@@ -111,12 +111,9 @@ impl Access for Registry {
 
     fn is_for_readers(&self, session: SessionId, command: &Bytes) -> bool {
         let Ok(Envelope::Operation(operation, _)) = Envelope::decode(command) else { return false };
-        let slot = self
-            .state
-            .instance_of(session, operation.instance)
-            .and_then(|resource| self.state.resources.get(&resource));
-        slot.and_then(|slot| self.kinds.get(slot.kind))
-            .is_some_and(|kind| kind.is_for_readers(operation.number))
+        let resource = self.state.instance_of(session, operation.instance);
+        let kind = resource.and_then(|resource| self.kinds.get(self.state.resources.get(&resource)?.kind));
+        kind.is_some_and(|kind| kind.is_for_readers(operation.number))
     }
 
     fn usage(&self, client: &str, session: SessionId, command: &Bytes) -> Option<Usage> {

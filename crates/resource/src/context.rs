@@ -14,6 +14,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::encoding::Encoding;
 
+/// The receivers of an event.
+type Instances = Vec<(SessionId, InstanceId)>;
+
 /// The context of the session layer, as a trait object.
 ///
 /// Without this trait, [`Context`] would need a second lifetime parameter for [`atomix_session::Context`].
@@ -22,12 +25,8 @@ pub(crate) trait Applying: fmt::Debug {
     fn index(&self) -> Index;
     fn time(&self) -> ClusterTime;
     fn timers(&mut self) -> &mut Timers;
-    fn publish(&mut self, to: Vec<(SessionId, InstanceId)>, body: Bytes);
-    fn publish_optional(
-        &mut self,
-        to: Vec<(SessionId, InstanceId)>,
-        body: Bytes,
-    ) -> Vec<(SessionId, InstanceId)>;
+    fn publish(&mut self, to: Instances, body: Bytes);
+    fn publish_optional(&mut self, to: Instances, body: Bytes) -> Instances;
     fn hold_reply(&mut self);
     fn confirm_delivery(&mut self);
     fn random(&mut self) -> &mut Xoshiro256PlusPlus;
@@ -46,15 +45,11 @@ impl Applying for atomix_session::Context<'_> {
         atomix_session::Context::timers(self)
     }
 
-    fn publish(&mut self, to: Vec<(SessionId, InstanceId)>, body: Bytes) {
+    fn publish(&mut self, to: Instances, body: Bytes) {
         atomix_session::Context::publish(self, to, body);
     }
 
-    fn publish_optional(
-        &mut self,
-        to: Vec<(SessionId, InstanceId)>,
-        body: Bytes,
-    ) -> Vec<(SessionId, InstanceId)> {
+    fn publish_optional(&mut self, to: Instances, body: Bytes) -> Instances {
         atomix_session::Context::publish_optional(self, to, body)
     }
 
@@ -148,7 +143,7 @@ impl Context<'_> {
         &mut self,
         to: impl IntoIterator<Item = Caller>,
         event: &E,
-    ) -> Vec<(SessionId, InstanceId)> {
+    ) -> Instances {
         const { assert!(size_of::<E>() > 0, "an event without content would be read as the end of the stream") }
         let to = instances(to);
         if to.is_empty() {
@@ -213,7 +208,7 @@ impl Context<'_> {
 }
 
 /// Returns the instances of the callers, each once.
-fn instances(callers: impl IntoIterator<Item = Caller>) -> Vec<(SessionId, InstanceId)> {
+fn instances(callers: impl IntoIterator<Item = Caller>) -> Instances {
     let mut instances: Vec<_> = callers.into_iter().map(|caller| (caller.session, caller.instance)).collect();
     instances.sort_unstable();
     instances.dedup();

@@ -77,11 +77,7 @@ impl<T: Send + 'static> Following<T> {
         W: Operation<Reply = T>,
         U: Operation + From<Sequence> + 'static,
     {
-        let following = Self::begin::<R, W, U>(handle, watch, read);
-        async move {
-            let (following, first) = following.await?;
-            Ok(Following { first: Some(first), ..following })
-        }
+        Self::begin::<R, W, U>(handle, watch, read, Some)
     }
 
     /// As [`Following::start`], for a command that replies no value. The first value is the next one.
@@ -98,15 +94,16 @@ impl<T: Send + 'static> Following<T> {
         W: Operation<Reply = ()>,
         U: Operation + From<Sequence> + 'static,
     {
-        let following = Self::begin::<R, W, U>(handle, watch, read);
-        async move { Ok(following.await?.0) }
+        Self::begin::<R, W, U>(handle, watch, read, |()| None)
     }
 
+    /// Registers the watch. `first` makes the first value of the reply, if there is one.
     fn begin<R, W, U>(
         handle: &Handle<R>,
         watch: &W,
         read: fn(R::Event) -> News<T>,
-    ) -> impl Future<Output = Result<(Self, W::Reply), ResourceError>> + Send + use<T, R, W, U>
+        first: fn(W::Reply) -> Option<T>,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T, R, W, U>
     where
         R: Resource + Apply<W> + Apply<U>,
         W: Operation<Reply: Send>,
@@ -124,7 +121,7 @@ impl<T: Send + 'static> Following<T> {
         let (watch, call) = Watch::begin::<R, W, U>(&handle, watch, events);
         async move {
             let (since, reply) = call.await?;
-            Ok((Following { first: None, since, changes, _watch: watch }, reply))
+            Ok(Following { first: first(reply), since, changes, _watch: watch })
         }
     }
 }

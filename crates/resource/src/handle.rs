@@ -23,7 +23,7 @@ use serde::de::DeserializeOwned;
 
 use crate::encoding::Encoding;
 use crate::error::ResourceError;
-use crate::opening::Opening;
+use crate::opening::{LEVEL_PATIENCE, Opening};
 use crate::operation::{Answer, Apply, Operation};
 use crate::place::{Checking, Missing, Opened, Place};
 use crate::resource::{Resource, encoding_of};
@@ -98,7 +98,7 @@ impl<R: Resource> Handle<R> {
         configuration: &R::Configuration,
         sharing: Sharing,
     ) -> Opening<R> {
-        Opening::new(session, path, configuration, sharing)
+        Opening::new(session, path, configuration, sharing, LEVEL_PATIENCE)
     }
 
     pub(crate) fn new(opened: Opened, client: Option<Arc<Sessions>>, path: Arc<str>) -> Self {
@@ -260,15 +260,9 @@ impl<R: Resource> Handle<R> {
         mut sink: impl FnMut(Index, Result<R::Event, ResourceError>) + Send + 'static,
     ) -> Subscription {
         let decode = move |index: Index, body: &Bytes| {
-            let event = encoding_of::<R>().decode(body);
             // The servers send empty bytes in place of events that are missing.
-            sink(
-                index,
-                event.map_err(|_| match body.is_empty() {
-                    true => ResourceError::Lagged,
-                    false => ResourceError::Undecodable,
-                }),
-            );
+            let error = |_| if body.is_empty() { ResourceError::Lagged } else { ResourceError::Undecodable };
+            sink(index, encoding_of::<R>().decode(body).map_err(error));
         };
         let place = self.opened.place();
         place.session.events(place.instance, Box::new(decode))
@@ -372,11 +366,9 @@ impl<T: DeserializeOwned> Future for Call<T> {
         let outcome = ready!(Pin::new(completion).poll(cx))?;
         let not_understood = ResourceError::NotUnderstood { kind: self.kind, operation: self.operation };
         Poll::Ready(match codec::take_from_bytes::<OperationStatus>(&outcome.body) {
-            Ok((OperationStatus::Ok, reply)) => self
-                .encoding
-                .decode(&reply)
-                .map(|reply| (outcome.index, reply))
-                .map_err(|_| ResourceError::Undecodable),
+            Ok((OperationStatus::Ok, reply)) => {
+                Ok((outcome.index, self.encoding.decode(&reply).map_err(|_| ResourceError::Undecodable)?))
+            }
             Ok((OperationStatus::UnknownInstance, _)) => Err(ResourceError::NotOpen),
             Ok((OperationStatus::Deleted, _)) => Err(ResourceError::Deleted),
             Ok((OperationStatus::UnknownOperation | OperationStatus::Malformed, _)) => Err(not_understood),
@@ -389,12 +381,7 @@ impl<T: DeserializeOwned> Future for Call<T> {
 
 impl<R> Clone for Handle<R> {
     fn clone(&self) -> Self {
-        Handle {
-            opened: self.opened.clone(),
-            client: self.client.clone(),
-            path: self.path.clone(),
-            state: PhantomData,
-        }
+        Handle { opened: self.opened.clone(), client: self.client.clone(), path: self.path.clone(), ..*self }
     }
 }
 

@@ -86,7 +86,7 @@
 //! | `snapshot` | encoding of states in snapshots (M4) |
 //! | `handle` | [`Handle`]: the client side |
 //! | `opening` | [`Opening`]: a resource that is being opened |
-//! | `place`, `renewed` | where a resource is open; [`Renewed`]: what its handle attaches to it there |
+//! | `place`, `renewed` | where a resource is open; [`Renewed`]: what its handle attaches to it there, again in each session |
 //! | `configured` | [`open_configured`]: opening a resource that needs a configuration |
 //! | `following` | [`Following`]: the present value of a resource, and then each later one |
 //! | [`View`] | a local copy of what a resource holds |
@@ -171,7 +171,7 @@ pub use crate::opening::Opening;
 pub use crate::operation::{Answer, Apply, Operation, Operations, Reply};
 pub use crate::path::is_valid_path;
 pub use crate::registry::Registry;
-pub use crate::renewed::Renewed;
+pub use crate::renewed::{Renewed, keep_trying};
 pub use crate::replaced::Replaced;
 pub use crate::resource::{BadConfiguration, Deletion, NoEvent, Resource};
 pub use crate::view::{Content, Fact, View, ViewChange, ViewChanges};

@@ -4,9 +4,8 @@ use std::any::Any;
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use atomix_protocol::SessionId;
 use atomix_protocol::access::Right;
-use atomix_session::{RestoreError, Slice, TimerId};
+use atomix_session::{RestoreError, Slice};
 use bytes::Bytes;
 
 use crate::context::{CommandContext, Context, QueryContext};
@@ -14,7 +13,7 @@ use crate::encoding::Encoding;
 use crate::operation::{Operations, Reply};
 use crate::resource::{BadConfiguration, Deletion, Resource, encoding_of};
 use crate::snapshot;
-use crate::stopped::is_guarded;
+use crate::stopped::{Notification, is_guarded};
 
 /// A resource of any kind. Snapshots that are still being written share it.
 pub(crate) type AnyMachine = Arc<dyn Machine>;
@@ -23,8 +22,7 @@ pub(crate) type AnyMachine = Arc<dyn Machine>;
 pub(crate) trait Machine: Any + Send + Sync {
     fn command(&mut self, cx: &mut CommandContext<'_>, number: u16, body: &Bytes) -> Reply;
     fn query(&self, cx: &QueryContext, number: u16, body: &Bytes) -> Reply;
-    fn end_session(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice;
-    fn fire_timer(&mut self, cx: &mut Context<'_>, timer: TimerId);
+    fn notify(&mut self, cx: &mut Context<'_>, notification: Notification) -> Slice;
     fn delete(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion;
     fn is_idle(&self) -> bool;
     fn version(&self) -> u16;
@@ -42,12 +40,12 @@ impl<R: Resource> Machine for R {
         R::Operations::answer(self, cx, number, body)
     }
 
-    fn end_session(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
-        self.session_ended(cx, session)
-    }
-
-    fn fire_timer(&mut self, cx: &mut Context<'_>, timer: TimerId) {
-        self.timer_fired(cx, timer);
+    fn notify(&mut self, cx: &mut Context<'_>, notification: Notification) -> Slice {
+        match notification {
+            Notification::Timer(timer) => self.timer_fired(cx, timer),
+            Notification::End(session) => return self.session_ended(cx, session),
+        }
+        Slice::Done
     }
 
     fn delete(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion {

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use crate::encoding::{EncodingError, decode_value, encode_readable_value};
 use crate::error::ResourceError;
@@ -31,6 +31,8 @@ use crate::error::ResourceError;
 /// assert_eq!((later.text.as_str(), later.author), ("Row 7 is loud", None));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[derive(Serialize, Deserialize)]
+#[serde(transparent, bound = "")]
 pub struct Opaque<T> {
     encoded: Bytes,
     value: PhantomData<fn() -> T>,
@@ -84,17 +86,5 @@ impl<T> Eq for Opaque<T> {}
 impl<T> fmt::Debug for Opaque<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Opaque({} bytes)", self.encoded.len())
-    }
-}
-
-impl<T> Serialize for Opaque<T> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.encoded.serialize(serializer)
-    }
-}
-
-impl<'de, T> Deserialize<'de> for Opaque<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Opaque { encoded: Bytes::deserialize(deserializer)?, value: PhantomData })
     }
 }

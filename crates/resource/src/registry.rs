@@ -264,13 +264,8 @@ impl StateMachine for Registry {
                 codec::to_bytes(&slot.map(|slot| kind_name(slot.kind)))
             }
             // `Open` and `Delete` are commands, not queries.
-            Ok(Envelope::Open(_) | Envelope::Delete(_)) => {
-                Reply::refused(OperationStatus::Malformed).into_bytes()
-            }
-            Err(_) => match List::decode(query) {
-                Some(list) => List::answer(&self.state.list(&list)),
-                None => Reply::refused(OperationStatus::Malformed).into_bytes(),
-            },
+            Err(_) if let Some(list) = List::decode(query) => List::answer(&self.state.list(&list)),
+            _ => Reply::refused(OperationStatus::Malformed).into_bytes(),
         }
     }
 

@@ -2,10 +2,16 @@
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use atomix_session::{Renewing, Session};
 
 use crate::handle::Handle;
 use crate::place::Place;
 use crate::resource::Resource;
+
+/// Pause after a failed attempt to renew something.
+pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
 /// What a handle attaches to its open resource. It is attached when it is first used, and again in each later session of a client that
 /// recovers.
@@ -39,4 +45,24 @@ impl<T> fmt::Debug for Renewed<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Renewed")
     }
+}
+
+/// Repeats an attempt to renew `owner` in a new session, until the attempt returns true or the session ends.
+///
+/// Between the attempts, the future does not keep `owner` alive. It ends when the program has dropped `owner`.
+#[doc(hidden)]
+pub fn keep_trying<T, F>(owner: &Arc<T>, session: Arc<dyn Session>, attempt: fn(Arc<T>) -> F) -> Renewing
+where
+    T: Send + Sync + 'static,
+    F: Future<Output = bool> + Send + 'static,
+{
+    let owner = Arc::downgrade(owner);
+    Box::pin(async move {
+        while !session.state().is_final()
+            && let Some(owner) = owner.upgrade()
+            && !attempt(owner).await
+        {
+            session.sleep_until(session.now() + PAUSE).await;
+        }
+    })
 }

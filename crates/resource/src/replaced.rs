@@ -1,6 +1,7 @@
 //! Kinds that a newer kind replaces.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use atomix_protocol::envelope::Sharing;
 use atomix_session::Session;
@@ -8,6 +9,7 @@ use atomix_session::Session;
 use crate::error::ResourceError;
 use crate::handle::Handle;
 use crate::management;
+use crate::opening::Opening;
 use crate::resource::Resource;
 
 /// How often a resource is opened again that another client deletes meanwhile, and creates as the other kind.
@@ -37,7 +39,8 @@ where
         path: &str,
         sharing: Sharing,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<N, E> {
-        let opening = Handle::<N>::open(session, path, &(), sharing).once();
+        // The first attempt does not wait for the level of the newer kind: the path may have a resource already.
+        let opening = Opening::<N>::new(session, path, &(), sharing, Duration::ZERO);
         let (session, path) = (session.clone(), Arc::<str>::from(path));
         async move {
             let mut current = opening.await;

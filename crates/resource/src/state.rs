@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::context::{Context, Spent};
 use crate::machine::{AnyMachine, Kind, Machine, unshared};
+use crate::ordered::Ordered;
 use crate::path::{counted_prefixes, is_valid_path};
 use crate::permissions;
 use crate::resource::kind_name;
@@ -269,27 +270,12 @@ struct Placed {
     kind: String,
 }
 
-#[derive(Serialize, Deserialize)]
-struct Ordered<K: Ord + Clone, V: Clone>(
-    #[serde(
-        with = "crate::ordered",
-        bound(
-            serialize = "K: Ord + Serialize, V: Serialize",
-            deserialize = "K: Ord + Clone + Deserialize<'de>, V: Clone + Deserialize<'de>"
-        )
-    )]
-    OrdMap<K, V>,
-);
-
 impl SnapshotSource for State {
     fn write_to(&mut self, out: &mut dyn Write) -> io::Result<()> {
-        let (instances, timers, ending) =
-            (Ordered(self.instances.clone()), Ordered(self.timers.clone()), Ordered(self.ending.clone()));
-        write_part(out, INSTANCES, VERSION, &|out| write_value(&instances, out))?;
-        write_part(out, TIMERS, VERSION, &|out| write_value(&timers, out))?;
-        write_part(out, ENDING, VERSION, &|out| write_value(&ending, out))?;
-        let count = self.resources.len() as u64;
-        write_part(out, RESOURCES, VERSION, &|out| write_value(&count, out))?;
+        write_one(INSTANCES, &Ordered(self.instances.clone()), out)?;
+        write_one(TIMERS, &Ordered(self.timers.clone()), out)?;
+        write_one(ENDING, &Ordered(self.ending.clone()), out)?;
+        write_one(RESOURCES, &(self.resources.len() as u64), out)?;
         for (id, slot) in &self.resources {
             let placed = Placed { id: *id, path: slot.path.to_string(), kind: slot.kind.into() };
             let write = |out: &mut dyn Write| {
@@ -305,12 +291,10 @@ impl SnapshotSource for State {
             })?;
         }
         if !self.openings.is_empty() {
-            let openings = Ordered(self.openings.clone());
-            write_part(out, OPENINGS, VERSION, &|out| write_value(&openings, out))?;
+            write_one(OPENINGS, &Ordered(self.openings.clone()), out)?;
         }
         if !self.stopped.is_empty() {
-            let stopped = Ordered(self.stopped.clone());
-            write_part(out, STOPPED, VERSION, &|out| write_value(&stopped, out))?;
+            write_one(STOPPED, &Ordered(self.stopped.clone()), out)?;
         }
         Ok(())
     }
@@ -384,6 +368,11 @@ fn read_one<T: Serialize + DeserializeOwned>(name: &str, bytes: &mut Bytes) -> R
     read_exact(&body).map_err(|reason| RestoreError(format!("part {name}: {reason}")))
 }
 
+/// Writes a part that holds one value.
+fn write_one<T: Serialize>(name: &str, value: &T, out: &mut dyn Write) -> io::Result<()> {
+    write_part(out, name, VERSION, &|out| write_value(value, out))
+}
+
 impl State {
     /// Stops a resource.
     pub(crate) fn stop(
@@ -407,16 +396,8 @@ impl State {
         resource: ResourceId,
         notification: Notification,
     ) -> Slice {
-        let result = self.change(entry, resource, |machine: &mut dyn Machine, mut context: Context<'_>| {
-            match notification {
-                Notification::Timer(timer) => {
-                    machine.fire_timer(&mut context, timer);
-                    Slice::Done
-                }
-                Notification::End(session) => machine.end_session(&mut context, session),
-            }
-        });
-        match result {
+        match self.change(entry, resource, |machine, mut context| machine.notify(&mut context, notification))
+        {
             Changed::Done(slice) => {
                 // The notification may have ended the last state that kept an unused resource.
                 if !self.users.contains_key(&resource) {

@@ -6,7 +6,6 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
-use std::time::Duration;
 
 use atomix_protocol::client::Consistency;
 use atomix_protocol::{Index, Sequence, limits};
@@ -19,11 +18,9 @@ use crate::error::ResourceError;
 use crate::following::Watch;
 use crate::handle::Handle;
 use crate::operation::{Answer, Apply, Operation};
+use crate::renewed::{PAUSE, keep_trying};
 use crate::resource::Resource;
 use crate::stream::{EventStream, Feed, StreamEnd, stream};
-
-/// Pause before a view reads again what it could not read.
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// A resource whose content clients can copy: values by their keys.
 pub trait Content: Resource + Apply<Self::Watch> + Apply<Self::Unwatch> + Answer<Self::Page> {
@@ -347,18 +344,8 @@ impl<R: Content> Shared<R> {
 
 impl<R: Content> Renewal for Shared<R> {
     fn renew(self: Arc<Self>, session: Arc<dyn Session>) -> Renewing {
-        let view = Arc::downgrade(&self);
-        Box::pin(async move {
-            while !session.state().is_final() {
-                let Some(view) = view.upgrade() else { return };
-                if view.handle.recovered().await
-                    && matches!(view.read().await, Ok(()) | Err(ResourceError::Deleted))
-                {
-                    return;
-                }
-                drop(view);
-                session.sleep_until(session.now() + PAUSE).await;
-            }
+        keep_trying(&self, session, |view| async move {
+            view.handle.recovered().await && matches!(view.read().await, Ok(()) | Err(ResourceError::Deleted))
         })
     }
 }

@@ -140,16 +140,14 @@ impl<K, V> MapStream<K, V> {
         key: Option<Bytes>,
         holds: Option<Entry>,
     ) -> Self {
-        let encoding = registration.opened.encoding();
-        let (registration, phase) = (Some(registration), Phase::Changes);
         MapStream {
-            encoding,
-            registration,
+            encoding: registration.opened.encoding(),
+            registration: Some(registration),
             events,
             peeked: None,
             key,
             holds,
-            phase,
+            phase: Phase::Changes,
             end: None,
             types: PhantomData,
         }
@@ -206,18 +204,14 @@ assert!(matches!(changes.next().await?, MapChange::Current { key, .. } if key ==
             && !matches!(end, WatchEnd::Unreadable(_))
         {
             self.end = Some((end.clone(), false));
-            self.end_watch(end);
+            // Dropping the registration ends the watch. If the servers have already removed it, no command is sent.
+            if let Some(mut registration) = self.registration.take()
+                && matches!(end, WatchEnd::SessionEnded | WatchEnd::Deleted)
+            {
+                registration.watch = None;
+            }
         }
         Poll::Ready(change)
-    }
-
-    /// Ends the watch. If the servers have already removed it, no command is sent.
-    fn end_watch(&mut self, end: &WatchEnd) {
-        if let Some(mut registration) = self.registration.take()
-            && matches!(end, WatchEnd::SessionEnded | WatchEnd::Deleted)
-        {
-            registration.forget_watch();
-        }
     }
 
     fn poll_change(&mut self, cx: &mut Context<'_>) -> Poll<Result<MapChange<K, V>, WatchEnd>> {

@@ -12,10 +12,10 @@ use serde::de::DeserializeOwned;
 use super::error::MapError;
 use super::handle::{DistributedMap, example};
 use super::op::Entry;
-use super::opened::Opened;
+use super::opened::{Opened, Submitted};
 use super::read::{read_key, read_pair};
 use super::view::MapView;
-use super::write::Writes;
+
 use crate::table::When;
 
 /// Most writes under way.
@@ -90,13 +90,14 @@ where
     pub async fn catch_up(&mut self) -> Result<usize, MapError> {
         self.view.refresh().await?;
         let held = self.view.held();
-        let mut writes: VecDeque<Writes<V>> = VecDeque::new();
+        let mut writes: VecDeque<Submitted> = VecDeque::new();
         let mut number = 0;
         self.copied.push(held.clone());
         for change in self.copied.iter().flat_map(|copied| copied.diff(&held)).collect::<Vec<_>>() {
             writes.push_back(match change {
                 DiffItem::Add(key, entry) | DiffItem::Update { new: (key, entry), .. } => {
-                    self.put(key, entry)?
+                    let (key, value): (K, V) = read_pair(self.old.encoding(), key, entry)?;
+                    self.new.set(&key, &value, When::Always)?
                 }
                 DiffItem::Remove(key, entry) => {
                     let key: K = read_key(self.old.encoding(), key, entry)?;
@@ -107,11 +108,11 @@ where
             if writes.len() >= OUTSTANDING
                 && let Some(first) = writes.pop_front()
             {
-                first.await?;
+                first.reply.await?;
             }
         }
         for write in writes {
-            write.await?;
+            write.reply.await?;
         }
         self.copied = vec![held];
         Ok(number)
@@ -123,11 +124,6 @@ where
     /// As [`DistributedMap::copy_from`]. Then the program clears the new map, and begins again.
     pub async fn finish(mut self) -> Result<(), MapError> {
         self.catch_up().await.map(drop)
-    }
-
-    fn put(&self, key: &Bytes, entry: &Entry) -> Result<Writes<V>, MapError> {
-        let (key, value): (K, V) = read_pair(self.old.encoding(), key, entry)?;
-        Ok(self.new.set(&key, &value, When::Always)?)
     }
 }
 

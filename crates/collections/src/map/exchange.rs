@@ -80,6 +80,7 @@ assert!(!map.replace_value("a", &1, &3).await?);
         Q: Serialize + ?Sized,
     {
         let new = self.opened.encoding().value::<V, V>(new)?;
+        let old = self.opened.encoding().value::<V, V>(old)?;
         self.exchange_equal(key, old, Some(new)).await
     }
 
@@ -98,33 +99,24 @@ assert!(map.remove_value("a", &1).await?);
         K: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
+        let old = self.opened.encoding().value::<V, V>(old)?;
         self.exchange_equal(key, old, None).await
     }
 
-    fn exchange_equal<Q>(
-        &self,
-        key: &Q,
-        old: &V,
-        new: Option<Bytes>,
-    ) -> impl Future<Output = Result<bool, MapError>>
+    async fn exchange_equal<Q>(&self, key: &Q, old: Bytes, new: Option<Bytes>) -> Result<bool, MapError>
     where
-        K: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
         let encoding = self.opened.encoding();
-        let old = encoding.value::<V, V>(old);
-        async move {
-            let old = old?;
-            self.exchange(key, |key, held| {
-                let is_equal = match held {
-                    None => false,
-                    Some(held) if held.value == old => true,
-                    Some(held) => encoding.value::<V, V>(&read_entry(encoding, key, held)?)? == old,
-                };
-                Ok(if is_equal { Next::Write(new.clone(), true) } else { Next::Keep(false) })
-            })
-            .await
-        }
+        self.exchange(key, |key, held| {
+            let is_equal = match held {
+                None => false,
+                Some(held) if held.value == old => true,
+                Some(held) => encoding.value::<V, V>(&read_entry(encoding, key, held)?)? == old,
+            };
+            Ok(if is_equal { Next::Write(new.clone(), true) } else { Next::Keep(false) })
+        })
+        .await
     }
 
     async fn exchange<Q, T>(

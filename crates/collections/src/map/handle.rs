@@ -19,9 +19,10 @@ use super::error::MapError;
 #[cfg(doc)]
 use super::op::MapRefusal;
 use super::op::Version;
-use super::opened::Opened;
-use super::range::KeyRange;
-use crate::table::When;
+use super::opened::{Opened, Submitted};
+use super::range::{KeyRange, Read};
+use crate::table::op::Write;
+use crate::table::{Span, When};
 
 /// Makes a complete doc example out of some lines. The lines can use an empty `map` over a loop-back session.
 macro_rules! example {
@@ -195,10 +196,9 @@ assert_eq!(map.put("a", &2).await?, Some(1));
     {
         let put = self.set(key, value, When::Always);
         async move {
-            let (_, before) = put?.await?;
             // The key was written. So it is no error if only another release of the program can read the
             // previous value.
-            before.value().or_else(|error| match error {
+            put?.before().await.or_else(|error| match error {
                 MapError::Unreadable(_) => Ok(None),
                 other => Err(other),
             })
@@ -248,7 +248,7 @@ assert_eq!(map.get("a").await?, Some(1));
     {
         let put = self.set(key, value, When::Absent);
         async move {
-            put?.await?.1.value().map_err(|error| match error {
+            put?.before().await.map_err(|error| match error {
                 MapError::Unreadable(entry) => MapError::Occupied(entry),
                 other => other,
             })
@@ -278,7 +278,7 @@ assert_eq!(map.replace("a", &2).await?, Some(1));
         W: Serialize + ?Sized,
     {
         let replace = self.set(key, value, When::Present);
-        async move { replace?.await?.1.value() }
+        async move { replace?.before().await }
     }
 
     /// Sets a key if its entry still has this `version` (compare-and-set). Returns the new version. If the
@@ -308,8 +308,8 @@ assert_eq!(map.get("a").await?, Some(2));
     {
         let replace = self.set(key, value, When::Version(version.index()));
         async move {
-            let (index, before) = replace?.await?;
-            Ok(before.done.then_some(index.into()))
+            let (index, written) = replace?.reply.await?;
+            Ok(written.done.then_some(index.into()))
         }
     }
 
@@ -332,7 +332,7 @@ assert_eq!(map.remove("a").await?, None);
         Q: Serialize + ?Sized,
     {
         let remove = self.unset(key, When::Always);
-        async move { remove?.await?.1.value() }
+        async move { remove?.before().await }
     }
 
     /// Removes a key if its entry still has this `version`. Returns whether it was removed.
@@ -356,7 +356,7 @@ assert!(!map.remove_if("a", seen.version).await?);
         Q: Serialize + ?Sized,
     {
         let remove = self.unset(key, When::Version(version.index()));
-        async move { Ok(remove?.await?.1.done) }
+        async move { Ok(remove?.reply.await?.1.done) }
     }
 
     /// Removes the keys of a range, and returns their number. Up to 1,000 keys and 256 KiB are removed at once, more of them in steps.
@@ -391,6 +391,55 @@ assert!(map.is_empty().await?);
     pub fn clear(&self) -> impl Future<Output = Result<(), MapError>> + Send + use<K, V> {
         let clear = self.opened.clear(self.fence);
         async move { clear.await.map(|_| ()) }
+    }
+
+    /// Encodes key and value, and submits the write immediately.
+    pub(crate) fn set<Q, W>(&self, key: &Q, value: &W, when: When) -> Result<Submitted, ResourceError>
+    where
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        let encoding = self.opened.encoding();
+        let (key, value) = (encoding.new_key::<K, Q>(key)?, encoding.value::<V, W>(value)?);
+        Ok(self.opened.submit(self.fence, Write { key, value: Some(value), when, keep_ms: self.keep_ms() }))
+    }
+
+    /// Submits the removal of a key immediately.
+    pub(crate) fn unset<Q: Serialize + ?Sized>(
+        &self,
+        key: &Q,
+        when: When,
+    ) -> Result<Submitted, ResourceError> {
+        let key = self.opened.encoding().key(key)?;
+        Ok(self.opened.submit(self.fence, Write { key, value: None, when, keep_ms: None }))
+    }
+
+    /// Removes the keys of a range, and returns what `read` makes of their entries.
+    pub(crate) fn remove_span<T>(
+        &self,
+        span: Result<Span, ResourceError>,
+        read: Read<T>,
+    ) -> impl Future<Output = Result<Vec<T>, MapError>> + Send + use<K, V, T> {
+        let (opened, fence) = (self.opened.clone(), self.fence);
+        let first = span.map(|span| (opened.remove_range(fence, &span), span));
+        async move {
+            let (mut removing, span) = first?;
+            let mut all = Vec::new();
+            loop {
+                let (_, page) = removing.await?;
+                all.extend(page.entries);
+                if !page.more {
+                    break;
+                }
+                removing = opened.remove_range(fence, &span);
+            }
+            all.iter().map(|(key, entry)| read(opened.encoding(), key, entry)).collect()
+        }
+    }
+
+    /// How long written entries live.
+    pub(super) fn keep_ms(&self) -> Option<u64> {
+        self.ttl.map(|ttl| u64::try_from(ttl.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX))
     }
 }
 

@@ -127,7 +127,6 @@ mod read;
 mod tests;
 mod view;
 mod watch;
-mod write;
 
 use atomix_resource::Handle;
 

@@ -9,10 +9,11 @@ use atomix_resource::{
     Apply, Call, Consistency, Handle, Index, Renewed, Resource, ResourceError, Sequence, Subscription,
 };
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 
 use super::dispatch::Watching;
 use super::earlier::{MapState, op};
-use super::error::MapError;
+use super::error::{MapError, read_entry};
 use super::op::{Entry, MapEvent, MapRefusal, Page};
 use crate::encoding::Encoding;
 use crate::table::op::{self as table, Range, RemoveRange, Scope, Write};
@@ -28,8 +29,23 @@ pub(super) enum Opened {
 }
 
 /// The future of a submitted write.
-pub(super) type Writing = Sending<Written>;
-pub(super) type Sending<T> = Pin<Box<dyn Future<Output = Result<(Index, T), MapError>> + Send>>;
+pub(crate) type Sending<T> = Pin<Box<dyn Future<Output = Result<(Index, T), MapError>> + Send>>;
+
+/// A write of one key that was submitted.
+pub(crate) struct Submitted {
+    /// The index of the write, and whether the key was written.
+    pub(crate) reply: Sending<Written>,
+    key: Bytes,
+    encoding: Encoding,
+}
+
+impl Submitted {
+    /// Waits for the reply, and returns the previous value of the key.
+    pub(super) async fn before<V: DeserializeOwned>(self) -> Result<Option<V>, MapError> {
+        let (_, written) = self.reply.await?;
+        written.before.map(|entry| read_entry(self.encoding, &self.key, &entry)).transpose()
+    }
+}
 
 impl Opened {
     pub(super) fn encoding(&self) -> Encoding {
@@ -70,7 +86,12 @@ impl Opened {
         }
     }
 
-    pub(super) fn write(&self, fence: Option<FencingToken>, write: Write) -> Writing {
+    /// Submits a write immediately.
+    pub(super) fn submit(&self, fence: Option<FencingToken>, write: Write) -> Submitted {
+        Submitted { key: write.key.clone(), encoding: self.encoding(), reply: self.write(fence, write) }
+    }
+
+    pub(super) fn write(&self, fence: Option<FencingToken>, write: Write) -> Sending<Written> {
         let map = match self {
             Opened::Table(table) => return sent(table, fence, write, |written| written),
             Opened::Earlier(map) => map,
@@ -97,7 +118,7 @@ impl Opened {
         }
     }
 
-    pub(super) fn clear(&self, fence: Option<FencingToken>) -> Writing {
+    pub(super) fn clear(&self, fence: Option<FencingToken>) -> Sending<Written> {
         let cleared = |()| Ok(Written { done: true, before: None });
         match self {
             Opened::Table(table) => sent(table, fence, table::Clear {}, cleared),

@@ -133,7 +133,7 @@ impl<T> Entries<T> {
     /// [`MapError::Unreadable`] for an entry that does not decode. Others follow. After *not done* or
     /// [`MapError::EarlierMap`], none follow.
     pub async fn next(&mut self) -> Option<Result<T, MapError>> {
-        poll_fn(|cx| self.poll_next(cx)).await
+        poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
     /// Returns all entries. The first page is read now.
@@ -141,8 +141,8 @@ impl<T> Entries<T> {
     /// # Errors
     /// The first error of [`Entries::next`].
     pub fn all(mut self) -> impl Future<Output = Result<Vec<T>, MapError>> + Send + use<T> {
-        // After an error, `poll` begins again and reports it.
-        let _ = self.begin();
+        // After an error, `poll` asks again and reports it.
+        self.reading = self.ask().ok().or(self.reading);
         async move {
             let mut all = Vec::new();
             while let Some(entry) = poll_fn(|cx| self.poll(cx)).await {
@@ -153,16 +153,8 @@ impl<T> Entries<T> {
     }
 
     /// Asks for the next page.
-    fn begin(&mut self) -> Result<(), MapError> {
-        let range = self.range.as_ref().map_err(Clone::clone)?;
-        self.reading = Some(self.opened.page(range, self.last.as_ref(), self.consistency)?);
-        Ok(())
-    }
-
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<T, MapError>>> {
-        let next = ready!(self.poll(cx));
-        let read = |(key, entry)| (self.read)(self.opened.encoding(), &key, &entry);
-        Poll::Ready(next.map(|next| next.and_then(read)))
+    fn ask(&self) -> Result<Call<Page>, MapError> {
+        self.opened.page(self.range.as_ref().map_err(Clone::clone)?, self.last.as_ref(), self.consistency)
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<(Bytes, Entry), MapError>>> {
@@ -170,36 +162,31 @@ impl<T> Entries<T> {
             if let Some(entry) = self.page.next() {
                 return Poll::Ready(Some(Ok(entry)));
             }
-            let is_full = self.range.as_ref().is_ok_and(|range| range.limit == 0);
-            if self.is_over || is_full {
+            if self.is_over || self.range.as_ref().is_ok_and(|range| range.limit == 0) {
                 return Poll::Ready(None);
             }
-            if self.reading.is_none()
-                && let Err(error) = self.begin()
-            {
-                self.is_over = true;
-                return Poll::Ready(Some(Err(error)));
+            let page = ready!(self.poll_page(cx));
+            self.is_over = !page.as_ref().is_ok_and(|page| page.more);
+            let mut entries = page?.entries;
+            self.last = entries.last().map(|(key, _)| key.clone());
+            if let Ok(range) = &mut self.range {
+                // Maps of the first release know no limit.
+                entries.truncate(usize::try_from(range.limit).unwrap_or(usize::MAX));
+                range.limit -= entries.len() as u64;
             }
-            let Some(reading) = &mut self.reading else { continue };
-            let page = ready!(Pin::new(reading).poll(cx));
-            self.reading = None;
-            match page {
-                Ok((_, mut page)) => {
-                    self.is_over = !page.more;
-                    self.last = page.entries.last().map(|(key, _)| key.clone());
-                    if let Ok(range) = &mut self.range {
-                        // Maps of the first release know no limit.
-                        page.entries.truncate(usize::try_from(range.limit).unwrap_or(usize::MAX));
-                        range.limit -= page.entries.len() as u64;
-                    }
-                    self.page = page.entries.into_iter();
-                }
-                Err(error) => {
-                    self.is_over = true;
-                    return Poll::Ready(Some(Err(error.into())));
-                }
-            }
+            self.page = entries.into_iter();
         }
+    }
+
+    /// Polls for the next page. Asks for it first, if that has not happened yet.
+    fn poll_page(&mut self, cx: &mut Context<'_>) -> Poll<Result<Page, MapError>> {
+        let reading = match &mut self.reading {
+            Some(reading) => reading,
+            None => self.reading.insert(self.ask()?),
+        };
+        let page = ready!(Pin::new(reading).poll(cx));
+        self.reading = None;
+        Poll::Ready(Ok(page?.1))
     }
 }
 
@@ -207,7 +194,9 @@ impl<T> Stream for Entries<T> {
     type Item = Result<T, MapError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        Entries::poll_next(&mut self, cx)
+        let next = ready!(self.poll(cx));
+        let read = |(key, entry)| (self.read)(self.opened.encoding(), &key, &entry);
+        Poll::Ready(next.map(|next| next.and_then(read)))
     }
 }
 

@@ -3,17 +3,17 @@
 use std::borrow::Borrow;
 use std::sync::{Arc, Mutex};
 
-use atomix_resource::stream::{EventStream, stream};
+use atomix_resource::stream::stream;
 use atomix_resource::{Call, Consistency, ResourceError, Sequence};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::changes::MapStream;
-use super::dispatch::{Received, StreamInput, Watching, locked};
+use super::dispatch::{StreamInput, Watching, locked};
 use super::error::MapError;
 use super::handle::{DistributedMap, example};
-use super::op::{Entry, MapRefusal, Page};
+use super::op::Page;
 use super::opened::Opened;
 use super::range::KeyRange;
 use crate::table::Span;
@@ -43,7 +43,7 @@ assert_eq!((old, new.value), (entry, 2));
     /// # Errors
     /// [`MapRefusal::TooManyWatches`]; *not done*; *unknown*. After an error, nothing is watched.
     pub fn watch(&self) -> impl Future<Output = Result<MapStream<K, V>, MapError>> + Send + use<K, V> {
-        registered(Registering::new(self, Scope::All))
+        self.watch_scope(Ok(Scope::All))
     }
 
     /// Watches one key. Once this has returned the stream, every later change of the key arrives.
@@ -71,8 +71,7 @@ assert!(matches!(changes.next().await?, MapChange::Removed { old, .. } if old.va
         K: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let key = self.opened.encoding().key(key).map_err(MapError::from);
-        registered(key.and_then(|key| Registering::new(self, Scope::Key(key))))
+        self.watch_scope(self.opened.encoding().key(key).map(Scope::Key))
     }
 
     /// Watches a range of keys. Once this has returned the stream, every later change of them arrives.
@@ -94,56 +93,36 @@ assert!(matches!(changes.next().await?, MapChange::Added { key, .. } if key == "
         &self,
         keys: R,
     ) -> impl Future<Output = Result<MapStream<K, V>, MapError>> + Send + use<K, V, R> {
-        self.watch_span(keys.span())
+        self.watch_scope(keys.span().map(Scope::Span))
     }
 
-    pub(crate) fn watch_span(
+    pub(crate) fn watch_scope(
         &self,
-        span: Result<Span, ResourceError>,
+        scope: Result<Scope, ResourceError>,
     ) -> impl Future<Output = Result<MapStream<K, V>, MapError>> + Send + use<K, V> {
-        registered(span.map_err(MapError::from).and_then(|span| Registering::new(self, Scope::Span(span))))
-    }
-}
-
-/// A watch whose registration was submitted. Dropping this ends the watch.
-struct Registering {
-    registration: Registration,
-    call: Call<Result<Option<Entry>, MapRefusal>>,
-    events: EventStream<Received>,
-}
-
-impl Registering {
-    fn new<K, V>(map: &DistributedMap<K, V>, scope: Scope) -> Result<Self, MapError> {
-        let (feed, events) = stream(map.queue);
-        let input = Arc::new(Mutex::new(StreamInput::new(feed, map.queue)));
-        let opened = map.opened.present();
-        let watching = opened.watching(&map.watching);
-        // Add the stream before the command is submitted. Otherwise it could miss the first events.
-        watching.inputs.add(&scope, &input);
-        let mut registration = Registration { opened: opened.clone(), watch: None, scope, input, watching };
-        let scope = registration.scope.clone();
-        let call = opened.watch(scope, |sequence| registration.watch = Some(sequence))?;
-        Ok(Registering { registration, call, events })
-    }
-}
-
-async fn registered<K, V>(registering: Result<Registering, MapError>) -> Result<MapStream<K, V>, MapError> {
-    let Registering { mut registration, call, events } = registering?;
-    let done = call.await.map_err(MapError::Resource);
-    match done.and_then(|(at, reply)| Ok((at, reply.map_err(MapError::Refused)?))) {
-        Ok((at, holds)) => {
-            locked(&registration.input).registered(at);
-            let key = match &registration.scope {
-                Scope::Key(key) => Some(key.clone()),
-                Scope::All | Scope::Span(_) => None,
-            };
-            Ok(MapStream::new(registration, events, key, holds))
-        }
-        Err(error) => {
-            if error.is_not_done() {
-                registration.forget_watch();
+        let (feed, events) = stream(self.queue);
+        let submitted = scope.map_err(MapError::from).and_then(|scope| {
+            let input = Arc::new(Mutex::new(StreamInput::new(feed, self.queue)));
+            let opened = self.opened.present();
+            let watching = opened.watching(&self.watching);
+            // Add the stream before the command is submitted. Otherwise it could miss the first events.
+            watching.inputs.add(&scope, &input);
+            let mut registration = Registration { opened, watch: None, scope, input, watching };
+            let Registration { opened, watch, scope, .. } = &mut registration;
+            let call = opened.watch(scope.clone(), |sequence| *watch = Some(sequence))?;
+            Ok((registration, call))
+        });
+        async move {
+            let (mut registration, call) = submitted?;
+            let reply = call.await.map_err(MapError::Resource);
+            let reply = reply.and_then(|(at, holds)| Ok((at, holds.map_err(MapError::Refused)?)));
+            if reply.as_ref().is_err_and(MapError::is_not_done) {
+                registration.watch = None;
             }
-            Err(error)
+            let (at, holds) = reply?;
+            locked(&registration.input).registered(at);
+            let key = if let Scope::Key(key) = &registration.scope { Some(key.clone()) } else { None };
+            Ok(MapStream::new(registration, events, key, holds))
         }
     }
 }
@@ -153,7 +132,7 @@ pub(super) struct Registration {
     pub(super) opened: Opened,
     /// Sequence number of the command that registered the watch. `None` if the servers have no watch to
     /// remove.
-    watch: Option<Sequence>,
+    pub(super) watch: Option<Sequence>,
     scope: Scope,
     input: Arc<Mutex<StreamInput>>,
     watching: Arc<Watching>,
@@ -169,11 +148,6 @@ impl Drop for Registration {
 }
 
 impl Registration {
-    /// Forgets the watch, because the servers have none. Dropping this then sends no command.
-    pub(super) fn forget_watch(&mut self) {
-        self.watch = None;
-    }
-
     /// Reads a page of entries. A sequential read that is sent after the registration sees at least the state
     /// at the registration.
     pub(super) fn page(&self, last: Option<&Bytes>) -> Result<Call<Page>, MapError> {

@@ -221,12 +221,12 @@ assert_eq!(joined.next().await?.id(), member.id());
     pub fn serve(&self, tasks: Tasks) -> impl Future<Output = Result<(), GroupError>> + Send + use<M> {
         let group = self.group.clone();
         let mut present = group.requests.handle().present();
-        let mut server = Server::begin(present.clone(), tasks.clone());
+        let mut server = Server::serve(present.clone(), tasks.clone());
         async move {
             // The client stays a member as long as it runs tasks.
             let handle = group.requests.handle();
             loop {
-                let end = server.run().await;
+                let end = server.await;
                 let goes_on = matches!(
                     &end,
                     GroupError::Resource(error @ (ResourceError::NotDone(_) | ResourceError::Unknown(_)))
@@ -241,7 +241,7 @@ assert_eq!(joined.next().await?.id(), member.id());
                     session.sleep_until(session.now() + PAUSE).await;
                 }
                 present = handle.present();
-                server = Server::begin(present.clone(), tasks.clone());
+                server = Server::serve(present.clone(), tasks.clone());
             }
         }
     }
@@ -262,8 +262,7 @@ impl<M: Serialize + DeserializeOwned> ResourceHandle for DistributedMembershipGr
 
 impl<M> Clone for DistributedMembershipGroup<M> {
     fn clone(&self) -> Self {
-        let DistributedMembershipGroup { group, forget_after, data } = self;
-        DistributedMembershipGroup { group: group.clone(), forget_after: *forget_after, data: *data }
+        DistributedMembershipGroup { group: self.group.clone(), ..*self }
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use atomix_resource::grant::Requests;
 use atomix_resource::{
     Bytes, Handle, Index, InstanceId, Renewal, Renewed, Renewing, ResourceError, Session, Subscription, View,
+    keep_trying,
 };
 use tokio::sync::watch;
 
@@ -153,11 +154,7 @@ impl Opened {
         let mut joining = Joining { opened: Some(self.clone()) };
         async move {
             let reply = call.await;
-            let is_refused = match &reply {
-                Ok((_, reply)) => reply.is_err(),
-                Err(error) => error.is_not_done(),
-            };
-            if is_refused {
+            if reply.as_ref().map_or_else(ResourceError::is_not_done, |(_, id)| id.is_err()) {
                 joining.opened = None;
             }
             let (since, id) = reply?;
@@ -245,27 +242,19 @@ impl Drop for MembershipEnd {
 impl Renewal for Opened {
     /// Joins again with the same id and data.
     fn renew(self: Arc<Self>, session: Arc<dyn Session>) -> Renewing {
-        let opened = Arc::downgrade(&self);
-        Box::pin(async move {
-            while !session.state().is_final() {
-                let Some(opened) = opened.upgrade() else { return };
-                let Some(Joined { id, persistence, data, instance, .. }) = opened.joined() else { return };
-                if opened.requests.handle().recovered().await {
-                    let how = How::Again { id, persistence, before: instance };
-                    match opened.join(how, data).await {
-                        Err(GroupError::NotJoined(_) | GroupError::Resource(ResourceError::Deleted)) => {
-                            return opened.membership.send_modify(|membership| membership.joined = None);
-                        }
-                        Err(GroupError::Resource(error)) if error.is_denied() => {
-                            return opened.membership.send_modify(|membership| membership.joined = None);
-                        }
-                        Ok(_) => return,
-                        Err(_) => {}
-                    }
-                }
-                drop(opened);
-                session.sleep_until(session.now() + PAUSE).await;
+        keep_trying(&self, session, |opened| async move {
+            let Some(Joined { id, persistence, data, instance, .. }) = opened.joined() else { return true };
+            if !opened.requests.handle().recovered().await {
+                return false;
             }
+            match opened.join(How::Again { id, persistence, before: instance }, data).await {
+                Err(GroupError::NotJoined(_) | GroupError::Resource(ResourceError::Deleted)) => {}
+                Err(GroupError::Resource(error)) if error.is_denied() => {}
+                joined => return joined.is_ok(),
+            }
+            // The group will not take this member again.
+            opened.membership.send_modify(|membership| membership.joined = None);
+            true
         })
     }
 }

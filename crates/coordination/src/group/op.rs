@@ -172,9 +172,3 @@ pub enum GroupEvent {
     /// To all: the group was deleted.
     Deleted,
 }
-
-impl From<GrantEvent<TaskEnd>> for GroupEvent {
-    fn from(event: GrantEvent<TaskEnd>) -> Self {
-        GroupEvent::Ended(event)
-    }
-}

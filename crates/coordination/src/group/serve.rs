@@ -89,13 +89,12 @@ pub(super) struct Server {
     assigned: EventStream<Assignment>,
     /// Sequence number of the [`Serve`] command. `None` if the session refused it.
     serve: Option<Sequence>,
-    begun: Option<Call<bool>>,
     _events: Subscription,
 }
 
 impl Server {
-    /// Submits the command immediately.
-    pub(super) fn begin(handle: Handle<Group>, tasks: Tasks) -> Self {
+    /// Submits the command immediately. The future runs tasks, and returns why it has ended.
+    pub(super) fn serve(handle: Handle<Group>, tasks: Tasks) -> impl Future<Output = GroupError> + Send {
         let (mut feed, assigned) = stream(limits::HANDLE_QUEUE);
         let number = Arc::new(AtomicU64::new(0));
         let own = number.clone();
@@ -112,21 +111,18 @@ impl Server {
             number.store(sequence.0, Ordering::Relaxed);
             serve = Some(sequence);
         });
-        Server { handle, tasks, assigned, serve, begun: Some(begun), _events: events }
+        Server { handle, tasks, assigned, serve, _events: events }.run(begun)
     }
 
     /// Runs tasks until the session has ended. Returns why.
-    pub(super) async fn run(mut self) -> GroupError {
-        match self.begun.take() {
-            Some(begun) => match begun.await {
-                Ok((_, true)) => {}
-                Ok((_, false)) => {
-                    self.serve = None;
-                    return GroupError::IsServing;
-                }
-                Err(error) => return error.into(),
-            },
-            None => return GroupError::IsServing,
+    async fn run(mut self, begun: Call<bool>) -> GroupError {
+        match begun.await {
+            Ok((_, true)) => {}
+            Ok((_, false)) => {
+                self.serve = None;
+                return GroupError::IsServing;
+            }
+            Err(error) => return error.into(),
         }
         let (mut waiting, mut running) = (VecDeque::new(), Vec::<Work<()>>::new());
         poll_fn(|cx| {

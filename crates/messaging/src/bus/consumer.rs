@@ -1,6 +1,6 @@
 //! Consumers, and the requests that they get.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -92,8 +92,8 @@ impl Consumers {
         was_last
     }
 
-    pub(super) fn names(&self) -> impl Iterator<Item = String> {
-        self.0.lock().by_name.keys().cloned().collect::<Vec<_>>().into_iter()
+    pub(super) fn names(&self) -> BTreeSet<String> {
+        self.0.lock().by_name.keys().cloned().collect()
     }
 
     /// Gives a request to a consumer. They take turns.

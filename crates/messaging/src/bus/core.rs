@@ -79,7 +79,7 @@ enum Link {
     Caller,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Request {
     name: Arc<str>,
     message: Bytes,
@@ -102,7 +102,7 @@ enum Limit {
 }
 
 /// The requests and connections of one client.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Core {
     /// The identity of this client's place.
     own: u64,
@@ -122,18 +122,7 @@ pub struct Core {
 impl Core {
     /// Begins for a place, with neither requests nor connections.
     pub fn new(own: u64) -> Self {
-        Core {
-            own,
-            names: BTreeMap::new(),
-            dialled: BTreeMap::new(),
-            avoided: BTreeMap::new(),
-            links: BTreeMap::new(),
-            last_link: 0,
-            requests: BTreeMap::new(),
-            last_request: 0,
-            limits: BTreeSet::new(),
-            outputs: Vec::new(),
-        }
+        Core { own, ..Core::default() }
     }
 
     /// What is to be done now, in this order.
@@ -179,18 +168,7 @@ impl Core {
         self.last_request += 1;
         let (number, until) = (self.last_request, now + within.min(LONGEST));
         self.limits.insert((until, Limit::Request(number)));
-        self.requests.insert(
-            number,
-            Request {
-                name,
-                message,
-                until,
-                tried: BTreeSet::new(),
-                is_sent: false,
-                link: None,
-                sent_at: now,
-            },
-        );
+        self.requests.insert(number, Request { name, message, until, sent_at: now, ..Request::default() });
         self.route(now, number);
         number
     }
@@ -200,10 +178,8 @@ impl Core {
         match asker {
             Asker::Own(number) => self.replied(now, number, self.own, end),
             Asker::Link(link, number) if self.links.contains_key(&link) => {
-                self.outputs.push(Output::Send(
-                    link,
-                    Frame::Reply { number, end: end.map(|answer| Body(answer)) }.encode(),
-                ));
+                let reply = Frame::Reply { number, end: end.map(|answer| Body(answer)) };
+                self.outputs.push(Output::Send(link, reply.encode()));
             }
             Asker::Link(..) => {}
         }

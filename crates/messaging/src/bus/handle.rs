@@ -162,6 +162,9 @@ pub struct Producer {
     patience: Duration,
 }
 
+/// The channel on which the driver returns the answer to a message.
+type Answer = oneshot::Receiver<Result<atomix_resource::Bytes, BusError>>;
+
 impl Producer {
     /// Sets how long a request may take. The default is 10 seconds.
     #[must_use]
@@ -187,13 +190,7 @@ impl Producer {
         }
     }
 
-    fn ask<Q>(
-        &self,
-        message: &Q,
-    ) -> Result<oneshot::Receiver<Result<atomix_resource::Bytes, BusError>>, BusError>
-    where
-        Q: Serialize + ?Sized,
-    {
+    fn ask(&self, message: &(impl Serialize + ?Sized)) -> Result<Answer, BusError> {
         let message = encode_value(message).map_err(|error| BusError::Unreadable(error.to_string()))?;
         if message.len() > MESSAGE_BYTES {
             return Err(BusError::TooLarge(message.len()));

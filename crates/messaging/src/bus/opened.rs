@@ -1,9 +1,8 @@
 //! The place of this client on a bus, also through recoveries.
 
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
-use atomix_resource::{Handle, Index, Renewal, Renewing, ResourceError, Session};
+use atomix_resource::{Handle, Renewal, Renewing, ResourceError, Session, keep_trying};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -12,9 +11,6 @@ use super::driver::Order;
 use super::error::BusError;
 use super::op::{Leave, Place, Show};
 use super::state::Bus;
-
-/// Pause before a client repeats the registration of its address.
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// An open bus. Handles, producers and consumers share it. When it is dropped, the driver ends.
 #[derive(Debug)]
@@ -31,21 +27,23 @@ pub(super) struct Opened {
 impl Opened {
     /// Tells all clients where this one listens, and which names it serves. Completes when they know.
     pub(super) fn show(&self) -> impl Future<Output = Result<(), BusError>> + Send + use<> {
-        let in_order = self.showing.lock();
-        let shown = self.handle.command_delivered(&Show { place: self.place() });
-        drop(in_order);
-        async move { refused(shown.await) }
+        let shown = self.with_place(|show| self.handle.command_delivered(show));
+        async move {
+            let too_long = || BusError::Unreadable("the names of a client have more than 64 KiB".into());
+            shown.await?.1.then_some(()).ok_or_else(too_long)
+        }
     }
 
     /// As above, without waiting for the reply.
     pub(super) fn show_detached(&self) {
-        let _in_order = self.showing.lock();
-        self.handle.command_detached(&Show { place: self.place() });
+        self.with_place(|show| self.handle.command_detached(show));
     }
 
-    fn place(&self) -> Place {
-        let names = self.consumers.names().collect();
-        Place { address: self.address.clone(), identity: self.identity, names }
+    /// Calls `submit` with the command that names the present consumers.
+    fn with_place<T>(&self, submit: impl FnOnce(&Show) -> T) -> T {
+        let _in_order = self.showing.lock();
+        let names = self.consumers.names();
+        submit(&Show { place: Place { address: self.address.clone(), identity: self.identity, names } })
     }
 
     /// Registers the address again in each later session of the client.
@@ -58,34 +56,15 @@ impl Opened {
     }
 }
 
-fn refused(shown: Result<(Index, bool), ResourceError>) -> Result<(), BusError> {
-    match shown? {
-        (_, true) => Ok(()),
-        (_, false) => Err(BusError::Unreadable("the names of a client have more than 64 KiB".into())),
-    }
-}
-
 impl Renewal for Opened {
     fn renew(self: Arc<Self>, session: Arc<dyn Session>) -> Renewing {
-        let opened = Arc::downgrade(&self);
-        Box::pin(async move {
-            while !session.state().is_final() {
-                let Some(opened) = opened.upgrade() else { return };
-                if opened.handle.recovered().await {
-                    // Not `show`: a silent client would hold up the recovery of this one.
-                    let in_order = opened.showing.lock();
-                    let shown = opened.handle.command(&Show { place: opened.place() });
-                    drop(in_order);
-                    let shown = shown.await;
-                    if matches!(shown, Ok(_) | Err(ResourceError::Deleted))
-                        || shown.is_err_and(|error| error.is_denied())
-                    {
-                        return;
-                    }
-                }
-                drop(opened);
-                session.sleep_until(session.now() + PAUSE).await;
+        keep_trying(&self, session, |opened| async move {
+            if !opened.handle.recovered().await {
+                return false;
             }
+            // Not `show`: a silent client would hold up the recovery of this one.
+            let shown = opened.with_place(|show| opened.handle.command(show)).await;
+            shown.err().is_none_or(|error| error == ResourceError::Deleted || error.is_denied())
         })
     }
 }

@@ -29,12 +29,12 @@
 //! ```
 
 mod handle;
-mod messages;
+
 pub mod op;
 mod state;
 #[cfg(test)]
 mod tests;
 
-pub use self::handle::{Delivery, DistributedTopic};
-pub use self::messages::{MessageError, Messages};
+pub use self::handle::{Delivery, DistributedTopic, MessageError, Messages};
+
 pub use self::state::Topic;

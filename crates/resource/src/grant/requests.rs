@@ -127,8 +127,8 @@ impl<S: Granting> Requests<S> {
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
-        let (request, event, reply) = self.submit(command);
-        Pending(Box::pin(request.grant(reply, event, deadline)))
+        let (request, reply) = self.submit(command);
+        Pending(Box::pin(request.grant(reply, deadline)))
     }
 
     /// Immediately submits a command that requests a grant which the resource does not keep, such as the
@@ -145,8 +145,8 @@ impl<S: Granting> Requests<S> {
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
-        let (request, event, reply) = self.submit(command);
-        request.pass(reply, event, deadline)
+        let (request, reply) = self.submit(command);
+        request.pass(reply, deadline)
     }
 
     /// Immediately submits a command that requests a grant. The future completes as soon as the request is in
@@ -162,22 +162,22 @@ impl<S: Granting> Requests<S> {
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
-        let (mut request, event, reply) = self.submit(command);
+        let (mut request, reply) = self.submit(command);
         async move {
             match reply.await {
                 Some(Err(error)) => {
                     request.failed(&error);
                     Err(error)
                 }
-                reply => Ok(Queued { request, event, reply }),
+                reply => Ok(Queued { request, reply }),
             }
         }
     }
 
     fn submit<O>(
-        self: &Arc<Self>,
+        &self,
         command: &O,
-    ) -> (Request, Event<S::Grant>, impl Future<Output = Reply<S::Grant>> + Send + use<S, O>)
+    ) -> (Request<S::Grant>, impl Future<Output = Reply<S::Grant>> + Send + use<S, O>)
     where
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
@@ -195,7 +195,7 @@ impl<S: Granting> Requests<S> {
                 Err(error) => Some(Err(error.into())),
             }
         };
-        (Request { requests: present, request }, event, reply)
+        (Request { requests: present, request, event }, reply)
     }
 }
 
@@ -220,16 +220,12 @@ impl<G> fmt::Debug for Pending<G> {
     }
 }
 
-/// The event that brings the verdict on a request that waits. `None` if the request was not submitted.
-type Event<G> = Option<oneshot::Receiver<Decided<G>>>;
-
 /// The reply to a request. `None` if the request waits for an event.
 type Reply<G> = Option<Decided<G>>;
 
 /// A request in the queue. Dropping it ends the request, or gives the grant back.
 pub struct Queued<G> {
-    request: Request,
-    event: Event<G>,
+    request: Request<G>,
     reply: Reply<G>,
 }
 
@@ -239,7 +235,7 @@ impl<G: Send + 'static> Queued<G> {
     /// # Errors
     /// [`Denied`].
     pub fn granted(self) -> Pending<G> {
-        Pending(Box::pin(self.request.grant(ready(self.reply), self.event, None)))
+        Pending(Box::pin(self.request.grant(ready(self.reply), None)))
     }
 
     /// Waits for a grant that the resource does not keep: see [`Requests::pass`].
@@ -247,7 +243,7 @@ impl<G: Send + 'static> Queued<G> {
     /// # Errors
     /// [`Denied`].
     pub fn passed(self) -> impl Future<Output = Decided<G>> + Send + use<G> {
-        self.request.pass(ready(self.reply), self.event, None)
+        self.request.pass(ready(self.reply), None)
     }
 }
 
@@ -351,24 +347,26 @@ impl<S: Granting> fmt::Debug for Requests<S> {
 }
 
 /// A request without a verdict. Dropping it ends the request on the server too, which gives back a grant that is on the way.
-struct Request {
+struct Request<G> {
     requests: Arc<dyn AnyRequests>,
     /// `None`: there is nothing to end on the server.
     request: Option<Sequence>,
+    /// The event that brings the verdict if the request waits. `None` if the request was not submitted.
+    event: Option<oneshot::Receiver<Decided<G>>>,
 }
 
-impl Request {
+impl<G> Request<G> {
     /// Waits for the reply, or for the event that follows it. After a lost connection, the event can arrive before the reply.
-    async fn decision<G>(
+    async fn decision(
         &mut self,
         reply: impl Future<Output = Reply<G>>,
-        event: Event<G>,
+
         time_up: impl Future<Output = ()>,
         session_ended: impl Fn() -> Denied,
     ) -> Decided<G> {
         let session = self.requests.session().clone();
         let told = async {
-            match event {
+            match self.event.take() {
                 // The sender is dropped only after the session has ended.
                 Some(event) => event.await.unwrap_or_else(|_| Err(session_ended())),
                 None => pending().await,
@@ -393,31 +391,20 @@ impl Request {
     }
 
     /// Waits for a grant that the resource does not keep.
-    async fn pass<G>(
-        mut self,
-        reply: impl Future<Output = Reply<G>>,
-        event: Event<G>,
-        deadline: Option<LocalTime>,
-    ) -> Decided<G> {
+    async fn pass(mut self, reply: impl Future<Output = Reply<G>>, until: Option<LocalTime>) -> Decided<G> {
         let ended = || ResourceError::Unknown("the session has ended".into()).into();
-        let time_up = sleep_until(self.requests.session().clone(), deadline);
-        let passed = self.decision(reply, event, time_up, ended).await?;
+        let time_up = sleep_until(self.requests.session().clone(), until);
+        let passed = self.decision(reply, time_up, ended).await?;
         self.decided();
         Ok(passed)
     }
 
     /// Waits for a grant that the resource keeps, until it is valid.
-    async fn grant<G>(
-        mut self,
-        reply: impl Future<Output = Reply<G>>,
-        event: Event<G>,
-        deadline: Option<LocalTime>,
-    ) -> Result<(Hold, G), Denied> {
+    async fn grant(mut self, reply: impl Future<Output = Reply<G>>, until: Option<LocalTime>) -> Granted<G> {
         let requests = self.requests.clone();
         let (session, session_ended) = (requests.session(), || Denied::Resource(requests.session_ended()));
-        let mut time_up = pin!(sleep_until(session.clone(), deadline));
-        let decision = self.decision(reply, event, time_up.as_mut(), session_ended);
-        let (index, grant) = decision.await?;
+        let mut time_up = pin!(sleep_until(session.clone(), until));
+        let (index, grant) = self.decision(reply, time_up.as_mut(), session_ended).await?;
         let Some(request) = self.decided() else { return Err(ResourceError::Undecodable.into()) };
         let hold = Hold::new(self.requests.clone(), request, index);
         match before(is_valid(&**session), time_up).await {
@@ -445,7 +432,7 @@ impl Request {
     }
 }
 
-impl Drop for Request {
+impl<G> Drop for Request<G> {
     fn drop(&mut self) {
         if let Some(request) = self.decided() {
             self.requests.cancel(request);

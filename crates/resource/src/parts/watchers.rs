@@ -6,6 +6,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use crate::context::{Caller, Context};
+use crate::ordered::Ordered;
 
 /// Most watches of an ended session that one log entry removes.
 const PER_SLICE: usize = 128;
@@ -28,7 +29,7 @@ const FIRST: Caller = Caller { session: SessionId(0), instance: InstanceId(0), s
 /// }
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Registered<S>", into = "Registered<S>")]
+#[serde(from = "Ordered<Caller, S>", into = "Ordered<Caller, S>")]
 pub struct Watchers<S: Ord + Clone> {
     /// The scope of each watch, by the command that registered it.
     scopes: OrdMap<Caller, S>,
@@ -36,21 +37,16 @@ pub struct Watchers<S: Ord + Clone> {
     by_scope: OrdSet<(S, Caller)>,
 }
 
-/// [`Watchers`] in a snapshot.
-#[derive(Serialize, Deserialize)]
-#[serde(bound(serialize = "S: Ord + Clone + Serialize", deserialize = "S: Ord + Clone + Deserialize<'de>"))]
-struct Registered<S: Ord + Clone>(#[serde(with = "crate::ordered")] OrdMap<Caller, S>);
-
-impl<S: Ord + Clone> From<Registered<S>> for Watchers<S> {
-    fn from(Registered(scopes): Registered<S>) -> Self {
+impl<S: Ord + Clone> From<Ordered<Caller, S>> for Watchers<S> {
+    fn from(Ordered(scopes): Ordered<Caller, S>) -> Self {
         let by_scope = scopes.iter().map(|(watcher, scope)| (scope.clone(), *watcher)).collect();
         Watchers { scopes, by_scope }
     }
 }
 
-impl<S: Ord + Clone> From<Watchers<S>> for Registered<S> {
+impl<S: Ord + Clone> From<Watchers<S>> for Ordered<Caller, S> {
     fn from(watchers: Watchers<S>) -> Self {
-        Registered(watchers.scopes)
+        Ordered(watchers.scopes)
     }
 }
 
@@ -118,10 +114,8 @@ impl<S: Ord + Clone> Watchers<S> {
         let watchers = scopes.into_iter().flat_map(|scope| self.of_scope(scope)).collect::<Vec<_>>();
         for (session, instance) in cx.publish_optional(watchers, event) {
             let first = Caller { session, instance, sequence: Sequence::ZERO };
-            let lost: Vec<_> = self
-                .from(first)
-                .take_while(|watcher| (watcher.session, watcher.instance) == (session, instance))
-                .collect();
+            let last = Caller { sequence: Sequence(u64::MAX), ..first };
+            let lost: Vec<_> = self.scopes.range(first..=last).map(|(watcher, _)| *watcher).collect();
             lost.into_iter().for_each(|watcher| self.remove(watcher));
         }
     }
@@ -129,18 +123,16 @@ impl<S: Ord + Clone> Watchers<S> {
     /// Removes the watches of an ended session, a limited number per call.
     pub fn end_session(&mut self, session: SessionId) -> Slice {
         let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
-        let of_session = |watchers: &Self| -> Vec<Caller> {
-            watchers.from(first).take_while(|watcher| watcher.session == session).take(PER_SLICE).collect()
-        };
-        of_session(self).into_iter().for_each(|watcher| self.remove(watcher));
-        if of_session(self).is_empty() { Slice::Done } else { Slice::More }
+        let watchers = self.scopes.range(first..).map(|(watcher, _)| *watcher);
+        let of_session = watchers.take_while(|watcher| watcher.session == session);
+        let ended: Vec<_> = of_session.take(PER_SLICE + 1).collect();
+        ended.iter().take(PER_SLICE).for_each(|watcher| self.remove(*watcher));
+        if ended.len() <= PER_SLICE { Slice::Done } else { Slice::More }
     }
 
-    fn from(&self, first: Caller) -> impl Iterator<Item = Caller> + '_ {
-        self.scopes.range(first..).map(|(watcher, _)| *watcher)
-    }
-
-    fn of_scope(&self, scope: S) -> impl Iterator<Item = Caller> + '_ {
+    /// Returns the watches of one scope.
+    #[doc(hidden)]
+    pub fn of_scope(&self, scope: S) -> impl Iterator<Item = Caller> + '_ {
         let found = self.by_scope.range((scope.clone(), FIRST)..);
         found.take_while(move |(found, _)| *found == scope).map(|(_, watcher)| *watcher)
     }

@@ -80,8 +80,7 @@ impl DistributedPermissions {
     /// # Errors
     /// *not done*; *unknown*.
     pub fn clear(&self) -> impl Future<Output = Result<(), ResourceError>> + Send + use<> {
-        let call = self.handle.command(&Clear {});
-        async move { call.await.map(drop) }
+        self.handle.command(&Clear {}).reply()
     }
 
     /// Lets the cluster know a client by a token, which must be random. Returns the id of the token. A client can have several.
@@ -106,8 +105,7 @@ impl DistributedPermissions {
     /// # Errors
     /// *not done*; *unknown*.
     pub fn remove_token(&self, id: u64) -> impl Future<Output = Result<bool, ResourceError>> + Send + use<> {
-        let call = self.handle.command(&RemoveToken { id });
-        async move { Ok(call.await?.1) }
+        self.handle.command(&RemoveToken { id }).reply()
     }
 
     /// Returns all rules and tokens. The read is linearizable.
@@ -115,8 +113,7 @@ impl DistributedPermissions {
     /// # Errors
     /// *not done*.
     pub fn list(&self) -> impl Future<Output = Result<Listing, ResourceError>> + Send + use<> {
-        let call = self.handle.query(&List {}, Consistency::Linearizable);
-        async move { Ok(call.await?.1) }
+        self.handle.query(&List {}, Consistency::Linearizable).reply()
     }
 }
 

@@ -17,9 +17,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-use super::op::{Get, Held, Set, Unwatch, ValueEvent, Watch, When, Written};
+use super::op::{Get, Set, Unwatch, ValueEvent, Watch, When, Written};
 use super::state::Value;
-use super::values::Values;
 
 /// Why an operation of a value failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -91,7 +90,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// [`ValueError::Unreadable`]; *not done*.
     pub fn get(&self) -> impl Future<Output = Result<Option<T>, ValueError>> + Send + use<T> {
         let get = self.handle.query(&Get {}, self.consistency);
-        async move { read(get.await?.1) }
+        async move { read(get.await?.1.as_ref().map(|held| &held.value)) }
     }
 
     /// Sets the value.
@@ -137,7 +136,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         Q: Serialize + ?Sized,
     {
         let set = self.write(encoded::<T, Q>(value), When::Always, None);
-        async move { read(set.await?.before) }
+        async move { read(set.await?.before.as_ref().map(|held| &held.value)) }
     }
 
     /// Removes the value.
@@ -184,8 +183,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         mut change: impl FnMut(Option<T>) -> Option<T>,
     ) -> Result<Option<T>, ValueError> {
         self.exchange(|held| {
-            let held = held.map(|held| decode_value(held).map_err(ValueError::Unreadable)).transpose()?;
-            let new = change(held);
+            let new = change(read(held)?);
             let value = new.as_ref().map_or(Ok(None), encoded::<T, T>)?;
             Ok((Some(value), new))
         })
@@ -201,7 +199,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
             ValueEvent::Value(value) => News::Value(value),
             ValueEvent::Deleted => News::End,
         });
-        async move { Ok(Values::new(values.await?)) }
+        async move { Ok(Values { values: values.await?, types: PhantomData }) }
     }
 
     /// Reads, lets `decide` return what to write and the result, and writes if nothing has changed meanwhile.
@@ -253,8 +251,8 @@ where
     encode_readable_value::<T, Q>(value).map(Some).map_err(ResourceError::Refused)
 }
 
-fn read<T: DeserializeOwned>(held: Option<Held>) -> Result<Option<T>, ValueError> {
-    held.map(|held| decode_value(&held.value).map_err(ValueError::Unreadable)).transpose()
+fn read<T: DeserializeOwned>(value: Option<&Bytes>) -> Result<Option<T>, ValueError> {
+    value.map(|value| decode_value(value).map_err(ValueError::Unreadable)).transpose()
 }
 
 impl<T> ResourceHandle for DistributedValue<T> {
@@ -274,5 +272,28 @@ impl<T> Clone for DistributedValue<T> {
 impl<T> fmt::Debug for DistributedValue<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DistributedValue").field("path", &self.handle.path()).finish_non_exhaustive()
+    }
+}
+
+/// The present value, and then each later one. [`DistributedValue::watch`](super::DistributedValue::watch)
+/// returns it. Dropping it ends the watch.
+pub struct Values<T> {
+    values: Following<Option<Bytes>>,
+    types: PhantomData<fn() -> T>,
+}
+
+impl<T: DeserializeOwned> Values<T> {
+    /// Waits for the next value. `None` if there is none any more. If the future is dropped, no value is lost.
+    ///
+    /// # Errors
+    /// [`ValueError::Ended`] once the stream has ended, on this call and every later one. After [`ValueError::Unreadable`], it goes on.
+    pub async fn next(&mut self) -> Result<Option<T>, ValueError> {
+        read(self.values.next().await?.as_ref())
+    }
+}
+
+impl<T> fmt::Debug for Values<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Values").finish_non_exhaustive()
     }
 }

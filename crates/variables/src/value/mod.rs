@@ -22,8 +22,6 @@ pub mod op;
 mod state;
 #[cfg(test)]
 mod tests;
-mod values;
 
-pub use self::handle::{DistributedValue, ValueError};
+pub use self::handle::{DistributedValue, ValueError, Values};
 pub use self::state::Value;
-pub use self::values::Values;

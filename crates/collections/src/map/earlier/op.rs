@@ -12,124 +12,48 @@ use thiserror::Error;
 /// Most watches of one map.
 pub const MOST_WATCHES: usize = 10_000;
 
-/// Sets a key. Replies with its previous entry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Put {
-    /// The key.
-    pub key: Bytes,
-    /// Its new value.
-    pub value: Bytes,
-}
-
-/// Sets a key if it is absent. Otherwise nothing changes, and the reply is the key's entry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PutIfAbsent {
-    /// The key.
-    pub key: Bytes,
-    /// Its new value.
-    pub value: Bytes,
-}
-
-/// Sets a key if it is present. Replies with its previous entry, or with `None` if the key is absent and
-/// stays so.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replace {
-    /// The key.
-    pub key: Bytes,
-    /// Its new value.
-    pub value: Bytes,
-}
-
-/// Sets a key if its entry has this version. Replies whether it had.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplaceIf {
-    /// The key.
-    pub key: Bytes,
-    /// The version that its entry must have.
-    pub version: Index,
-    /// Its new value.
-    pub value: Bytes,
-}
-
-/// Removes a key. Replies with its previous entry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Remove {
-    /// The key.
-    pub key: Bytes,
-}
-
-/// Removes a key if its entry has this version. Replies whether it had.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RemoveIf {
-    /// The key.
-    pub key: Bytes,
-    /// The version that its entry must have.
-    pub version: Index,
-}
-
 /// Removes all keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Clear;
-
-/// Registers the instance for later changes, which it gets as [`MapEvent`]s. If the scope is one key, the
-/// reply is the key's current entry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Watch {
-    /// The keys to watch.
-    pub scope: Scope,
-}
-
-/// Ends a [`Watch`], if it exists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unwatch {
-    /// Sequence number of the [`Watch`] command, which the same instance sent.
-    pub watch: Sequence,
-}
-
-/// Returns the entry of a key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Get {
-    /// The key.
-    pub key: Bytes,
-}
-
-/// Returns whether a key is present.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ContainsKey {
-    /// The key.
-    pub key: Bytes,
-}
 
 /// Returns the number of keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Len;
 
-/// Returns entries in the order of their keys, as many as fit into one reply.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entries {
-    /// The last key that the caller has. `None` starts at the first key.
-    pub after: Option<Bytes>,
-}
-
 operations! {
     /// The operations of a map.
     pub struct MapOperations;
     commands {
-        1: Put -> Result<Option<Entry>, MapRefusal>,
-        2: PutIfAbsent -> Result<Option<Entry>, MapRefusal>,
-        3: Replace -> Option<Entry>,
-        4: ReplaceIf -> bool,
-        5: Remove -> Option<Entry>,
-        6: RemoveIf -> bool,
+        /// Sets a key. Replies with its previous entry.
+        1: Put(key: Bytes, value: Bytes) -> Result<Option<Entry>, MapRefusal>,
+        /// Sets a key if it is absent. Otherwise nothing changes, and the reply is the key's entry.
+        2: PutIfAbsent(key: Bytes, value: Bytes) -> Result<Option<Entry>, MapRefusal>,
+        /// Sets a key if it is present. Replies with its previous entry, or with `None` if the key is absent and
+        /// stays so.
+        3: Replace(key: Bytes, value: Bytes) -> Option<Entry>,
+        /// Sets a key if its entry has this version. Replies whether it had.
+        4: ReplaceIf(key: Bytes, version: Index, value: Bytes) -> bool,
+        /// Removes a key. Replies with its previous entry.
+        5: Remove(key: Bytes) -> Option<Entry>,
+        /// Removes a key if its entry has this version. Replies whether it had.
+        6: RemoveIf(key: Bytes, version: Index) -> bool,
         7: Clear -> (),
-        8: Watch -> Result<Option<Entry>, MapRefusal>,
-        9: Unwatch -> (),
+        /// Registers the instance for later changes, which it gets as [`MapEvent`]s. If the scope is one key, the
+        /// reply is the key's current entry.
+        8: Watch(scope: Scope) -> Result<Option<Entry>, MapRefusal>,
+        /// Ends a [`Watch`], if it exists.
+        /// `watch` is the sequence number of that command, which the same instance sent.
+        9: Unwatch(watch: Sequence) -> (),
     }
     queries {
-        32: Get -> Option<Entry>,
-        33: ContainsKey -> bool,
+        /// Returns the entry of a key.
+        32: Get(key: Bytes) -> Option<Entry>,
+        /// Returns whether a key is present.
+        33: ContainsKey(key: Bytes) -> bool,
         34: Len -> u64,
-        35: Entries -> Page,
+        /// Returns entries in the order of their keys, as many as fit into one reply.
+        /// `after` is the last key that the caller has. `None` starts at the first key.
+        35: Entries(after: Option<Bytes>) -> Page,
     }
     fenced {
         64: Put,
@@ -141,6 +65,8 @@ operations! {
         70: Clear,
     }
 }
+
+impl Copy for Unwatch {}
 
 /// The keys that a watch covers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -212,7 +138,7 @@ impl fmt::Display for Version {
     }
 }
 
-/// Returns the entry of a key.
+/// The value of a key, with its version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// The value.

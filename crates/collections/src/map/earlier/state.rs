@@ -3,12 +3,13 @@
 use std::ops::Bound;
 
 use atomix_resource::fencing::{Fences, Guarded};
+use atomix_resource::parts::Watchers;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, InstanceId,
-    Operation, QueryContext, Resource, Sequence, SessionId, Slice, limits,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation,
+    QueryContext, Resource, SessionId, Slice, limits,
 };
 use bytes::Bytes;
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::op::{
@@ -21,8 +22,6 @@ use super::op::{
 const PAGE_BYTES: usize = 256 << 10;
 /// Size that an entry adds to a page, besides its key and value.
 const ENTRY_BYTES: usize = 16;
-/// Most watches of an ended session that one log entry removes. Later entries remove the rest.
-const WATCHES_PER_SLICE: usize = 128;
 
 /// The entries of a map, and the clients that watch them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,70 +34,9 @@ pub struct MapState {
     #[serde(with = "atomix_resource::ordered")]
     entries: OrdMap<Bytes, Entry>,
     /// Invariant: at most [`MOST_WATCHES`].
-    watches: Watches,
+    watches: Watchers<Scope>,
     /// Greatest token seen of each lock that guards the map.
     fences: Fences,
-}
-
-/// The watches of a map.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Registered", into = "Registered")]
-struct Watches {
-    /// The scope of each watch, by the command that registered it. The watches of one session are adjacent.
-    scopes: OrdMap<Caller, Scope>,
-    /// The watches in the order of their scopes. So the cost of a change depends only on the number of its
-    /// watchers. Invariant: derived from `scopes`, one to one.
-    concerned: OrdSet<(Scope, Caller)>,
-}
-
-/// [`Watches`] in a snapshot.
-#[derive(Serialize, Deserialize)]
-struct Registered(#[serde(with = "atomix_resource::ordered")] OrdMap<Caller, Scope>);
-
-impl From<Registered> for Watches {
-    fn from(Registered(scopes): Registered) -> Self {
-        let concerned = scopes.iter().map(|(watcher, scope)| (scope.clone(), *watcher)).collect();
-        Watches { scopes, concerned }
-    }
-}
-
-impl From<Watches> for Registered {
-    fn from(watches: Watches) -> Self {
-        Registered(watches.scopes)
-    }
-}
-
-impl Watches {
-    fn add(&mut self, watcher: Caller, scope: Scope) -> Result<(), MapRefusal> {
-        if self.scopes.len() >= MOST_WATCHES {
-            return Err(MapRefusal::TooManyWatches);
-        }
-        self.scopes.insert(watcher, scope.clone());
-        self.concerned.insert((scope, watcher));
-        Ok(())
-    }
-
-    fn remove(&mut self, watcher: Caller) {
-        if let Some(scope) = self.scopes.remove(&watcher) {
-            self.concerned.remove(&(scope, watcher));
-        }
-    }
-
-    fn of_scope(&self, scope: Scope) -> impl Iterator<Item = Caller> + '_ {
-        let first = (scope.clone(), first_of(SessionId(0)));
-        let found = self.concerned.range(first..).take_while(move |(found, _)| *found == scope);
-        found.map(|(_, watcher)| *watcher)
-    }
-
-    fn of_session(&self, session: SessionId) -> impl Iterator<Item = Caller> + '_ {
-        let from_there_on = self.scopes.range(first_of(session)..).map(|(watcher, _)| *watcher);
-        from_there_on.take_while(move |watcher| watcher.session == session)
-    }
-}
-
-/// Returns the smallest possible watcher of a session.
-fn first_of(session: SessionId) -> Caller {
-    Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO }
 }
 
 impl Resource for MapState {
@@ -113,16 +51,11 @@ impl Resource for MapState {
     }
 
     fn session_ended(&mut self, _: &mut Context<'_>, session: SessionId) -> Slice {
-        let slice: Vec<_> = self.watches.of_session(session).take(WATCHES_PER_SLICE).collect();
-        slice.into_iter().for_each(|watcher| self.watches.remove(watcher));
-        match self.watches.of_session(session).next() {
-            Some(_) => Slice::More,
-            None => Slice::Done,
-        }
+        self.watches.end_session(session)
     }
 
     fn deletion_asked(&mut self, cx: &mut Context<'_>, _force: bool) -> Deletion {
-        cx.publish(self.watches.scopes.keys().copied(), &MapEvent::Deleted);
+        cx.publish(self.watches.all(), &MapEvent::Deleted);
         Deletion::Now
     }
 }
@@ -152,7 +85,8 @@ impl MapState {
         Some(old)
     }
 
-    /// Publishes an event to the watchers of this key and of all keys.
+    /// Publishes an event to the watchers of this key and of all keys. The first release has no optional events, so this
+    /// is not [`Watchers::tell`].
     fn publish(&self, cx: &mut CommandContext<'_>, key: Bytes, event: &MapEvent) {
         let watchers = self.watches.of_scope(Scope::All).chain(self.watches.of_scope(Scope::Key(key)));
         cx.publish(watchers, event);
@@ -224,11 +158,11 @@ impl Apply<Clear> for MapState {
             return;
         }
         let held = std::mem::take(&mut self.entries);
-        let concerned = self.watches.concerned.iter().filter(|(scope, _)| match scope {
+        let concerned = self.watches.scopes().filter(|scope| match scope {
             Scope::All => true,
             Scope::Key(key) => held.contains_key(key),
         });
-        cx.publish(concerned.map(|(_, watcher)| *watcher), &MapEvent::Cleared);
+        cx.publish(concerned.flat_map(|scope| self.watches.of_scope(scope.clone())), &MapEvent::Cleared);
     }
 }
 
@@ -241,7 +175,10 @@ impl Apply<Watch> for MapState {
                 self.entries.get(key).cloned()
             }
         };
-        self.watches.add(cx.caller(), watch.scope)?;
+        if self.watches.len() >= MOST_WATCHES {
+            return Err(MapRefusal::TooManyWatches);
+        }
+        self.watches.add(cx.caller(), watch.scope);
         Ok(held)
     }
 }
@@ -304,18 +241,6 @@ impl From<MapEvent> for Fact<Bytes, Entry> {
             MapEvent::Cleared => Fact::Cleared,
             MapEvent::Deleted => Fact::End,
         }
-    }
-}
-
-impl From<Option<Bytes>> for Entries {
-    fn from(after: Option<Bytes>) -> Self {
-        Entries { after }
-    }
-}
-
-impl From<Sequence> for Unwatch {
-    fn from(watch: Sequence) -> Self {
-        Unwatch { watch }
     }
 }
 

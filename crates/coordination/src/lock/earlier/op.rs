@@ -4,43 +4,30 @@ pub use atomix_resource::grant::Wait;
 use atomix_resource::{Index, Sequence, SessionId, operations};
 use serde::{Deserialize, Serialize};
 
-/// Requests the lock. If the request has to wait, a [`LockEvent`] brings the verdict.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Acquire {
-    /// How long the request waits.
-    pub wait: Wait,
-}
-
-/// Gives a grant back. Replies whether there was such a grant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Release {
-    /// Token of the grant.
-    pub token: Index,
-}
-
-/// Ends a request: takes it out of the queue, or takes its grant back.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cancel {
-    /// The [`Acquire`], made by the same instance.
-    pub contender: Sequence,
-}
-
 /// Returns the holder and the length of the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inspect;
 
 operations! {
-    /// The queries of a lock.
+    /// The operations of a lock.
     pub struct LockOperations;
     commands {
-        1: Acquire -> Acquired,
-        2: Release -> bool,
-        3: Cancel -> (),
+        /// Requests the lock. If the request has to wait, a [`LockEvent`] brings the verdict.
+        1: Acquire(wait: Wait) -> Acquired,
+        /// Gives the grant with this token back. Replies whether there was such a grant.
+        2: Release(token: Index) -> bool,
+        /// Ends a request: takes it out of the queue, or takes its grant back. `contender` is the sequence number of the
+        /// [`Acquire`], which the same instance sent.
+        3: Cancel(contender: Sequence) -> (),
     }
     queries {
         32: Inspect -> Inspection,
     }
 }
+
+impl Copy for Acquire {}
+impl Copy for Release {}
+impl Copy for Cancel {}
 
 /// The reply to [`Acquire`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::WaitQueue;
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, Operation,
-    QueryContext, Resource, Right, Sequence, SessionId, Slice, TimerId, limits,
+    QueryContext, Resource, Right, SessionId, Slice, TimerId, limits,
 };
 use serde::{Deserialize, Serialize};
 
@@ -138,12 +138,6 @@ impl Granting for LockState {
             LockEvent::Deleted { contender } => decided(contender, Verdict::Refused(Refusal::Deleted)),
             LockEvent::Revoked { token } => GrantEvent::Revoked { through: token },
         })
-    }
-}
-
-impl From<Sequence> for Cancel {
-    fn from(contender: Sequence) -> Self {
-        Cancel { contender }
     }
 }
 
