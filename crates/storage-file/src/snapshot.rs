@@ -76,17 +76,17 @@ impl SnapshotList {
 
 /// The snapshots, as the storage thread manages them.
 pub(crate) struct Snapshots {
-    list: Arc<Mutex<SnapshotList>>,
+    pub(crate) list: Arc<Mutex<SnapshotList>>,
     /// Newest snapshot that verifies.
-    newest: Option<SnapshotMeta>,
+    pub(crate) newest: Option<SnapshotMeta>,
     /// All snapshot files, valid or not, ascending by index.
     files: Vec<EntryId>,
-    /// Damaged snapshots.
-    damaged: Vec<EntryId>,
+    /// Damaged snapshots, newest first.
+    pub(crate) damaged: Vec<EntryId>,
     /// A snapshot that another version wrote.
-    foreign: Option<EntryId>,
+    pub(crate) foreign: Option<EntryId>,
     /// Last snapshot that this process has published.
-    published: Option<EntryId>,
+    pub(crate) published: Option<EntryId>,
 }
 
 impl Snapshots {
@@ -115,28 +115,9 @@ impl Snapshots {
         Ok(Snapshots { list: Arc::new(Mutex::new(list)), newest, files, damaged, foreign, published: None })
     }
 
-    /// Returns the damaged snapshots, newest first.
-    pub(crate) fn damaged(&self) -> &[EntryId] {
-        &self.damaged
-    }
-
-    /// Returns a snapshot that another version wrote.
-    pub(crate) fn foreign(&self) -> Option<EntryId> {
-        self.foreign
-    }
-
-    pub(crate) fn list(&self) -> &Arc<Mutex<SnapshotList>> {
-        &self.list
-    }
-
-    /// Returns the newest snapshot that verifies.
-    pub(crate) fn newest(&self) -> Option<&SnapshotMeta> {
-        self.newest.as_ref()
-    }
-
-    /// Returns the last snapshot that this process has published.
-    pub(crate) fn published(&self) -> Option<EntryId> {
-        self.published
+    /// Returns the last entry of the newest snapshot that verifies.
+    pub(crate) fn usable(&self) -> Option<EntryId> {
+        self.newest.as_ref().map(|meta| meta.last)
     }
 
     /// Returns the newest snapshot for which there is a file, valid or not.

@@ -119,7 +119,7 @@ impl FileStorage {
         }
         let Manifest { identity, hard_state, configuration, repair_until, .. } =
             open.manifests.current().clone();
-        let snapshot = open.snapshots.newest().cloned();
+        let snapshot = open.snapshots.newest.clone();
         self.open = Some(open);
         Ok(Recovered { identity, hard_state, configuration, abstention: repair_until, snapshot, damage })
     }
@@ -208,9 +208,9 @@ impl Open {
         let newest = (segment > current.segment).then_some((segment, segment_base));
         let (segment, segment_base) = newest.unwrap_or((current.segment, current.segment_base));
         // After a crash between publishing a snapshot and naming it, the manifest may name an older one.
-        let known = self.snapshots.newest().map(|meta| meta.last).into_iter().chain(current.snapshot);
+        let known = self.snapshots.usable().into_iter().chain(current.snapshot);
         let known = known.max_by_key(|last| (last.index, last.term));
-        let snapshot = self.snapshots.published().or(known);
+        let snapshot = self.snapshots.published.or(known);
         let truncated = current.truncated.filter(|(segment, _)| *segment >= self.log.oldest_segment());
         Manifest { truncated, segment, segment_base, snapshot, ..current.clone() }
     }
@@ -283,7 +283,7 @@ impl Storage for FileStorage {
     fn snapshot_writer(&mut self) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         self.run(|disk, open| {
             let disk = disk.fork().map_err(failed("open", "the data directory"))?;
-            Ok(Box::new(FileSnapshotWriter::new(disk, open.snapshots.list().clone()))
+            Ok(Box::new(FileSnapshotWriter::new(disk, open.snapshots.list.clone()))
                 as Box<dyn SnapshotWriter>)
         })
     }
@@ -291,7 +291,7 @@ impl Storage for FileStorage {
     fn reader(&mut self) -> Result<Box<dyn StorageReader>, StorageError> {
         self.run(|disk, open| {
             let disk = disk.fork().map_err(failed("open", "the data directory"))?;
-            let (catalog, list) = (open.log.catalog().clone(), open.snapshots.list().clone());
+            let (catalog, list) = (open.log.catalog().clone(), open.snapshots.list.clone());
             Ok(Box::new(FileReader { disk, catalog, list }) as Box<dyn StorageReader>)
         })
     }

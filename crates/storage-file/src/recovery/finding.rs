@@ -76,7 +76,7 @@ pub(super) fn of_files(copies: &Copies, listing: &Listing, snapshots: &Snapshots
             Copy::Foreign | Copy::Whole(..) => {}
         }
     }
-    let usable = snapshots.newest().map(|meta| meta.last);
+    let usable = snapshots.usable();
     let instead = match usable {
         Some(usable) => format!("the newest valid snapshot ends at {usable}"),
         None => "there is no valid snapshot".to_owned(),
@@ -84,25 +84,15 @@ pub(super) fn of_files(copies: &Copies, listing: &Listing, snapshots: &Snapshots
     let named = copies.newest().and_then(|(_, manifest)| manifest.snapshot);
     let lost = named.filter(|named| !listing.snapshots.iter().any(|(last, _)| last == named));
     findings.extend(lost.map(|last| Finding::of(names::snapshot(last), "is missing", instead.clone())));
-    let damaged = snapshots.damaged().iter();
+    let damaged = snapshots.damaged.iter();
     findings
         .extend(damaged.map(|last| Finding::of(names::snapshot(*last), "does not verify", instead.clone())));
     findings
 }
 
-/// Finds segments that have lost their headers.
-pub(super) fn of_headerless(
-    segments: &[Segment],
-    log_segments: &[Segment],
-    manifest: &Manifest,
-) -> impl Iterator<Item = Finding> {
-    headerless(segments, log_segments, manifest).map(|segment| {
-        Finding::of(
-            names::segment(segment),
-            "has lost its header",
-            "its content is no longer part of the log",
-        )
-    })
+/// Describes a segment that has lost its header.
+pub(super) fn of_headerless(segment: u64) -> Finding {
+    Finding::of(names::segment(segment), "has lost its header", "its content is no longer part of the log")
 }
 
 /// Returns the numbers of segments that have lost their headers. A segment that was prepared for later batches never
@@ -130,7 +120,7 @@ pub(super) fn foreign_files(survey: &Survey) -> impl Iterator<Item = String> + u
     let manifests = manifests.filter(|(copy, _)| **copy == Copy::Foreign).map(|(_, name)| name.to_owned());
     let segments = survey.segments.iter().filter(|segment| segment.head == Decoded::Foreign);
     let segments = segments.map(|segment| names::segment(segment.number));
-    manifests.chain(segments).chain(survey.snapshots.foreign().map(names::snapshot))
+    manifests.chain(segments).chain(survey.snapshots.foreign.map(names::snapshot))
 }
 
 /// Describes why the server has no vote or refuses to start.
@@ -161,15 +151,10 @@ fn of_missing(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     let scanned = &survey.scanned;
     if !survey.ending.words.is_empty() {
-        let what = survey.ending.words.clone();
+        let (what, follows) = (survey.ending.words.clone(), follows.clone());
         findings.push(match scanned.tail {
-            Some(tail) => Finding::of(names::segment(tail.segment), what, follows.clone()).at(tail.offset),
-            None => Finding {
-                file: None,
-                offset: None,
-                what: format!("the log: {what}"),
-                follows: follows.clone(),
-            },
+            Some(tail) => Finding::of(names::segment(tail.segment), what, follows).at(tail.offset),
+            None => Finding { file: None, offset: None, what: format!("the log: {what}"), follows },
         });
     }
     let (base, last) = (scanned.catalog.base(), scanned.catalog.last());

@@ -45,25 +45,19 @@ pub(crate) fn heads(files: &[(u64, u64)], read: &mut Read<'_>) -> Result<Vec<Seg
     Ok(segments)
 }
 
-/// Returns the segments that form the log, ascending, as positions in `segments`. The scan checks whether their
+/// Returns the segments that form the log, ascending. The scan checks whether their
 /// batches really continue each other.
-pub(crate) fn log_segments(segments: &[Segment]) -> Vec<usize> {
-    let mut log_segments: Vec<usize> = Vec::new();
-    let mut before = segments.len();
-    let mut limit = u64::MAX;
+pub(crate) fn log_segments(segments: &[Segment]) -> Vec<Segment> {
+    let (mut log_segments, mut limit) = (Vec::new(), u64::MAX);
     // If the previous segment is missing or has lost its header, take the nearest earlier one. The gap then shows that
     // something is missing.
-    while let Some((at, header)) = segments[..before]
-        .iter()
-        .enumerate()
-        .rev()
-        .find_map(|(at, segment)| Some((at, segment.header().filter(|_| segment.number <= limit)?)))
-    {
-        log_segments.push(at);
+    for segment in segments.iter().rev() {
+        let Some(header) = segment.header().filter(|_| segment.number <= limit) else { continue };
+        log_segments.push(*segment);
         if header.follows == 0 {
             break;
         }
-        (before, limit) = (at, header.follows);
+        limit = header.follows;
     }
     log_segments.reverse();
     log_segments
@@ -106,7 +100,7 @@ mod tests {
         for (segments, wanted) in cases {
             let segments: Vec<Segment> =
                 segments.iter().map(|(number, follows)| segment(*number, *follows)).collect();
-            let found: Vec<u64> = log_segments(&segments).into_iter().map(|at| segments[at].number).collect();
+            let found: Vec<u64> = log_segments(&segments).iter().map(|segment| segment.number).collect();
             assert_eq!(found, wanted, "{segments:?}");
         }
     }

@@ -68,16 +68,15 @@ impl Survey {
         let manifest = copies.newest().map(|(_, manifest)| manifest.clone()).unwrap_or_default();
         let mark = read_mark(disk, &listing)?;
         let snapshots = Snapshots::recover(disk, &listing.snapshots)?;
-        let usable = snapshots.newest().map(|meta| meta.last);
+        let usable = snapshots.usable();
         let mut read = |segment, offset, buffer: &mut [u8]| {
             let name = names::segment(segment);
             disk.read_at(&name, offset, buffer).map_err(failed("read", &name))
         };
         let segments = heads(&listing.segments, &mut read)?;
-        let mut log_segments: Vec<Segment> =
-            log_segments(&segments).into_iter().map(|at| segments[at]).collect();
+        let mut log_segments = log_segments(&segments);
         let mut findings = finding::of_files(&copies, &listing, &snapshots);
-        findings.extend(finding::of_headerless(&segments, &log_segments, &manifest));
+        findings.extend(finding::headerless(&segments, &log_segments, &manifest).map(finding::of_headerless));
         let newest = newest_of(&snapshots, &manifest);
         let format = format_of(&copies, &segments, &snapshots);
         // Entries whose fate is uncertain are kept until the whole log is read. While the server has no vote because
@@ -143,7 +142,7 @@ impl Survey {
 
     /// Returns the newest snapshot that verifies.
     pub(crate) fn usable_snapshot(&self) -> EntryId {
-        self.snapshots.newest().map_or(EntryId::ZERO, |meta| meta.last)
+        self.snapshots.usable().unwrap_or(EntryId::ZERO)
     }
 
     /// Whether the log is damaged. Then the segment at its end gets no more batches, and no later segment number is
@@ -210,7 +209,7 @@ fn newest_of(snapshots: &Snapshots, manifest: &Manifest) -> Option<EntryId> {
 fn format_of(copies: &Copies, segments: &[Segment], snapshots: &Snapshots) -> Format {
     let foreign = copies.is_foreign()
         || segments.iter().any(|segment| segment.head == Decoded::Foreign)
-        || snapshots.foreign().is_some();
+        || snapshots.foreign.is_some();
     if foreign { Format::Foreign } else { Format::Ours }
 }
 

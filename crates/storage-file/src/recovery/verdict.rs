@@ -1,6 +1,6 @@
 //! The decision table of recovery. `docs/storage.md` describes it in words.
 //!
-//! Every combination of facts matches exactly one row, which a test checks. Files that only matter before the newest
+//! The compiler checks that every combination of facts has a row. Files that only matter before the newest
 //! valid snapshot are not considered. Whatever their state, nothing is lost.
 
 use std::fmt;
@@ -103,85 +103,29 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// A row of the table: the values of each fact that it matches.
-struct Row {
-    name: &'static str,
-    format: &'static [Format],
-    manifest: &'static [ManifestState],
-    files: &'static [bool],
-    evidence: &'static [Evidence],
-    behind: &'static [Behind],
-    fit: &'static [Fit],
-    verdict: Verdict,
-}
-
-const ANY_MANIFEST: &[ManifestState] =
-    &[ManifestState::NeverComplete, ManifestState::Whole, ManifestState::Lost];
-const ANY_FILES: &[bool] = &[false, true];
-const ANY_EVIDENCE: &[Evidence] = &[Evidence::Nothing, Evidence::Batch, Evidence::Segment];
-const ANY_BEHIND: &[Behind] = &[Behind::Nothing, Behind::Remains, Behind::Later];
-const ANY_FIT: &[Fit] = &[Fit::Joined, Fit::Conflicting, Fit::Short, Fit::Gap];
-const FITS: &[Fit] = &[Fit::Joined, Fit::Conflicting];
-
-/// Creates a row about a directory whose manifest is valid.
-const fn row(
-    name: &'static str,
-    evidence: &'static [Evidence],
-    behind: &'static [Behind],
-    fit: &'static [Fit],
-    verdict: Verdict,
-) -> Row {
-    let (format, manifest, files) = (&[Format::Ours] as &[_], &[ManifestState::Whole] as &[_], ANY_FILES);
-    Row { name, format, manifest, files, evidence, behind, fit, verdict }
-}
-
-/// Creates a row that depends only on format, manifest and files.
-const fn outer(
-    name: &'static str,
-    format: &'static [Format],
-    manifest: &'static [ManifestState],
-    files: &'static [bool],
-    verdict: Verdict,
-) -> Row {
-    Row { name, format, manifest, files, evidence: ANY_EVIDENCE, behind: ANY_BEHIND, fit: ANY_FIT, verdict }
-}
-
-const ROWS: &[Row] = &[
-    outer("another format", &[Format::Foreign], ANY_MANIFEST, ANY_FILES, Verdict::Foreign),
-    outer("fresh", &[Format::Ours], &[ManifestState::NeverComplete], &[false], Verdict::Fresh),
-    outer("no manifest", &[Format::Ours], &[ManifestState::NeverComplete], &[true], Verdict::Lost),
-    outer("identity lost", &[Format::Ours], &[ManifestState::Lost], ANY_FILES, Verdict::Lost),
-    row("clean", &[Evidence::Nothing], &[Behind::Nothing], FITS, Verdict::Serve),
-    row("torn", &[Evidence::Nothing], &[Behind::Remains], FITS, Verdict::Truncate),
-    row("a later record", &[Evidence::Nothing], &[Behind::Later], ANY_FIT, Verdict::Abstain),
-    row("a synced batch", &[Evidence::Batch], ANY_BEHIND, ANY_FIT, Verdict::Abstain),
-    row("a missing segment", &[Evidence::Segment], ANY_BEHIND, ANY_FIT, Verdict::Abstain),
-    row(
-        "a lost snapshot",
-        &[Evidence::Nothing],
-        &[Behind::Nothing, Behind::Remains],
-        &[Fit::Short],
-        Verdict::Abstain,
-    ),
-    row("a gap", &[Evidence::Nothing], &[Behind::Nothing, Behind::Remains], &[Fit::Gap], Verdict::Abstain),
-];
-
-impl Row {
-    fn matches(&self, facts: &Facts) -> bool {
-        self.format.contains(&facts.format)
-            && self.manifest.contains(&facts.manifest)
-            && self.files.contains(&facts.files)
-            && self.evidence.contains(&facts.evidence)
-            && self.behind.contains(&facts.behind)
-            && self.fit.contains(&facts.fit)
-    }
-}
-
 impl Facts {
-    /// Returns name and verdict of the matching row.
+    /// Returns name and verdict of the first row that matches.
     pub(crate) fn decide(&self) -> (&'static str, Verdict) {
-        let row = ROWS.iter().find(|row| row.matches(self)).expect("every combination of facts has a row");
-        (row.name, row.verdict)
+        match *self {
+            Facts { format: Format::Foreign, .. } => ("another format", Verdict::Foreign),
+            Facts { manifest: ManifestState::NeverComplete, files: false, .. } => ("fresh", Verdict::Fresh),
+            Facts { manifest: ManifestState::NeverComplete, .. } => ("no manifest", Verdict::Lost),
+            Facts { manifest: ManifestState::Lost, .. } => ("identity lost", Verdict::Lost),
+            Facts { evidence: Evidence::Batch, .. } => ("a synced batch", Verdict::Abstain),
+            Facts { evidence: Evidence::Segment, .. } => ("a missing segment", Verdict::Abstain),
+            Facts { behind: Behind::Later, .. } => ("a later record", Verdict::Abstain),
+            Facts { fit: Fit::Short, .. } => ("a lost snapshot", Verdict::Abstain),
+            Facts { fit: Fit::Gap, .. } => ("a gap", Verdict::Abstain),
+            Facts { behind: Behind::Remains, .. } => ("torn", Verdict::Truncate),
+            Facts {
+                format: Format::Ours,
+                manifest: ManifestState::Whole,
+                files: _,
+                evidence: Evidence::Nothing,
+                behind: Behind::Nothing,
+                fit: Fit::Joined | Fit::Conflicting,
+            } => ("clean", Verdict::Serve),
+        }
     }
 
     /// Whether the log itself is damaged. Then nothing is written or erased at its end.
@@ -192,18 +136,17 @@ impl Facts {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
 
+    /// Returns all combinations, in an order that reaches the rows as `docs/storage.md` lists them.
     fn every_combination() -> Vec<Facts> {
         let mut all = Vec::new();
-        for format in [Format::Ours, Format::Foreign] {
-            for manifest in ANY_MANIFEST.iter().copied() {
+        for format in [Format::Foreign, Format::Ours] {
+            for manifest in [ManifestState::NeverComplete, ManifestState::Lost, ManifestState::Whole] {
                 for files in [false, true] {
-                    for evidence in ANY_EVIDENCE.iter().copied() {
-                        for behind in ANY_BEHIND.iter().copied() {
-                            for fit in ANY_FIT.iter().copied() {
+                    for fit in [Fit::Joined, Fit::Conflicting, Fit::Short, Fit::Gap] {
+                        for evidence in [Evidence::Nothing, Evidence::Batch, Evidence::Segment] {
+                            for behind in [Behind::Nothing, Behind::Remains, Behind::Later] {
                                 all.push(Facts { format, manifest, files, evidence, behind, fit });
                             }
                         }
@@ -214,17 +157,24 @@ mod tests {
         all
     }
 
+    /// Returns the name of each row that a combination reaches, and the number of its combinations.
+    fn rows() -> Vec<(&'static str, usize)> {
+        let mut rows: Vec<(&str, usize)> = Vec::new();
+        for (name, _) in every_combination().iter().map(Facts::decide) {
+            match rows.iter_mut().find(|(row, _)| *row == name) {
+                Some((_, combinations)) => *combinations += 1,
+                None => rows.push((name, 1)),
+            }
+        }
+        rows
+    }
+
+    /// The order of the rows decides, so this counts what each one gets.
     #[test]
     fn every_combination_of_facts_has_exactly_one_row() {
-        let all = every_combination();
-        assert_eq!(all.len(), 2 * 3 * 2 * 3 * 3 * 4);
-        let mut used = BTreeMap::new();
-        for facts in all {
-            let rows: Vec<&str> = ROWS.iter().filter(|row| row.matches(&facts)).map(|row| row.name).collect();
-            assert_eq!(rows.len(), 1, "{facts:?}: {rows:?}");
-            *used.entry(rows[0]).or_insert(0) += 1;
-        }
-        assert_eq!(used.len(), ROWS.len(), "a row that nothing matches: {used:?}");
+        assert_eq!(every_combination().len(), 2 * 3 * 2 * 3 * 3 * 4);
+        let combinations: Vec<usize> = rows().iter().map(|(_, combinations)| *combinations).collect();
+        assert_eq!(combinations, [216, 36, 36, 72, 4, 4, 8, 24, 24, 4, 4], "{:?}", rows());
     }
 
     /// Operators look up the row names in that document.
@@ -236,7 +186,7 @@ mod tests {
             .take_while(|line| line.starts_with('|'))
             .map(|line| line.split('|').nth(1).unwrap_or_default().trim())
             .collect();
-        let rows: Vec<&str> = ROWS.iter().map(|row| row.name).collect();
+        let rows: Vec<&str> = rows().iter().map(|(name, _)| *name).collect();
         assert_eq!(documented, rows);
     }
 
