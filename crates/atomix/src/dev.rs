@@ -165,6 +165,7 @@ impl Cluster {
 }
 
 /// Settings of a [`Cluster`]. Awaiting it starts the servers, and returns when clients can open resources.
+#[derive(Debug)]
 #[must_use]
 pub struct ClusterBuilder {
     servers: usize,
@@ -234,15 +235,6 @@ impl IntoFuture for ClusterBuilder {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(self.start())
-    }
-}
-
-impl fmt::Debug for ClusterBuilder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClusterBuilder")
-            .field("servers", &self.servers)
-            .field("data_dir", &self.data_dir)
-            .finish_non_exhaustive()
     }
 }
 

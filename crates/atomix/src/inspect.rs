@@ -12,7 +12,6 @@
 //! # }
 //! ```
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 
 pub use atomix_protocol::durable::REACH_UNKNOWN;
@@ -38,15 +37,10 @@ pub fn directory(path: impl AsRef<Path>) -> Result<Inspection, Error> {
 }
 
 /// An open data directory.
+#[derive(Debug)]
 pub struct Inspection {
     path: PathBuf,
     inner: inspect::Inspection,
-}
-
-impl fmt::Debug for Inspection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Inspection").field("path", &self.path).finish_non_exhaustive()
-    }
 }
 
 impl Inspection {

@@ -433,13 +433,10 @@ impl ReplicaBuilder {
         // The replica's own server comes first, with the address at which it really listens.
         servers.retain(|address| *address != asked);
         servers.insert(0, server.address().clone());
-        let client_options = {
-            let mut options = self.client;
-            options.servers = servers;
-            // After a restart, the server knows its cluster.
-            options.cluster = server.status().cluster;
-            options
-        };
+        let mut client_options = self.client;
+        client_options.servers = servers;
+        // After a restart, the server knows its cluster.
+        client_options.cluster = server.status().cluster;
         let atomix = Atomix::lazy(client_options.clone(), transport.clone());
         Ok(Replica { server, data_dir: self.data_dir, client_options, transport, atomix: Mutex::new(atomix) })
     }

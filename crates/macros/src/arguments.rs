@@ -1,7 +1,7 @@
 //! The arguments of the attribute.
 
-use proc_macro2::{Span, TokenStream};
-use syn::parse::{Parse, ParseStream, Parser};
+use proc_macro2::Span;
+use syn::parse::{Parse, ParseStream};
 use syn::{Error, ExprArray, Ident, LitInt, LitStr, Result, Token, Type, Visibility};
 
 /// The arguments of the attribute.
@@ -17,13 +17,7 @@ pub(crate) struct Arguments {
 
 const EXAMPLE: &str = "`#[resource(kind = \"theatre/hall\", handle = DistributedHall)]`";
 
-impl Arguments {
-    pub(crate) fn parse(arguments: TokenStream) -> Result<Self> {
-        parse.parse2(arguments)
-    }
-}
-
-fn parse(input: ParseStream<'_>) -> Result<Arguments> {
+pub(crate) fn parse(input: ParseStream<'_>) -> Result<Arguments> {
     let (mut kind, mut handle, mut event, mut revision) = (None, None, None, None);
     let (mut right, mut readers) = (None, None);
     while !input.is_empty() {

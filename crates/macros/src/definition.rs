@@ -2,9 +2,10 @@
 
 use proc_macro2::TokenStream;
 use quote::ToTokens;
+use syn::parse::Parser;
 use syn::{Error, Ident, ImplItem, ItemImpl, Result, Type};
 
-use crate::arguments::Arguments;
+use crate::arguments::{self, Arguments};
 use crate::method::{self, Create, Operation, Role};
 
 /// A resource, as its author describes it.
@@ -43,7 +44,7 @@ impl Definition {
     /// All mistakes at once.
     pub(crate) fn parse(arguments: TokenStream, block: TokenStream) -> Result<Self> {
         let mut problems = Problems::default();
-        let arguments = problems.take(Arguments::parse(arguments));
+        let arguments = problems.take(arguments::parse.parse2(arguments));
         let mut block = parse_block(block)?;
         let (mut operations, mut timer_fired, mut session_ended, mut create) = (Vec::new(), None, None, None);
         let next = next_number(&block);

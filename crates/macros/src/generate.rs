@@ -99,22 +99,17 @@ impl Writer<'_> {
             quote!(__operation.#name)
         });
         let call = quote!(Self::#method(self, #context #(#arguments),*));
-        if operation.is_command {
-            quote! {
-                #[allow(deprecated, unused_variables, reason = "written by `#[resource]`")]
-                impl #atomix::Apply<#name> for #state {
-                    fn apply(&mut self, __cx: &mut #atomix::CommandContext<'_>, __operation: #name) -> #reply {
-                        #call
-                    }
-                }
+        let (role, function, receiver, context) = match operation.is_command {
+            true => {
+                (quote!(Apply), quote!(apply), quote!(&mut self), quote!(&mut #atomix::CommandContext<'_>))
             }
-        } else {
-            quote! {
-                #[allow(deprecated, unused_variables, reason = "written by `#[resource]`")]
-                impl #atomix::Answer<#name> for #state {
-                    fn answer(&self, __cx: &#atomix::QueryContext, __operation: #name) -> #reply {
-                        #call
-                    }
+            false => (quote!(Answer), quote!(answer), quote!(&self), quote!(&#atomix::QueryContext)),
+        };
+        quote! {
+            #[allow(deprecated, unused_variables, reason = "written by `#[resource]`")]
+            impl #atomix::#role<#name> for #state {
+                fn #function(#receiver, __cx: #context, __operation: #name) -> #reply {
+                    #call
                 }
             }
         }

@@ -15,7 +15,7 @@ fn line(operation: &Operation) -> String {
     let arguments: Vec<String> = operation
         .arguments
         .iter()
-        .map(|argument| format!("{}: {}", argument.plain_name(), text(argument.written.to_token_stream())))
+        .map(|argument| format!("{}: {}", argument.name.unraw(), text(argument.written.to_token_stream())))
         .collect();
     format!(
         "{} {} {}({}) -> {}\n",

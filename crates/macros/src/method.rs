@@ -2,7 +2,6 @@
 
 use proc_macro2::{Span, TokenStream, TokenTree};
 use quote::ToTokens;
-use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 use syn::{
     Attribute, Error, FnArg, GenericArgument, Ident, ImplItemFn, LitInt, Meta, Pat, PathArguments, Result,
@@ -238,11 +237,6 @@ impl Argument {
         check_type(&argument.ty, "an argument", "take")?;
         let opaque = type_arguments(&argument.ty, "Opaque").and_then(|mut types| types.pop());
         Ok(Argument { name: pattern.ident.clone(), written: (*argument.ty).clone(), opaque })
-    }
-
-    /// The name without `r#`.
-    pub(crate) fn plain_name(&self) -> String {
-        self.name.unraw().to_string()
     }
 }
 

@@ -189,10 +189,7 @@ fn open_database(file: Box<dyn StorageBackend>, cache_bytes: usize) -> Result<Op
         check_format(&database)?;
         Ok(database)
     };
-    match open() {
-        Ok(database) => Ok(Open { database, fault }),
-        Err(problem) => Err(explain(problem, &fault)),
-    }
+    Ok(Open { database: open().map_err(|problem| explain(problem, &fault))?, fault })
 }
 
 fn check_format(database: &Database) -> Result<(), Problem> {

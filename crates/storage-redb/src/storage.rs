@@ -248,10 +248,7 @@ impl Storage for RedbStorage {
     }
 
     fn snapshot_writer(&mut self) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        self.run(|this| {
-            Ok(Box::new(RedbSnapshotWriter::new(this.shared.clone(), this.list.clone()))
-                as Box<dyn SnapshotWriter>)
-        })
+        Ok(Box::new(self.run(|this| Ok(RedbSnapshotWriter::new(this.shared.clone(), this.list.clone())))?))
     }
 
     fn reader(&mut self) -> Result<Box<dyn StorageReader>, StorageError> {

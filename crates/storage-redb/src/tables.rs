@@ -4,7 +4,7 @@
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{ClusterTime, Entry, EntryId, EntryKind, Index, Term, codec};
 use atomix_storage::StorageError;
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use redb::{TableDefinition, WriteTransaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -98,7 +98,7 @@ pub(crate) fn encode_entry(entry: &Entry, out: &mut Vec<u8>) {
 /// If this version does not know the kind of the entry.
 pub(crate) fn decode_entry(index: Index, value: &[u8]) -> Result<Option<Entry>, StorageError> {
     let Some((header, payload)) = value.split_first_chunk::<ENTRY_HEADER>() else { return Ok(None) };
-    let (fields, crc) = header.split_at(ENTRY_HEADER - CRC_BYTES);
+    let (mut fields, crc) = header.split_at(ENTRY_HEADER - CRC_BYTES);
     if entry_crc(index, fields, payload).to_le_bytes() != crc {
         return Ok(None);
     }
@@ -107,17 +107,8 @@ pub(crate) fn decode_entry(index: Index, value: &[u8]) -> Result<Option<Entry>, 
             "this version does not know the kind of entry {index}"
         )));
     };
-    let number = |at: usize| {
-        let mut bytes = [0; 8];
-        bytes.copy_from_slice(&fields[at..at + 8]);
-        u64::from_le_bytes(bytes)
-    };
-    Ok(Some(Entry {
-        id: EntryId::new(Term(number(0)), index),
-        time: ClusterTime(number(8)),
-        kind,
-        payload: Bytes::copy_from_slice(payload),
-    }))
+    let (term, time) = (Term(fields.get_u64_le()), ClusterTime(fields.get_u64_le()));
+    Ok(Some(Entry { id: EntryId::new(term, index), time, kind, payload: Bytes::copy_from_slice(payload) }))
 }
 
 fn entry_crc(index: Index, fields: &[u8], payload: &[u8]) -> u32 {

@@ -16,15 +16,11 @@ use crate::frame::{HEADER_BYTES, header};
 const GATHER_BYTES: usize = 4 << 10;
 
 pub(crate) struct TcpSender {
-    socket: OwnedWriteHalf,
-    limit: usize,
+    pub(crate) socket: OwnedWriteHalf,
+    pub(crate) limit: usize,
 }
 
 impl TcpSender {
-    pub(crate) fn new(socket: OwnedWriteHalf, limit: usize) -> Self {
-        TcpSender { socket, limit }
-    }
-
     fn lay_out(frames: &mut Vec<Bytes>) -> Pieces {
         // Each write has its own buffer for headers and short payloads, so an idle connection keeps none.
         let short: usize = frames.iter().map(Bytes::len).filter(|length| *length <= GATHER_BYTES).sum();

@@ -132,7 +132,7 @@ pub(crate) fn connection(stream: TcpStream, remote: String, options: &TcpOptions
     Ok(Connection {
         peer: None,
         remote,
-        sender: Box::new(TcpSender::new(sender, limit)),
+        sender: Box::new(TcpSender { socket: sender, limit }),
         receiver: Box::new(TcpReceiver::new(receiver, limit)),
     })
 }

@@ -60,8 +60,8 @@ fn pair(address: &str) -> (Connection, Connection) {
     let end = |remote: &str, sender, receiver| Connection {
         peer: None,
         remote: remote.into(),
-        sender: Box::new(MemorySender { sender }),
-        receiver: Box::new(MemoryReceiver { receiver }),
+        sender: Box::new(MemorySender(sender)),
+        receiver: Box::new(MemoryReceiver(receiver)),
     };
     (end(address, to_far, at_near), end("memory", to_near, at_far))
 }
@@ -86,28 +86,24 @@ impl Listener for MemoryListener {
     }
 }
 
-struct MemorySender {
-    sender: mpsc::Sender<Vec<Bytes>>,
-}
+struct MemorySender(mpsc::Sender<Vec<Bytes>>);
 
 #[async_trait]
 impl FrameSender for MemorySender {
     async fn send(&mut self, frames: &mut Vec<Bytes>) -> Result<(), TransportError> {
         let batch = std::mem::take(frames);
-        self.sender.send(batch).await.map_err(|_| TransportError::Lost("closed by the other end".into()))
+        self.0.send(batch).await.map_err(|_| TransportError::Lost("closed by the other end".into()))
     }
 }
 
-struct MemoryReceiver {
-    receiver: mpsc::Receiver<Vec<Bytes>>,
-}
+struct MemoryReceiver(mpsc::Receiver<Vec<Bytes>>);
 
 #[async_trait]
 impl FrameReceiver for MemoryReceiver {
     async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
-        let Some(batch) = self.receiver.recv().await else { return Ok(false) };
+        let Some(batch) = self.0.recv().await else { return Ok(false) };
         frames.extend(batch);
-        while let Ok(batch) = self.receiver.try_recv() {
+        while let Ok(batch) = self.0.try_recv() {
             frames.extend(batch);
         }
         Ok(true)
