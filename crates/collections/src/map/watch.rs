@@ -13,6 +13,8 @@ use super::changes::MapStream;
 use super::dispatch::{StreamInput, Watching, locked};
 use super::error::MapError;
 use super::handle::{DistributedMap, example};
+#[cfg(doc)]
+use super::op::MapRefusal;
 use super::op::Page;
 use super::opened::Opened;
 use super::range::KeyRange;
