@@ -91,7 +91,7 @@ pub enum BackupAnswer {
 }
 
 /// Opens a session.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenSession {
     /// The client's id.
     pub client: ClientId,
@@ -104,7 +104,7 @@ pub struct OpenSession {
 }
 
 /// Attaches a link to a session.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attach {
     /// The session.
     pub session: SessionId,
@@ -114,26 +114,6 @@ pub struct Attach {
     pub last_event: Index,
     /// Whether the link is only for queries. Then the server need not be the leader.
     pub read_only: bool,
-}
-
-impl core::fmt::Debug for OpenSession {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("OpenSession")
-            .field("client", &self.client)
-            .field("attempt", &self.attempt)
-            .field("timeout_ms", &self.timeout_ms)
-            .finish_non_exhaustive()
-    }
-}
-
-impl core::fmt::Debug for Attach {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Attach")
-            .field("session", &self.session)
-            .field("last_event", &self.last_event)
-            .field("read_only", &self.read_only)
-            .finish_non_exhaustive()
-    }
 }
 
 /// Consistency of a read.

@@ -5,7 +5,6 @@
 //!
 //! Decoders accept any input: they check lengths before they allocate, and reject left-over bytes.
 
-use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -16,20 +15,12 @@ use thiserror::Error;
 
 use crate::access::AccessToken;
 use crate::bootstrap::BootstrapMessage;
-use crate::client::{
-    AnswerHeader, Attach, Attached, BackupAnswer, BackupRequest, ClientRequest, ClientResponse, EndReason,
-    EventHeader, History, KeepAlive, Manage, Managed, NotAnswered, NotLogged, OpenSession, Opened,
-    QueryHeader, ReplyHeader, Seen, Servers,
-};
+use crate::client::{ClientRequest, ClientResponse};
 use crate::entry::{Entry, EntryId, EntryKind};
 use crate::handshake::{Hello, Refusal};
-use crate::ids::{Address, GroupId, Index, Round, Sequence, SessionId, Term};
+use crate::ids::{GroupId, Index, Round, Term};
 use crate::kinds::*;
-use crate::peer::{
-    AppendEntries, AppendEntriesReply, Configure, InstallSnapshot, InstallSnapshotReply, PeerMessage,
-    PreVote, PreVoteReply, RequestVote, RequestVoteReply, SnapshotMeta, TimeoutNow,
-};
-use crate::status::Status;
+use crate::peer::{AppendEntries, InstallSnapshot, PeerMessage, SnapshotMeta};
 use crate::time::ClusterTime;
 use crate::trace::TraceReport;
 
@@ -296,42 +287,29 @@ fn encode_append_entries(group: GroupId, m: &AppendEntries) -> Bytes {
         kind: entry.kind as u8,
         length: u32::try_from(entry.payload.len()).expect("payloads are bounded far below 4 GiB"),
     });
-    let header = AppendEntriesHeader {
-        term: m.term,
-        prev: m.prev,
-        leader_commit: m.leader_commit,
-        last_index: m.last_index,
-        time: m.time,
-        promise_ms: m.promise_ms,
-        round: m.round,
-        entries: entries.collect(),
-    };
+    let AppendEntries { term, prev, leader_commit, last_index, time, promise_ms, round, .. } = *m;
+    let entries = entries.collect();
+    let header =
+        AppendEntriesHeader { term, prev, leader_commit, last_index, time, promise_ms, round, entries };
     let payloads: Vec<&[u8]> = m.entries.iter().map(|entry| &entry.payload[..]).collect();
     frame(APPEND_ENTRIES, group, &header, &payloads)
 }
 
 fn decode_peer(raw: Raw<'_>) -> Result<PeerMessage, DecodeError> {
     match raw.kind {
-        PRE_VOTE => raw.only::<PreVote, _>(PeerMessage::PreVote),
-        PRE_VOTE_REPLY => raw.only::<PreVoteReply, _>(PeerMessage::PreVoteReply),
-        REQUEST_VOTE => raw.only::<RequestVote, _>(PeerMessage::RequestVote),
-        REQUEST_VOTE_REPLY => raw.only::<RequestVoteReply, _>(PeerMessage::RequestVoteReply),
+        PRE_VOTE => raw.only(PeerMessage::PreVote),
+        PRE_VOTE_REPLY => raw.only(PeerMessage::PreVoteReply),
+        REQUEST_VOTE => raw.only(PeerMessage::RequestVote),
+        REQUEST_VOTE_REPLY => raw.only(PeerMessage::RequestVoteReply),
         APPEND_ENTRIES => decode_append_entries(&raw),
-        APPEND_ENTRIES_REPLY => raw.only::<AppendEntriesReply, _>(PeerMessage::AppendEntriesReply),
-        INSTALL_SNAPSHOT => raw.with_tail(|h: InstallSnapshotHeader, data| {
-            PeerMessage::InstallSnapshot(InstallSnapshot {
-                term: h.term,
-                meta: h.meta,
-                offset: h.offset,
-                data,
-                done: h.done,
-                time: h.time,
-                round: h.round,
-            })
+        APPEND_ENTRIES_REPLY => raw.only(PeerMessage::AppendEntriesReply),
+        INSTALL_SNAPSHOT => raw.with_tail(|header, data| {
+            let InstallSnapshotHeader { term, meta, offset, done, time, round } = header;
+            PeerMessage::InstallSnapshot(InstallSnapshot { term, meta, offset, data, done, time, round })
         }),
-        INSTALL_SNAPSHOT_REPLY => raw.only::<InstallSnapshotReply, _>(PeerMessage::InstallSnapshotReply),
-        TIMEOUT_NOW => raw.only::<TimeoutNow, _>(PeerMessage::TimeoutNow),
-        CONFIGURE => raw.only::<Configure, _>(PeerMessage::Configure),
+        INSTALL_SNAPSHOT_REPLY => raw.only(PeerMessage::InstallSnapshotReply),
+        TIMEOUT_NOW => raw.only(PeerMessage::TimeoutNow),
+        CONFIGURE => raw.only(PeerMessage::Configure),
         other => Err(DecodeError::UnknownKind(other)),
     }
 }
@@ -359,16 +337,9 @@ fn decode_append_entries(raw: &Raw<'_>) -> Result<PeerMessage, DecodeError> {
     if at != raw.tail.len() {
         return Err(DecodeError::Malformed);
     }
-    Ok(PeerMessage::AppendEntries(AppendEntries {
-        term: header.term,
-        prev: header.prev,
-        leader_commit: header.leader_commit,
-        last_index: header.last_index,
-        time: header.time,
-        promise_ms: header.promise_ms,
-        round: header.round,
-        entries,
-    }))
+    let AppendEntriesHeader { term, prev, leader_commit, last_index, time, promise_ms, round, .. } = header;
+    let message = AppendEntries { term, prev, leader_commit, last_index, time, promise_ms, round, entries };
+    Ok(PeerMessage::AppendEntries(message))
 }
 
 fn encode_request(group: GroupId, request: &ClientRequest) -> Bytes {
@@ -390,18 +361,18 @@ fn encode_request(group: GroupId, request: &ClientRequest) -> Bytes {
 
 fn decode_request(raw: Raw<'_>) -> Result<ClientRequest, DecodeError> {
     match raw.kind {
-        OPEN => raw.only::<OpenSession, _>(ClientRequest::Open),
-        ATTACH => raw.only::<Attach, _>(ClientRequest::Attach),
+        OPEN => raw.only(ClientRequest::Open),
+        ATTACH => raw.only(ClientRequest::Attach),
         COMMAND => raw.with_tail(|(), tail| ClientRequest::Command(tail)),
-        QUERY => raw.with_tail::<QueryHeader, _>(ClientRequest::Query),
-        KEEP_ALIVE => raw.only::<KeepAlive, _>(ClientRequest::KeepAlive),
+        QUERY => raw.with_tail(ClientRequest::Query),
+        KEEP_ALIVE => raw.only(ClientRequest::KeepAlive),
         ACKNOWLEDGE => raw.only(|event| ClientRequest::Acknowledge { event }),
         CLOSE => raw.only(|()| ClientRequest::Close),
         STATUS_REQUEST => raw.only(|()| ClientRequest::Status),
-        MANAGE => raw.only::<Manage, _>(ClientRequest::Manage),
-        SEEN => raw.only::<Seen, _>(ClientRequest::Seen),
+        MANAGE => raw.only(ClientRequest::Manage),
+        SEEN => raw.only(ClientRequest::Seen),
         COUNTERS_REQUEST => raw.only(|()| ClientRequest::Counters),
-        BACKUP_REQUEST => raw.only::<BackupRequest, _>(ClientRequest::Backup),
+        BACKUP_REQUEST => raw.only(ClientRequest::Backup),
         other => Err(DecodeError::UnknownKind(other)),
     }
 }
@@ -432,31 +403,25 @@ fn encode_response(group: GroupId, response: &ClientResponse) -> Bytes {
 
 fn decode_response(raw: Raw<'_>) -> Result<ClientResponse, DecodeError> {
     match raw.kind {
-        OPENED => raw.only::<Opened, _>(ClientResponse::Opened),
-        ATTACHED => raw.only::<Attached, _>(ClientResponse::Attached),
-        REPLY => raw.with_tail::<ReplyHeader, _>(ClientResponse::Reply),
-        NOT_LOGGED => raw.only::<(Sequence, NotLogged), _>(|(sequence, reason)| ClientResponse::NotLogged {
-            sequence,
-            reason,
-        }),
+        OPENED => raw.only(ClientResponse::Opened),
+        ATTACHED => raw.only(ClientResponse::Attached),
+        REPLY => raw.with_tail(ClientResponse::Reply),
+        NOT_LOGGED => raw.only(|(sequence, reason)| ClientResponse::NotLogged { sequence, reason }),
         GAP => raw.only(|expected| ClientResponse::Gap { expected }),
-        ANSWER => raw.with_tail::<AnswerHeader, _>(ClientResponse::Answer),
-        NOT_ANSWERED => raw
-            .only::<(u64, NotAnswered), _>(|(ticket, reason)| ClientResponse::NotAnswered { ticket, reason }),
+        ANSWER => raw.with_tail(ClientResponse::Answer),
+        NOT_ANSWERED => raw.only(|(ticket, reason)| ClientResponse::NotAnswered { ticket, reason }),
         CONFIRMED => raw.only(|contact| ClientResponse::Confirmed { contact }),
-        EVENT => raw.with_tail::<EventHeader, _>(ClientResponse::Event),
-        NOT_LEADER => raw
-            .only::<(Option<Address>, Term), _>(|(leader, term)| ClientResponse::NotLeader { leader, term }),
-        ENDED => raw
-            .only::<(SessionId, EndReason), _>(|(session, reason)| ClientResponse::Ended { session, reason }),
-        STATUS => raw.only::<Box<Status>, _>(ClientResponse::Status),
+        EVENT => raw.with_tail(ClientResponse::Event),
+        NOT_LEADER => raw.only(|(leader, term)| ClientResponse::NotLeader { leader, term }),
+        ENDED => raw.only(|(session, reason)| ClientResponse::Ended { session, reason }),
+        STATUS => raw.only(ClientResponse::Status),
         REFUSED => raw.only(|detail| ClientResponse::Refused { detail }),
-        MANAGED => raw.only::<Managed, _>(ClientResponse::Managed),
-        SERVERS => raw.only::<Servers, _>(ClientResponse::Servers),
-        HISTORY => raw.only::<History, _>(ClientResponse::History),
+        MANAGED => raw.only(ClientResponse::Managed),
+        SERVERS => raw.only(ClientResponse::Servers),
+        HISTORY => raw.only(ClientResponse::History),
         COUNTERS => raw.only(ClientResponse::Counters),
         DENIED => raw.only(ClientResponse::Denied),
-        BACKUP => raw.with_tail::<BackupAnswer, _>(ClientResponse::Backup),
+        BACKUP => raw.with_tail(ClientResponse::Backup),
         other => Err(DecodeError::UnknownKind(other)),
     }
 }

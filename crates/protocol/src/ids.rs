@@ -128,9 +128,21 @@ token! {
     /// A client. The same across its sessions, unless it chooses a new one.
     ClientId
 }
-token! {
-    /// Secret that each connection of a session presents. It is never printed: types that hold it hide it in `Debug`.
-    SessionKey
+
+/// Secret that each connection of a session presents. `Debug` hides it, so types that hold it can derive `Debug`.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct SessionKey(pub u128);
+
+impl fmt::Debug for SessionKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SessionKey(..)")
+    }
+}
+
+impl fmt::Display for SessionKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", self.0)
+    }
 }
 
 impl GroupId {

@@ -161,7 +161,7 @@ pub struct InstallSnapshot {
 }
 
 /// Description of a snapshot.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotMeta {
     /// The last entry whose effect is in the snapshot.
     pub last: EntryId,

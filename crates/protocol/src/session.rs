@@ -40,7 +40,7 @@ pub enum SessionEntry {
 }
 
 /// Opens a session. The index of the entry is its id.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Open {
     /// The client.
     pub client: ClientId,
@@ -52,17 +52,6 @@ pub struct Open {
     pub principal: String,
     /// Session timeout in milliseconds (τ). The leader ends the session after this much silence.
     pub timeout_ms: u64,
-}
-
-impl core::fmt::Debug for Open {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Open")
-            .field("client", &self.client)
-            .field("attempt", &self.attempt)
-            .field("principal", &self.principal)
-            .field("timeout_ms", &self.timeout_ms)
-            .finish_non_exhaustive()
-    }
 }
 
 /// Header of a command.

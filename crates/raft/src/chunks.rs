@@ -12,7 +12,7 @@ const INSTALLS: u32 = 10;
 ///
 /// The first chunk is sent alone, since the follower may already hold a part of the snapshot, from this leader or another. Its
 /// reply opens a window of bytes. If replies stop or report a missing chunk, the first unacknowledged chunk is sent alone again.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct SnapshotTransfer {
     pub(crate) meta: SnapshotMeta,
     /// Offset before which the follower has everything.
@@ -62,22 +62,7 @@ pub(crate) enum Reaction {
 impl SnapshotTransfer {
     /// Begins at offset zero.
     pub(crate) fn new(meta: SnapshotMeta, round: Round, now: LocalTime, retry: LocalTime) -> Self {
-        SnapshotTransfer {
-            meta,
-            acknowledged: 0,
-            sent: 0,
-            ended: false,
-            reading: None,
-            answered: false,
-            known: false,
-            repeated: false,
-            accepted: round,
-            retry,
-            furthest: 0,
-            moved: now,
-            last_chunk: None,
-            refused: false,
-        }
+        SnapshotTransfer { meta, accepted: round, retry, moved: now, ..SnapshotTransfer::default() }
     }
 
     /// Whether the follower has made no progress for longer than `patience`. To reach an offset again is no progress.

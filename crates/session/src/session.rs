@@ -171,6 +171,7 @@ impl SessionState {
 }
 
 /// Future of the result of a command or query. Dropping it does not cancel the command.
+#[derive(Debug)]
 pub struct Completion {
     receiver: oneshot::Receiver<Result<Outcome, SessionError>>,
     /// The client, if it can open further sessions.
@@ -213,11 +214,5 @@ impl Future for Completion {
             }
             (result, _) => result,
         })
-    }
-}
-
-impl fmt::Debug for Completion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Completion").finish_non_exhaustive()
     }
 }

@@ -246,6 +246,24 @@ impl SharedCore {
         self.operation_timeout.map(|timeout| now + timeout)
     }
 
+    /// Lets `begin` pass a command or a query to the core under the lock, and then wakes the driver.
+    fn request(
+        &self,
+        begin: impl FnOnce(&mut Inner, LocalTime, Completer) -> Result<(), NotDone>,
+    ) -> Completion {
+        let now = self.clock.now();
+        let (completer, completion) = Completion::new();
+        let mut inner = self.lock();
+        let begun =
+            if inner.driver_stopped { Err(NotDone::SessionEnded) } else { begin(&mut inner, now, completer) };
+        drop(inner);
+        if let Err(reason) = begun {
+            return Completion::ready(Err(SessionError::NotDone(reason)));
+        }
+        self.wake.notify_one();
+        completion
+    }
+
     fn lock(&self) -> MutexGuard<'_, Inner> {
         // A sink that panics leaves no inconsistent state behind.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
@@ -259,6 +277,7 @@ impl fmt::Debug for SharedCore {
 }
 
 /// An open session. Dropping the last reference closes it without waiting for the cluster.
+#[derive(Debug)]
 pub struct CoreSession {
     id: SessionId,
     shared: Arc<SharedCore>,
@@ -285,24 +304,14 @@ impl Session for CoreSession {
     }
 
     fn submit(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion {
-        let now = self.shared.clock.now();
-        let mut inner = self.shared.lock();
-        if inner.driver_stopped {
-            return Completion::ready(Err(SessionError::NotDone(NotDone::SessionEnded)));
-        }
-        match inner.core.submit(now, command, self.shared.deadline(now)) {
-            Ok(sequence) => {
-                // The command leaves with the driver's next turn, which needs the lock. So `numbered` is called before
-                // the command is sent.
-                numbered(sequence);
-                let (completer, completion) = Completion::new();
-                inner.commands.insert(sequence, completer);
-                drop(inner);
-                self.shared.wake.notify_one();
-                completion
-            }
-            Err(reason) => Completion::ready(Err(SessionError::NotDone(reason))),
-        }
+        self.shared.request(|inner, now, completer| {
+            let sequence = inner.core.submit(now, command, self.shared.deadline(now))?;
+            // The command leaves with the driver's next turn, which needs the lock. So `numbered` is called before
+            // the command is sent.
+            numbered(sequence);
+            inner.commands.insert(sequence, completer);
+            Ok(())
+        })
     }
 
     fn submit_detached(&self, command: Bytes) {
@@ -314,21 +323,11 @@ impl Session for CoreSession {
     }
 
     fn query(&self, query: Bytes, consistency: Consistency) -> Completion {
-        let now = self.shared.clock.now();
-        let mut inner = self.shared.lock();
-        if inner.driver_stopped {
-            return Completion::ready(Err(SessionError::NotDone(NotDone::SessionEnded)));
-        }
-        match inner.core.query(now, query, consistency, self.shared.deadline(now)) {
-            Ok(number) => {
-                let (completer, completion) = Completion::new();
-                inner.queries.insert(number, completer);
-                drop(inner);
-                self.shared.wake.notify_one();
-                completion
-            }
-            Err(reason) => Completion::ready(Err(SessionError::NotDone(reason))),
-        }
+        self.shared.request(|inner, now, completer| {
+            let number = inner.core.query(now, query, consistency, self.shared.deadline(now))?;
+            inner.queries.insert(number, completer);
+            Ok(())
+        })
     }
 
     fn events(&self, instance: InstanceId, sink: EventSink) -> Subscription {
@@ -387,14 +386,5 @@ impl Session for CoreSession {
 impl Drop for CoreSession {
     fn drop(&mut self) {
         self.shared.close();
-    }
-}
-
-impl fmt::Debug for CoreSession {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CoreSession")
-            .field("id", &self.id)
-            .field("state", &self.state())
-            .finish_non_exhaustive()
     }
 }

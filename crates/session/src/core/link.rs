@@ -5,9 +5,10 @@ use std::time::Duration;
 use atomix_protocol::{Address, ClusterId, LinkId, LocalTime};
 
 /// Progress of a link.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Stage {
     /// The driver is connecting.
+    #[default]
     Dialing,
     /// The client has sent its handshake.
     Handshake,
@@ -18,7 +19,7 @@ pub(super) enum Stage {
 }
 
 /// One link.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Link {
     pub(super) id: LinkId,
     pub(super) to: Address,
@@ -38,16 +39,7 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn new(id: LinkId, to: Address, give_up: LocalTime) -> Self {
-        Link {
-            id,
-            to,
-            stage: Stage::Dialing,
-            cluster: None,
-            give_up,
-            silent_since: None,
-            probed: false,
-            confirmed: false,
-        }
+        Link { id, to, give_up, ..Link::default() }
     }
 
     pub(super) fn is_bound(&self) -> bool {

@@ -18,7 +18,6 @@ mod tests;
 mod window;
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::time::Duration;
 
 use atomix_protocol::access::Denial;
@@ -39,7 +38,7 @@ use crate::outcome::{NotDone, Outcome, SessionError};
 use crate::session::{SessionEnd, SessionState};
 
 /// Settings of a client.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Options {
     /// The client's id, drawn by the driver or set by the user.
     pub client: ClientId,
@@ -351,18 +350,11 @@ impl Core {
         if self.state.is_final() {
             return None;
         }
-        let main_link = self
-            .link
-            .as_ref()
-            .and_then(|link| link.deadline(self.response_timeout(connection::LinkRole::Main)));
-        let read_link = self
-            .reader
-            .as_ref()
-            .and_then(|link| link.deadline(self.response_timeout(connection::LinkRole::Reader)));
+        let deadline = |link: &Option<Link>, role| link.as_ref()?.deadline(self.response_timeout(role));
         let (main, reader) = self.bound();
         let deadlines = [
-            main_link,
-            read_link,
+            deadline(&self.link, connection::LinkRole::Main),
+            deadline(&self.reader, connection::LinkRole::Reader),
             self.dial_at,
             self.reader_at.filter(|_| self.wants_reader()),
             self.window.next_deadline(),
@@ -560,16 +552,5 @@ impl Core {
         self.end = Some(end);
         self.state = end.state();
         self.outputs.push(Output::State(self.state));
-    }
-}
-
-impl fmt::Debug for Options {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Options")
-            .field("client", &self.client)
-            .field("servers", &self.servers)
-            .field("session_timeout", &self.session_timeout)
-            .field("read_from", &self.read_from)
-            .finish_non_exhaustive()
     }
 }

@@ -20,8 +20,8 @@ pub(super) struct Queries {
     /// The last number given to a query or ticket.
     last: u64,
     waiting: BTreeMap<u64, Query>,
-    /// The query of each ticket. Each sending has a fresh ticket, so answers to an earlier one are recognised.
-    tickets: BTreeMap<u64, u64>,
+    /// The link and the query of each ticket. Each sending has a fresh ticket, so answers to an earlier one are recognised.
+    tickets: BTreeMap<u64, (LinkId, u64)>,
     /// Queries to send, and when.
     pending: BTreeSet<(LocalTime, u64)>,
     /// Answers that wait for an event, by that event and the query's number.
@@ -48,8 +48,8 @@ struct Query {
 enum Progress {
     /// To be sent at this time. The query is in `pending`.
     Pending(LocalTime),
-    /// Sent on this link with this ticket. The query is in `tickets`.
-    Sent(LinkId, u64),
+    /// Sent with this ticket. The query is in `tickets`.
+    Sent(u64),
     /// Answered. The answer is in `held` until this event has arrived.
     Answered(Index),
 }
@@ -89,23 +89,20 @@ impl Queries {
         after_index: Index,
         accepts: impl Fn(bool) -> bool,
     ) -> Vec<(QueryHeader, Bytes)> {
+        let is_accepted = |(_, number): &(LocalTime, u64)| {
+            self.waiting.get(number).is_some_and(|query| accepts(query.leader_only))
+        };
         let mut ready: Vec<u64> =
-            self.pending.iter().take_while(|(at, _)| *at <= now).map(|(_, number)| *number).collect();
+            self.pending.extract_if(..=(now, u64::MAX), is_accepted).map(|(_, number)| number).collect();
         ready.sort_unstable();
         let mut frames = Vec::new();
         for number in ready {
-            if !self.waiting.get(&number).is_some_and(|query| accepts(query.leader_only)) {
-                continue;
-            }
             let ticket = self.next();
             let Some(query) = self.waiting.get_mut(&number) else {
                 continue;
             };
-            if let Progress::Pending(at) = query.progress {
-                self.pending.remove(&(at, number));
-            }
-            query.progress = Progress::Sent(link, ticket);
-            self.tickets.insert(ticket, number);
+            query.progress = Progress::Sent(ticket);
+            self.tickets.insert(ticket, (link, number));
             let (consistency, after_sequence) = (query.consistency, query.after_sequence);
             frames
                 .push((QueryHeader { ticket, consistency, after_index, after_sequence }, query.body.clone()));
@@ -134,13 +131,9 @@ impl Queries {
     /// Ends the queries whose answers waited for events up to `through`. Returns them in the order of the indexes that
     /// they read.
     pub(super) fn release(&mut self, through: Index) -> Vec<(u64, Outcome)> {
-        let mut ended = Vec::new();
-        while let Some(((_, number), outcome)) =
-            self.held.first_entry().filter(|held| held.key().0 <= through).map(|held| held.remove_entry())
-        {
-            self.remove(number);
-            ended.push((number, outcome));
-        }
+        let released = self.held.extract_if(..=(through, u64::MAX), |_, _| true);
+        let mut ended: Vec<_> = released.map(|((_, number), outcome)| (number, outcome)).collect();
+        ended.iter().for_each(|(number, _)| self.remove(*number));
         ended.sort_by_key(|(number, outcome)| (outcome.index, *number));
         ended
     }
@@ -163,11 +156,7 @@ impl Queries {
 
     /// Schedules the queries of a lost link again, under fresh tickets.
     pub(super) fn link_lost(&mut self, now: LocalTime, link: LinkId) {
-        let lost = self
-            .waiting
-            .iter()
-            .filter(|(_, query)| matches!(query.progress, Progress::Sent(on, _) if on == link));
-        let lost: Vec<u64> = lost.map(|(number, _)| *number).collect();
+        let lost: Vec<u64> = self.sent_over(link).collect();
         for number in lost {
             self.reschedule(number, now);
         }
@@ -175,11 +164,7 @@ impl Queries {
 
     /// Returns whether a query was sent on `link` and has no answer yet.
     pub(super) fn awaits_answer(&self, link: LinkId) -> bool {
-        !self.tickets.is_empty()
-            && self
-                .waiting
-                .values()
-                .any(|query| matches!(query.progress, Progress::Sent(on, _) if on == link))
+        self.sent_over(link).next().is_some()
     }
 
     /// Ends the queries whose deadline has passed.
@@ -210,14 +195,17 @@ impl Queries {
     }
 
     fn sent_on(&self, link: LinkId, ticket: u64) -> Option<u64> {
-        let number = *self.tickets.get(&ticket)?;
-        let query = self.waiting.get(&number)?;
-        matches!(query.progress, Progress::Sent(on, sent) if on == link && sent == ticket).then_some(number)
+        self.tickets.get(&ticket).filter(|(on, _)| *on == link).map(|(_, number)| *number)
+    }
+
+    /// Returns the queries that wait for an answer on this link.
+    fn sent_over(&self, link: LinkId) -> impl Iterator<Item = u64> {
+        self.tickets.values().filter(move |(on, _)| *on == link).map(|(_, number)| *number)
     }
 
     fn reschedule(&mut self, number: u64, at: LocalTime) {
         if let Some(query) = self.waiting.get_mut(&number) {
-            if let Progress::Sent(_, ticket) = query.progress {
+            if let Progress::Sent(ticket) = query.progress {
                 self.tickets.remove(&ticket);
             }
             query.progress = Progress::Pending(at);
@@ -231,7 +219,7 @@ impl Queries {
         };
         match query.progress {
             Progress::Pending(at) => self.pending.remove(&(at, number)),
-            Progress::Sent(_, ticket) => self.tickets.remove(&ticket).is_some(),
+            Progress::Sent(ticket) => self.tickets.remove(&ticket).is_some(),
             Progress::Answered(event) => self.held.remove(&(event, number)).is_some(),
         };
         if let Some(deadline) = query.deadline {

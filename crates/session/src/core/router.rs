@@ -71,12 +71,9 @@ impl Router {
         if addresses.is_empty() || (self.known.0 > 0 && configuration <= self.known.1) {
             return;
         }
-        let named = std::mem::take(&mut self.named);
         self.known = (addresses.len(), configuration);
-        addresses
-            .extend(named.iter().filter(|server| !addresses.contains(server)).cloned().collect::<Vec<_>>());
-        self.named = named;
-        self.servers = addresses;
+        let others = self.named.iter().filter(|server| !addresses.contains(server));
+        self.servers = addresses.iter().chain(others).cloned().collect();
     }
 
     /// Returns the reported addresses, then those that only the user has configured.

@@ -188,11 +188,8 @@ impl Window {
     /// Notes that all events up to `through` were delivered. Returns the results that had to wait for them.
     pub(super) fn release(&mut self, through: Index) -> Vec<Ending> {
         self.events = through;
-        let mut ready = BTreeSet::new();
-        while let Some((event, sequence)) = self.waiting.first().copied().filter(|(at, _)| *at <= through) {
-            self.waiting.remove(&(event, sequence));
-            ready.insert(sequence);
-        }
+        let ready = self.waiting.extract_if(..=(through, Sequence(u64::MAX)), |_| true);
+        let ready: BTreeSet<Sequence> = ready.map(|(_, sequence)| sequence).collect();
         let mut endings = Vec::new();
         for sequence in ready {
             if let Some(stream) = self.command_mut(sequence).map(|command| command.stream) {

@@ -10,7 +10,6 @@ mod outbox;
 mod record;
 mod snapshot;
 
-use std::fmt;
 use std::time::Duration;
 
 use atomix_protocol::client::{EndReason, Leadership, ReplyHeader, Seen};
@@ -166,7 +165,7 @@ pub struct Event {
 }
 
 /// Description of an open session.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionInfo {
     /// Its client.
     pub client: ClientId,
@@ -321,17 +320,5 @@ impl State {
     fn session_of(&self, client: ClientId) -> Option<(SessionId, &record::Record)> {
         let session = *self.by_client.get(&client)?;
         Some((session, self.sessions.get(&session)?))
-    }
-}
-
-impl fmt::Debug for SessionInfo {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SessionInfo")
-            .field("client", &self.client)
-            .field("timeout", &self.timeout)
-            .field("last_sequence", &self.last_sequence)
-            .field("event_index", &self.event_index)
-            .field("replies", &self.replies)
-            .finish_non_exhaustive()
     }
 }

@@ -14,7 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::outbox::Outbox;
 
 /// An open session.
-#[derive(Clone)]
+///
+/// Snapshots contain these fields in this order. The outbox and the replies follow them in a form of their own.
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Record {
     /// The client that opened it.
     pub(super) client: ClientId,
@@ -33,12 +35,14 @@ pub(super) struct Record {
     /// The client has all replies below this sequence. At most one above `last_sequence`; never decreases.
     pub(super) lowest_unanswered: Sequence,
     /// Its events.
+    #[serde(skip)]
     pub(super) outbox: Outbox,
     /// Whether the session was given up, because it had too many unacknowledged events or one too large for a frame. It
     /// then gets no more events and will expire. Its outbox is empty.
     pub(super) given_up: bool,
     /// Replies that the client may still request: all from some sequence through `last_sequence`, none below
     /// `lowest_unanswered`. A snapshot shares the queue until the session's next change, which copies at most one window.
+    #[serde(skip)]
     pub(super) replies: Arc<VecDeque<KeptReply>>,
 }
 

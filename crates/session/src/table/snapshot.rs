@@ -19,8 +19,9 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use atomix_protocol::client::Leadership;
-use atomix_protocol::{ClientId, ClusterTime, Index, InstanceId, Sequence, SessionId, SessionKey, codec};
+use atomix_protocol::{ClusterTime, Index, InstanceId, Sequence, SessionId, codec};
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::leaderships::Leaderships;
@@ -62,15 +63,8 @@ struct BodyImage {
 #[derive(Serialize, Deserialize)]
 struct SessionImage {
     session: SessionId,
-    client: ClientId,
-    attempt: u64,
-    predecessor: Option<u64>,
-    key: SessionKey,
-    principal: String,
-    timeout_ms: u64,
-    last_sequence: Sequence,
-    lowest_unanswered: Sequence,
-    given_up: bool,
+    /// The record without its outbox and its replies.
+    record: Record,
     /// Index of the last event that was removed from the outbox.
     trimmed: Index,
     /// The later events.
@@ -101,15 +95,21 @@ impl Restored {
     /// # Errors
     /// If the bytes are not a valid snapshot. The state of `machine` is then unspecified.
     pub fn read(snapshot: &Bytes, machine: &mut dyn StateMachine) -> Result<Self, RestoreError> {
-        let parts = split(snapshot)?;
-        let mut state = State::read(parts.sessions)?;
-        if let Some(bytes) = parts.leaderships {
+        let mut rest = snapshot.clone();
+        let sessions = take_part(&mut rest, SESSIONS)?;
+        let (name, _) = LEADERSHIPS;
+        let has_leaderships = rest.get(1..).is_some_and(|rest| rest.starts_with(name.as_bytes()));
+        let leaderships = if has_leaderships { Some(take_part(&mut rest, LEADERSHIPS)?) } else { None };
+        let of_machine = last_part(rest)?;
+
+        let mut state = State::read(sessions)?;
+        if let Some(bytes) = leaderships {
             state.leaderships = codec::from_bytes::<Vec<Leadership>>(&bytes)
                 .ok()
                 .and_then(|list| Leaderships::read(list, state.index))
                 .ok_or_else(|| malformed("the list of leaderships is malformed"))?;
         }
-        machine.restore(parts.machine)?;
+        machine.restore(of_machine)?;
         Ok(Restored(state))
     }
 }
@@ -142,13 +142,15 @@ impl Table {
     }
 
     /// Returns a hash of the replicated state for checkers. Replicas that applied the same entries have equal hashes.
-    /// The call reads the whole state.
+    /// The call encodes the whole state in memory.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        let mut digest = Digest(0xcbf2_9ce4_8422_2325);
-        self.state.write(&mut digest).expect("hashing can't fail");
-        digest.write_all(&self.state.leaderships_part()).expect("hashing can't fail");
-        digest.0
+        let mut bytes = Vec::new();
+        self.state.write(&mut bytes).expect("encoding into memory can't fail");
+        bytes.extend_from_slice(&self.state.leaderships_part());
+        // FNV-1a. It is the same on all platforms, and good enough to find accidental differences.
+        let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
+        bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix)
     }
 }
 
@@ -180,28 +182,16 @@ fn begin_part(out: &mut dyn Write, (name, version): (&str, u16), length: u64) ->
     out.write_all(&length.to_le_bytes())
 }
 
-/// Bytes of each part.
-struct Parts {
-    sessions: Bytes,
-    leaderships: Option<Bytes>,
-    machine: Bytes,
-}
-
-fn split(snapshot: &Bytes) -> Result<Parts, RestoreError> {
-    let mut rest = snapshot.clone();
-    let sessions = take_part(&mut rest, SESSIONS)?;
-    let (name, _) = LEADERSHIPS;
-    let has_leaderships = rest.get(1..).is_some_and(|rest| rest.starts_with(name.as_bytes()));
-    let leaderships = if has_leaderships { Some(take_part(&mut rest, LEADERSHIPS)?) } else { None };
+/// Returns the state machine's part, whose length follows it.
+fn last_part(mut rest: Bytes) -> Result<Bytes, RestoreError> {
     if take_part_header(&mut rest, MACHINE)? != TO_THE_TRAILER {
         return Err(malformed("the last part has a length"));
     }
     let length = rest.len().checked_sub(8).ok_or_else(|| malformed("it is truncated"))?;
-    let machine = take(&mut rest, length)?;
-    if take_number::<8>(&mut rest)? != (length as u64).to_le_bytes() {
+    if rest.split_off(length) != (length as u64).to_le_bytes()[..] {
         return Err(malformed("the trailer does not match the length of the last part"));
     }
-    Ok(Parts { sessions, leaderships, machine })
+    Ok(rest)
 }
 
 fn take_part(rest: &mut Bytes, part: (&str, u16)) -> Result<Bytes, RestoreError> {
@@ -232,6 +222,12 @@ fn take_number<const N: usize>(rest: &mut Bytes) -> Result<[u8; N], RestoreError
     let mut number = [0; N];
     number.copy_from_slice(&take(rest, N)?);
     Ok(number)
+}
+
+fn take_value<T: DeserializeOwned>(rest: &mut Bytes, problem: &str) -> Result<T, RestoreError> {
+    let (value, left) = codec::take_from_bytes(rest).map_err(|_| malformed(problem))?;
+    *rest = left;
+    Ok(value)
 }
 
 fn malformed(what: &str) -> RestoreError {
@@ -277,15 +273,12 @@ impl State {
         bodies.collect()
     }
 
-    fn read(bytes: Bytes) -> Result<State, RestoreError> {
-        let (head, mut rest) = codec::take_from_bytes::<Head>(&bytes)
-            .map_err(|_| malformed("the head of the sessions is malformed"))?;
+    fn read(mut rest: Bytes) -> Result<State, RestoreError> {
+        let head: Head = take_value(&mut rest, "the head of the sessions is malformed")?;
         let mut state = State { index: head.index, time: head.time, timers: head.timers, ..State::default() };
         let mut bodies = Bodies::new();
         for _ in 0..head.bodies {
-            let (image, left) = codec::take_from_bytes::<BodyImage>(&rest)
-                .map_err(|_| malformed("an event body is malformed"))?;
-            rest = left;
+            let image: BodyImage = take_value(&mut rest, "an event body is malformed")?;
             let key = (image.index, image.number);
             if bodies.last_key_value().is_some_and(|(last, _)| *last >= key) {
                 return Err(malformed("event bodies are out of order"));
@@ -293,10 +286,7 @@ impl State {
             bodies.insert(key, (image.body, false));
         }
         for _ in 0..head.sessions {
-            let (image, left) = codec::take_from_bytes::<SessionImage>(&rest)
-                .map_err(|_| malformed("a session is malformed"))?;
-            rest = left;
-            state.read_session(image, &mut bodies)?;
+            state.read_session(take_value(&mut rest, "a session is malformed")?, &mut bodies)?;
         }
         if !rest.is_empty() || bodies.values().any(|(_, used)| !used) {
             return Err(malformed("it has bytes or event bodies that belong to no session"));
@@ -311,7 +301,7 @@ impl State {
         if !ascending || session.0 > self.index.0 {
             return Err(malformed("sessions are out of order"));
         }
-        if self.by_client.insert(image.client, session).is_some() {
+        if self.by_client.insert(image.record.client, session).is_some() {
             return Err(malformed("a client has two sessions"));
         }
         let record = image.into_record(bodies)?;
@@ -352,15 +342,7 @@ impl SessionImage {
     fn of(session: SessionId, record: &Record) -> Self {
         SessionImage {
             session,
-            client: record.client,
-            attempt: record.attempt,
-            predecessor: record.predecessor,
-            key: record.key,
-            principal: record.principal.clone(),
-            timeout_ms: record.timeout_ms,
-            last_sequence: record.last_sequence,
-            lowest_unanswered: record.lowest_unanswered,
-            given_up: record.given_up,
+            record: record.clone(),
             trimmed: record.outbox.trimmed(),
             events: record.outbox.iter().map(|(index, stored)| EventImage::of(index, stored)).collect(),
             replies: record.replies.iter().cloned().collect(),
@@ -369,12 +351,12 @@ impl SessionImage {
 
     fn into_record(self, bodies: &mut Bodies) -> Result<Record, RestoreError> {
         let kept = self.replies.len() as u64;
-        let first = self.last_sequence.next().since(Sequence(kept));
-        let lowest = self.lowest_unanswered;
-        if lowest < Sequence(1) || lowest > self.last_sequence.next() || (kept > 0 && first < lowest.0) {
+        let (lowest, next) = (self.record.lowest_unanswered, self.record.last_sequence.next());
+        let first = next.since(Sequence(kept));
+        if lowest < Sequence(1) || lowest > next || (kept > 0 && first < lowest.0) {
             return Err(malformed("the sequences of a session are inconsistent"));
         }
-        if self.given_up && !self.events.is_empty() {
+        if self.record.given_up && !self.events.is_empty() {
             return Err(malformed("a session that was given up has events"));
         }
         let mut outbox = Outbox::after(self.trimmed);
@@ -384,19 +366,7 @@ impl SessionImage {
             }
             outbox.push(image.index, image.atomic, image.draft(bodies)?);
         }
-        Ok(Record {
-            client: self.client,
-            attempt: self.attempt,
-            predecessor: self.predecessor,
-            key: self.key,
-            principal: self.principal,
-            timeout_ms: self.timeout_ms,
-            last_sequence: self.last_sequence,
-            lowest_unanswered: lowest,
-            outbox,
-            given_up: self.given_up,
-            replies: Arc::new(self.replies.into()),
-        })
+        Ok(Record { outbox, replies: Arc::new(self.replies.into()), ..self.record })
     }
 }
 
@@ -444,21 +414,5 @@ impl Write for Counted<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.out.flush()
-    }
-}
-
-/// FNV-1a. It is the same on all platforms, and good enough to find accidental differences.
-struct Digest(u64);
-
-impl Write for Digest {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        for byte in bytes {
-            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
-        }
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }
