@@ -27,7 +27,7 @@ pub struct Recovered {
 }
 
 /// What is known of the disk.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Disk {
     /// Damage found at the start.
     pub(crate) damage: Vec<String>,
@@ -57,12 +57,7 @@ impl Disk {
         let snapshot = recovered.snapshot.as_ref().map(|(meta, _)| meta.last.index);
         let last = recovered.entries.last().map(|entry| entry.id.index).or(snapshot).unwrap_or_default();
         let restored = RestoredDisk { began: now, last, settled_at: None };
-        Disk {
-            damage: recovered.damage.clone(),
-            restored: (recovered.may_be_a_copy && last > Index::ZERO).then_some(restored),
-            full: false,
-            taken_by_readers: 0,
-            unwritten: None,
-        }
+        let restored = (recovered.may_be_a_copy && last > Index::ZERO).then_some(restored);
+        Disk { damage: recovered.damage.clone(), restored, ..Disk::default() }
     }
 }

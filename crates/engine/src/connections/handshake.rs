@@ -145,17 +145,14 @@ impl Connections {
     /// Probes a process that was just accepted, if later processes with its server id wait. It is not known yet whether this one
     /// still lives.
     fn probe_for_waiting(&self, node: &mut Node, id: LinkId, settled: &Hello) {
-        let waits = |newer: &LinkId| match node.links.link(*newer).map(|link| &link.stage) {
-            Some(Stage::Contested(hello)) => {
-                hello.server == settled.server && hello.boot_nonce != settled.boot_nonce
+        for (probe, newer) in &self.contests {
+            if let Some(Stage::Contested(hello)) = node.links.stage(*newer)
+                && hello.server == settled.server
+                && hello.boot_nonce != settled.boot_nonce
+            {
+                node.send(id, &Frame::Ping(*probe));
+                node.links.set_deadline(*newer, Some(node.now + CONTEST));
             }
-            _ => false,
-        };
-        let contests = self.contests.iter().filter(|(_, newer)| waits(newer));
-        let contests: Vec<(u64, LinkId)> = contests.map(|(probe, newer)| (*probe, *newer)).collect();
-        for (probe, newer) in contests {
-            node.send(id, &Frame::Ping(probe));
-            node.links.set_deadline(newer, Some(node.now + CONTEST));
         }
     }
 
@@ -163,8 +160,7 @@ impl Connections {
     /// later process has another directory, it is not known yet which of them has the id, so it may try again.
     pub(crate) fn on_pong(&mut self, node: &mut Node, id: LinkId, token: u64) {
         let Some(newer) = self.contests.get(&token).copied() else { return };
-        let (Some(peer), Some(Stage::Contested(hello))) =
-            (node.links.peer(id), node.links.link(newer).map(|link| &link.stage))
+        let (Some(peer), Some(Stage::Contested(hello))) = (node.links.peer(id), node.links.stage(newer))
         else {
             return;
         };
@@ -185,7 +181,7 @@ impl Connections {
 
     /// Disconnects the older process, which did not answer in time. Invariant: each of its links was probed at least that long ago.
     pub(crate) fn end_contest(&mut self, node: &mut Node, id: LinkId) {
-        let Some(Stage::Contested(hello)) = node.links.link(id).map(|link| &link.stage) else {
+        let Some(Stage::Contested(hello)) = node.links.stage(id) else {
             return;
         };
         let Some(server) = hello.server else { return };
@@ -197,9 +193,8 @@ impl Connections {
 
     /// Accepts the processes that waited for one that is disconnected by now.
     pub(super) fn settle_contests(&mut self, node: &mut Node, server: ServerId) {
-        let waiting: Vec<(u64, LinkId)> = self.contests.iter().map(|(probe, id)| (*probe, *id)).collect();
-        for (probe, id) in waiting {
-            let Some(Stage::Contested(hello)) = node.links.link(id).map(|link| &link.stage) else {
+        for (probe, id) in self.contests.clone() {
+            let Some(Stage::Contested(hello)) = node.links.stage(id) else {
                 self.contests.remove(&probe);
                 continue;
             };

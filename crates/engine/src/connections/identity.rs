@@ -1,6 +1,6 @@
 //! What the process at the other end of a link is: a client, a member, or a server without a common cluster.
 
-use atomix_protocol::handshake::{FEATURE_LEVEL, Hello, MAGIC, RefusalReason, Role, VERSIONS};
+use atomix_protocol::handshake::{Hello, MAGIC, RefusalReason, Role, VERSIONS};
 use atomix_protocol::{Address, GroupId, Incarnation, LinkId, Member, MemberKind, ServerId};
 
 use crate::access;
@@ -21,17 +21,9 @@ type Objection = (RefusalReason, String);
 
 /// Returns this server's handshake.
 pub(crate) fn hello(node: &Node, role: Role) -> Hello {
-    Hello {
-        magic: MAGIC,
-        versions: VERSIONS,
-        role,
-        cluster: node.configuration().map(|configuration| configuration.cluster),
-        group: GroupId::DEFAULT,
-        server: node.server(),
-        incarnation: node.identity.incarnation,
-        boot_nonce: node.options.boot_nonce,
-        feature_level: FEATURE_LEVEL,
-    }
+    let cluster = node.configuration().map(|configuration| configuration.cluster);
+    let common = Hello::of_client(cluster, node.options.boot_nonce);
+    Hello { role, server: node.server(), incarnation: node.identity.incarnation, ..common }
 }
 
 /// Decides from its handshake what the other end is.
@@ -125,7 +117,7 @@ fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result
 /// Returns whether the server id that a link shows belongs to another data directory. This server may have learned that since
 /// the handshake.
 pub(crate) fn shows_anothers_id(node: &Node, id: LinkId) -> bool {
-    let (server, incarnation) = match node.links.link(id).map(|link| &link.stage) {
+    let (server, incarnation) = match node.links.stage(id) {
         Some(Stage::Peer(peer)) => (Some(peer.server), peer.incarnation),
         Some(Stage::Contested(hello)) => (hello.server, hello.incarnation),
         _ => return false,

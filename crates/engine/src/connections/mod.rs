@@ -18,13 +18,8 @@ use crate::node::links::Stage;
 pub(crate) struct Connections {
     /// Links whose handshake waits for the answer to a probe, by the number of the probe.
     contests: BTreeMap<u64, LinkId>,
-    compared: Compared,
-}
-
-/// The rules with which this server has compared its links.
-#[derive(Debug, Default)]
-struct Compared {
-    version: Index,
+    /// Version of the rules with which this server has compared its links.
+    compared: Index,
     /// End of the log when the rules changed. Entries up to it were allowed by the earlier rules, and may still open resources.
     again_at: Option<Index>,
 }
@@ -46,10 +41,10 @@ impl Connections {
     pub(crate) fn follow_rules(&mut self, node: &mut Node, awaits_change: impl Fn(LinkId) -> bool) {
         let Some(rules) = node.machine.access() else { return };
         let (version, (applied, _)) = (rules.version(), node.table.applied());
-        if version != self.compared.version {
+        if version != self.compared {
             let last = node.raft.as_ref().map(|raft| raft.last().index);
-            self.compared = Compared { version, again_at: last.filter(|last| *last > applied) };
-        } else if self.compared.again_at.take_if(|at| *at <= applied).is_none() {
+            (self.compared, self.again_at) = (version, last.filter(|last| *last > applied));
+        } else if self.again_at.take_if(|at| *at <= applied).is_none() {
             return;
         }
         let mut clients = Vec::new();

@@ -1,7 +1,7 @@
 //! Outputs of consensus: each goes to the part that it concerns.
 
 use atomix_protocol::client::EndReason;
-use atomix_protocol::{Entry, LinkId, ServerId, Term};
+use atomix_protocol::{Entry, ServerId, Term};
 use atomix_raft::Role;
 use atomix_session::table::Effect;
 
@@ -63,7 +63,7 @@ impl Engine {
                 node.push(Output::ReadChunk { to, meta, offset, bytes })
             }
             Asked::WriteChunk { meta, offset, data, done } => {
-                self.snapshots.write_chunk(node, meta, offset, data, done)
+                self.snapshots.write_chunk(node, Output::WriteChunk { meta, offset, data, done })
             }
             Asked::Install { meta } => self.snapshots.install(node, meta),
             Asked::ConfigurationCommitted { configuration } => {
@@ -148,8 +148,7 @@ impl Engine {
             self.disconnect_all();
         }
         if self.members.take_new_configuration(&self.node) {
-            let links: Vec<LinkId> = self.node.links.iter().map(|(id, _)| id).collect();
-            for id in links {
+            for id in self.node.links.ids() {
                 identity::check_link(&mut self.node, id);
                 self.follow_up();
             }

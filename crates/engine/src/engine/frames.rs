@@ -198,16 +198,11 @@ impl Engine {
     pub(super) fn disconnect_all(&mut self) {
         let node = &mut self.node;
         let response = node.not_leader();
-        let links: Vec<(LinkId, bool)> = node
-            .links
-            .iter()
-            .filter_map(|(id, link)| match &link.stage {
-                Stage::Client(client) => client.is_served().then_some((id, true)),
-                _ => Some((id, false)),
-            })
-            .collect();
-        for (id, client) in links {
-            if client {
+        for id in node.links.ids() {
+            if let Some(client) = node.links.client(id) {
+                if !client.is_served() {
+                    continue;
+                }
                 self.reads.redirect_link(node, id);
                 node.respond(id, response.clone());
             }

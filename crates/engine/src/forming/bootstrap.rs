@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::{Forming, REPEAT, joining};
 use crate::disk;
 use crate::node::Node;
-use crate::node::links::Stage;
+use crate::node::links::{Link, Stage};
 use crate::node::membership::{Adoption, Membership, NonMember};
 use crate::output::Notice;
 use crate::storage::Recovered;
@@ -316,13 +316,9 @@ fn first_configuration(node: &Node, list: Vec<Address>, incarnations: &[Incarnat
 
 /// Closes the links, whose handshakes no longer describe this server. Links on which others wait for the first configuration stay.
 fn renew_handshakes(node: &mut Node, formed_here: bool) {
-    let links: Vec<(LinkId, bool)> = node
-        .links
-        .iter()
-        .map(|(id, link)| (id, link.dialed.is_some() && matches!(link.stage, Stage::Forming(_))))
-        .collect();
-    for (id, waits_for_form) in links {
-        if formed_here && waits_for_form {
+    let waits_for_form = |link: &Link| link.dialed.is_some() && matches!(link.stage, Stage::Forming(_));
+    for id in node.links.ids() {
+        if formed_here && node.links.link(id).is_some_and(waits_for_form) {
             send_messages(node, id);
         } else {
             node.close(id);

@@ -27,7 +27,7 @@ pub(crate) struct Copies {
 }
 
 /// What a leader knows of a follower's copies.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Copy {
     link: LinkId,
     program: u64,
@@ -77,17 +77,8 @@ impl Copies {
         let before = self.others.remove(&from);
         let before = before.filter(|copy| (copy.program, copy.since) == (program, since));
         let diverged = before.as_ref().is_some_and(|copy| copy.diverged);
-        let mut copy = before.filter(|copy| copy.link == link).unwrap_or_else(|| Copy {
-            link,
-            program,
-            since,
-            through,
-            waits,
-            traces: Traces::new(),
-            new: BTreeSet::new(),
-            differ: BTreeSet::new(),
-            diverged,
-        });
+        let fresh = || Copy { link, program, since, diverged, ..Copy::default() };
+        let mut copy = before.filter(|copy| copy.link == link).unwrap_or_else(fresh);
         (copy.through, copy.waits) = (through, waits);
         copy.diverged |= wrong;
         copy.new.extend(traces.iter().map(|(key, _)| *key));

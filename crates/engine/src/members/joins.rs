@@ -14,7 +14,7 @@ use crate::output::Notice;
 /// Handles a join request: from a server without a cluster, or from a member that wants a higher role or has moved. Only the
 /// leader acts on it. What the leader can't do yet is requested again.
 pub(crate) fn on_join(node: &mut Node, id: LinkId, joining: &NewMember) {
-    let (itself, server) = match node.links.link(id).map(|link| &link.stage) {
+    let (itself, server) = match node.links.stage(id) {
         Some(Stage::Forming(hello)) => (Some(hello.incarnation), None),
         Some(Stage::Peer(peer)) => match node.record(peer.server) {
             Some(record) => (Some(record.incarnation), Some(peer.server)),

@@ -136,8 +136,17 @@ impl Links {
         self.map.get_mut(&id)
     }
 
+    pub(crate) fn stage(&self, id: LinkId) -> Option<&Stage> {
+        self.link(id).map(|link| &link.stage)
+    }
+
+    /// Returns the ids of all links, so that the caller can close links while it goes through them.
+    pub(crate) fn ids(&self) -> Vec<LinkId> {
+        self.map.keys().copied().collect()
+    }
+
     pub(crate) fn client(&self, id: LinkId) -> Option<&ClientLink> {
-        match &self.link(id)?.stage {
+        match self.stage(id)? {
             Stage::Client(client) => Some(client),
             _ => None,
         }
@@ -159,10 +168,6 @@ impl Links {
             Some(Link { stage: Stage::Peer(peer), .. }) => Some(*peer),
             _ => None,
         }
-    }
-
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (LinkId, &Link)> {
-        self.map.iter().map(|(id, link)| (*id, link))
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (LinkId, &mut Link)> {

@@ -122,15 +122,7 @@ impl Snapshots {
     }
 
     /// Writes a chunk of the leader's snapshot. An own snapshot that is being written is abandoned for it.
-    pub(crate) fn write_chunk(
-        &mut self,
-        node: &mut Node,
-        meta: SnapshotMeta,
-        offset: u64,
-        data: Bytes,
-        done: bool,
-    ) {
-        let chunk = Output::WriteChunk { meta, offset, data, done };
+    pub(crate) fn write_chunk(&mut self, node: &mut Node, chunk: Output) {
         match self.work {
             Work::Publishing(_) => {
                 self.held.push(chunk);
