@@ -41,7 +41,7 @@ impl Backup {
     ) -> Result<Self, ClientError> {
         let unreachable = |reason| ClientError::Unreachable { tried: vec![address.clone()], reason };
         let begun = async {
-            let mut dialogue = Dialogue::open(&*transport, address).await?;
+            let (mut dialogue, _) = Dialogue::open(&*transport, address).await?;
             loop {
                 match ask(&mut dialogue, BackupRequest::Begin(index)).await? {
                     (BackupAnswer::Begins(meta), _) => return Ok((dialogue, meta)),
@@ -82,14 +82,9 @@ impl Backup {
 }
 
 async fn ask(dialogue: &mut Dialogue, asked: BackupRequest) -> Result<(BackupAnswer, Bytes), Failure> {
-    dialogue.ask(ClientRequest::Backup(asked)).await?;
-    loop {
-        match dialogue.answer().await? {
-            ClientResponse::Backup(answer, bytes) => return Ok((answer, bytes)),
-            ClientResponse::Refused { detail } => {
-                return Err(format!("the server refused the request: {detail}").into());
-            }
-            _ => {}
-        }
-    }
+    let pick = |response| match response {
+        ClientResponse::Backup(answer, bytes) => Some((answer, bytes)),
+        _ => None,
+    };
+    dialogue.ask(ClientRequest::Backup(asked), pick).await
 }

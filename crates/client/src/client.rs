@@ -89,13 +89,13 @@ impl Client {
 
     /// Returns a receiver of the client's state.
     pub fn states(&self) -> watch::Receiver<ClientState> {
-        self.shared.states()
+        self.shared.states.subscribe()
     }
 
     /// Returns why the previous session ended, if the client has recovered from that.
     #[must_use]
     pub fn last_end(&self) -> Option<SessionEnd> {
-        self.shared.last_end()
+        *self.shared.last_end.lock()
     }
 
     /// Returns how many commands were sent more than once.

@@ -15,9 +15,8 @@ fn since_boot() -> Duration {
     // On macOS, this clock continues while the machine sleeps.
     #[cfg(not(any(target_os = "linux", target_os = "android")))]
     const CLOCK: ClockId = ClockId::Monotonic;
-    let reading = clock_gettime(CLOCK);
-    // Both parts are positive, because the clock counts from boot.
-    Duration::from_secs(reading.tv_sec.unsigned_abs()) + Duration::from_nanos(reading.tv_nsec.unsigned_abs())
+    // The reading is positive, because the clock counts from boot.
+    Duration::try_from(clock_gettime(CLOCK)).unwrap_or_default()
 }
 
 /// On Windows, [`std::time::Instant`] continues while the machine sleeps.

@@ -6,7 +6,7 @@ use atomix_protocol::access::Denial;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
-use atomix_protocol::{Address, BootNonce, ClusterId, GroupId};
+use atomix_protocol::{Address, BootNonce, GroupId};
 use atomix_transport::{Connection, Transport, TransportError};
 use bytes::Bytes;
 
@@ -16,6 +16,8 @@ use crate::ClientError;
 #[derive(Debug)]
 pub(crate) enum Failure {
     Denied(Denial),
+    /// The server has refused the request, so nothing was done.
+    Refused(String),
     /// A text for operators.
     Other(String),
 }
@@ -24,7 +26,9 @@ impl Failure {
     pub(crate) fn at(self, address: &Address) -> ClientError {
         match self {
             Failure::Denied(denial) => ClientError::Denied(denial),
-            Failure::Other(reason) => ClientError::Unreachable { tried: vec![address.clone()], reason },
+            Failure::Refused(reason) | Failure::Other(reason) => {
+                ClientError::Unreachable { tried: vec![address.clone()], reason }
+            }
         }
     }
 }
@@ -41,46 +45,38 @@ pub(crate) struct Dialogue {
     connection: Connection,
     received: VecDeque<Bytes>,
     handshake_done: bool,
-    /// Cluster of the server. `None` if it has none yet.
-    pub(crate) cluster: Option<ClusterId>,
-    /// Feature level of the server.
-    pub(crate) feature_level: u32,
 }
 
 impl Dialogue {
     /// Connects, and waits for the server's handshake without a time limit.
-    pub(crate) async fn open(transport: &dyn Transport, address: &Address) -> Result<Self, Failure> {
+    pub(crate) async fn open(transport: &dyn Transport, address: &Address) -> Result<(Self, Hello), Failure> {
         let connection = transport.connect(address.as_str()).await.map_err(|error| error.to_string())?;
-        let mut dialogue = Dialogue {
-            connection,
-            received: VecDeque::new(),
-            handshake_done: false,
-            cluster: None,
-            feature_level: 0,
-        };
+        let mut dialogue = Dialogue { connection, received: VecDeque::new(), handshake_done: false };
         dialogue.send(&Frame::Hello(Hello::of_client(None, BootNonce(0)))).await?;
-        (dialogue.cluster, dialogue.feature_level) = loop {
-            if let Frame::Hello(hello) = dialogue.next().await? {
-                break (hello.cluster, hello.feature_level);
-            }
-        };
-        dialogue.handshake_done = true;
-        Ok(dialogue)
-    }
-
-    /// Sends a request. After an error, the server may have received it nevertheless.
-    pub(crate) async fn ask(&mut self, request: ClientRequest) -> Result<(), String> {
-        self.send(&Frame::Request(request)).await
-    }
-
-    /// Returns the next response of the server.
-    pub(crate) async fn answer(&mut self) -> Result<ClientResponse, Failure> {
         loop {
-            match self.next().await? {
-                // Servers send their list of addresses without a request.
-                Frame::Response(ClientResponse::Servers(_)) => {}
-                Frame::Response(response) => return Ok(response),
-                _ => {}
+            if let Frame::Hello(hello) = dialogue.next().await? {
+                dialogue.handshake_done = true;
+                return Ok((dialogue, hello));
+            }
+        }
+    }
+
+    /// Sends a request, and returns the first answer that `pick` finds in a response. Servers also send responses without a request.
+    ///
+    /// After [`Failure::Other`], the server may have received the request nevertheless.
+    pub(crate) async fn ask<T>(
+        &mut self,
+        request: ClientRequest,
+        pick: impl Fn(ClientResponse) -> Option<T>,
+    ) -> Result<T, Failure> {
+        self.send(&Frame::Request(request)).await?;
+        loop {
+            let Frame::Response(response) = self.next().await? else { continue };
+            if let ClientResponse::Refused { detail } = response {
+                return Err(Failure::Refused(format!("the server refused the request: {detail}")));
+            }
+            if let Some(answer) = pick(response) {
+                return Ok(answer);
             }
         }
     }

@@ -82,10 +82,7 @@ mod linux {
 
     /// Returns how far the wall clock is ahead of the boot clock.
     fn ahead() -> Duration {
-        let read = |clock| {
-            let Timespec { tv_sec, tv_nsec } = clock_gettime(clock);
-            Duration::from_secs(tv_sec.unsigned_abs()) + Duration::from_nanos(tv_nsec.unsigned_abs())
-        };
+        let read = |clock| Duration::try_from(clock_gettime(clock)).unwrap_or_default();
         read(ClockId::Realtime).saturating_sub(read(ClockId::Boottime))
     }
 }

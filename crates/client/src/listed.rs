@@ -44,8 +44,8 @@ impl Listed {
         for server in servers.iter().filter(|_| servers.len() > 1).take(limits::MEMBERS).cloned() {
             let transport = transport.clone();
             requests.spawn(async move {
-                let cluster = Dialogue::open(&*transport, &server).await.ok()?.cluster?;
-                Some((server, cluster))
+                let (_, hello) = Dialogue::open(&*transport, &server).await.ok()?;
+                Some((server, hello.cluster?))
             });
         }
         Listed { begun: Instant::now(), requests, found: Vec::new() }

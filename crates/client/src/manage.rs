@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use atomix_protocol::Address;
 use atomix_protocol::change::{ChangeRefused, TransferRefused};
-use atomix_protocol::client::{ClientRequest, ClientResponse, Manage, ManageAction, ManageOutcome};
+use atomix_protocol::client::{ClientRequest, ClientResponse, Manage, ManageAction, ManageOutcome, Managed};
 use atomix_transport::Transport;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -117,6 +117,7 @@ impl Search {
                             (self.may_be_done, self.reason) = (false, denial.to_string());
                             denials += 1;
                         }
+                        Err(Failure::Refused(reason)) => (self.may_be_done, self.reason) = (false, reason),
                         Err(_) if self.may_be_done => return Ok(ManageOutcome::Unknown),
                         Err(Failure::Other(reason)) => self.reason = reason,
                     }
@@ -142,25 +143,15 @@ impl Search {
         if !self.tried.contains(address) {
             self.tried.push(address.clone());
         }
-        let mut dialogue = match timeout(HANDSHAKE, Dialogue::open(&*self.transport, address)).await {
+        let (mut dialogue, _) = match timeout(HANDSHAKE, Dialogue::open(&*self.transport, address)).await {
             Ok(dialogue) => dialogue?,
             Err(_) => return Err(format!("{address} did not answer within {} s", HANDSHAKE.as_secs()).into()),
         };
         self.may_be_done = !matches!(self.action, ManageAction::Plan(_));
-        dialogue.ask(ClientRequest::Manage(Manage { ticket: TICKET, action: self.action.clone() })).await?;
-        loop {
-            let answer = match dialogue.answer().await? {
-                ClientResponse::Managed(managed) if managed.ticket == TICKET => answer_to(managed.outcome),
-                ClientResponse::NotLeader { leader, .. } => Answer::NotLeader(leader),
-                ClientResponse::Refused { detail } => {
-                    self.may_be_done = false;
-                    return Err(format!("the server refused the request: {detail}").into());
-                }
-                _ => continue,
-            };
-            self.may_be_done = false;
-            return Ok(answer);
-        }
+        let request = ClientRequest::Manage(Manage { ticket: TICKET, action: self.action.clone() });
+        let answer = dialogue.ask(request, answer_in).await?;
+        self.may_be_done = false;
+        Ok(answer)
     }
 }
 
@@ -174,10 +165,17 @@ fn ends_soon(outcome: &ManageOutcome) -> bool {
     }
 }
 
-fn answer_to(outcome: ManageOutcome) -> Answer {
-    match outcome {
-        ManageOutcome::ChangeRefused(ChangeRefused::NotLeader { leader })
-        | ManageOutcome::TransferRefused(TransferRefused::NotLeader { leader }) => Answer::NotLeader(leader),
-        outcome => Answer::Outcome(outcome),
-    }
+/// Returns the answer that a response contains. A server that does not lead has three ways to report that.
+fn answer_in(response: ClientResponse) -> Option<Answer> {
+    Some(match response {
+        ClientResponse::NotLeader { leader, .. } => Answer::NotLeader(leader),
+        ClientResponse::Managed(Managed { ticket: TICKET, outcome }) => match outcome {
+            ManageOutcome::ChangeRefused(ChangeRefused::NotLeader { leader })
+            | ManageOutcome::TransferRefused(TransferRefused::NotLeader { leader }) => {
+                Answer::NotLeader(leader)
+            }
+            outcome => Answer::Outcome(outcome),
+        },
+        _ => return None,
+    })
 }

@@ -28,8 +28,8 @@ pub(crate) struct Shared {
     /// Number of commands that earlier sessions sent more than once.
     earlier_retries: AtomicU64,
     /// Why the latest ended session ended.
-    last_end: Mutex<Option<SessionEnd>>,
-    states: watch::Sender<ClientState>,
+    pub(crate) last_end: Mutex<Option<SessionEnd>>,
+    pub(crate) states: watch::Sender<ClientState>,
 }
 
 impl Shared {
@@ -56,14 +56,6 @@ impl Shared {
 
     pub(crate) fn retries(&self) -> u64 {
         self.earlier_retries.load(Ordering::Relaxed) + self.core().with(|core| core.retries())
-    }
-
-    pub(crate) fn last_end(&self) -> Option<SessionEnd> {
-        *self.last_end.lock()
-    }
-
-    pub(crate) fn states(&self) -> watch::Receiver<ClientState> {
-        self.states.subscribe()
     }
 
     fn report(&self, state: ClientState) {

@@ -24,13 +24,12 @@ pub async fn status(
     time_limit: Duration,
 ) -> Result<Status, ClientError> {
     within(address, time_limit, async {
-        let mut dialogue = Dialogue::open(&*transport, address).await?;
-        dialogue.ask(ClientRequest::Status).await?;
-        loop {
-            if let ClientResponse::Status(status) = answer(&mut dialogue).await? {
-                return Ok(*status);
-            }
-        }
+        let (mut dialogue, _) = Dialogue::open(&*transport, address).await?;
+        let pick = |response| match response {
+            ClientResponse::Status(status) => Some(*status),
+            _ => None,
+        };
+        dialogue.ask(ClientRequest::Status, pick).await
     })
     .await
 }
@@ -45,25 +44,17 @@ pub async fn counters(
     time_limit: Duration,
 ) -> Result<Vec<(String, u64)>, ClientError> {
     within(address, time_limit, async {
-        let mut dialogue = Dialogue::open(&*transport, address).await?;
-        if dialogue.feature_level < ACCESS {
+        let (mut dialogue, hello) = Dialogue::open(&*transport, address).await?;
+        if hello.feature_level < ACCESS {
             return Ok(Vec::new());
         }
-        dialogue.ask(ClientRequest::Counters).await?;
-        loop {
-            if let ClientResponse::Counters(counters) = answer(&mut dialogue).await? {
-                return Ok(counters);
-            }
-        }
+        let pick = |response| match response {
+            ClientResponse::Counters(counters) => Some(counters),
+            _ => None,
+        };
+        dialogue.ask(ClientRequest::Counters, pick).await
     })
     .await
-}
-
-async fn answer(dialogue: &mut Dialogue) -> Result<ClientResponse, Failure> {
-    match dialogue.answer().await? {
-        ClientResponse::Refused { detail } => Err(format!("the server refused the request: {detail}").into()),
-        response => Ok(response),
-    }
 }
 
 async fn within<T>(

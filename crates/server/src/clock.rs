@@ -12,8 +12,6 @@ const CLOCK: ClockId = ClockId::Boottime;
 const CLOCK: ClockId = ClockId::Monotonic;
 
 pub(crate) fn now() -> LocalTime {
-    let reading = clock_gettime(CLOCK);
-    // Both parts are positive, because the clock counts from boot.
-    let seconds = Duration::from_secs(reading.tv_sec.unsigned_abs());
-    LocalTime::ZERO + (seconds + Duration::from_nanos(reading.tv_nsec.unsigned_abs()))
+    // The reading is positive, because the clock counts from boot.
+    LocalTime::ZERO + Duration::try_from(clock_gettime(CLOCK)).unwrap_or_default()
 }

@@ -23,7 +23,6 @@ use crate::clock::now;
 use crate::intake::{Event, Intake};
 use crate::meters::Meters;
 use crate::notices::NoticeLog;
-use crate::read_thread::ReadJob;
 use crate::snapshot_thread::{SnapshotEpochs, WriteJob};
 use crate::spans::Spans;
 use crate::storage_thread::{Done, Job, Worker};
@@ -39,7 +38,7 @@ const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(5);
 pub(crate) struct Disk {
     pub(crate) storage: Worker<Job>,
     pub(crate) writer: Worker<WriteJob>,
-    pub(crate) reader: Worker<ReadJob>,
+    pub(crate) reader: Worker<Output>,
 }
 
 impl Disk {
@@ -228,26 +227,7 @@ impl Driver {
                 self.epochs.next();
                 disk.writer.give(WriteJob::Chunk { meta, offset, data, done });
             }
-            Output::Fetch { to, from, through, bytes } => {
-                disk.reader.give(ReadJob::Entries { to, from, through, bytes });
-            }
-            Output::ReadChunk { to, meta, offset, bytes } => {
-                disk.reader.give(ReadJob::Chunk { to, meta, offset, bytes });
-            }
-            Output::ReadBackup { link, last, offset, bytes } => {
-                disk.reader.give(ReadJob::Backup { link, last, offset, bytes });
-            }
-            Output::LoadSnapshot(meta) => disk.reader.give(ReadJob::Whole(meta)),
-            Output::Restore(meta, restoring) => disk.reader.give(ReadJob::Restore(meta, restoring)),
-            Output::Retire(retired) => disk.reader.give(ReadJob::Retire(retired)),
-            Output::Dial(..)
-            | Output::Send(..)
-            | Output::Answer { .. }
-            | Output::Close(_)
-            | Output::Notice(_)
-            | Output::Stop(_) => {
-                unreachable!("the event loop handles this output itself: {output:?}")
-            }
+            read => disk.reader.give(read),
         }
     }
 

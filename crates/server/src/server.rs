@@ -60,25 +60,23 @@ impl Server {
         let writer = start_writer(opened.writer, done.clone())?;
         let reader = start_reader(opened.reader, done)?;
         let disk = Disk { storage, writer, reader };
-        let listener = match listen(&*transport, &options).await {
-            Ok(listener) => listener,
+        let prepared = async {
+            let listener = listen(&*transport, &options).await?;
+            engine_options.exposed = listener.is_exposed() == Some(true);
+            let address = match options.listen {
+                Some(_) => options.address.clone(),
+                None => settle_address(&mut engine_options, &*listener),
+            };
+            Ok((listener, address, build(engine_options, opened.recovered, machine).await?))
+        };
+        let (listener, address, engine) = match prepared.await {
+            Ok(prepared) => prepared,
             Err(error) => {
                 disk.close().await;
                 return Err(error);
             }
         };
-        engine_options.exposed = listener.is_exposed() == Some(true);
-        let address = match options.listen {
-            Some(_) => options.address.clone(),
-            None => settle_address(&mut engine_options, &*listener),
-        };
-        let engine = match build(engine_options, opened.recovered, machine).await {
-            Ok(engine) => engine,
-            Err(error) => {
-                disk.close().await;
-                return Err(error);
-            }
-        };
+
         let mut links = limited_links(transport, &options);
         links.serve(listener);
         info!(address = %address, "listening");
@@ -372,13 +370,10 @@ fn supervise(
     let address = driver.engine.status(now()).address;
     let running = tokio::spawn(driver.run(stop));
     tokio::spawn(async move {
-        let reason = match running.await {
-            Ok(reason) => reason,
-            Err(error) => match error.try_into_panic() {
-                Ok(panic) => ServerError::Panicked(panic_message(&*panic)),
-                Err(_) => ServerError::ShutDown,
-            },
-        };
+        let reason = running.await.unwrap_or_else(|error| match error.try_into_panic() {
+            Ok(panic) => ServerError::Panicked(panic_message(&*panic)),
+            Err(_) => ServerError::ShutDown,
+        });
         match &reason {
             ServerError::ShutDown => info!(address = %address, "shut down"),
             reason => {
