@@ -89,13 +89,8 @@ impl Loopback {
     /// Creates a loop-back with this state machine: a `Registry`, or any boxed one.
     pub fn new(machine: impl Into<Box<dyn StateMachine>>) -> Self {
         let machine = machine.into();
-        let world = World {
-            table: empty_table(&*machine),
-            machine,
-            clock: watch::Sender::new(LocalTime::ZERO),
-            clients: BTreeMap::new(),
-            asked: Vec::new(),
-        };
+        let (table, clock) = (empty_table(&*machine), watch::Sender::new(LocalTime::ZERO));
+        let world = World { table, machine, clock, clients: BTreeMap::new(), asked: Vec::new() };
         Loopback { world: Arc::new(Mutex::new(world)) }
     }
 
@@ -124,11 +119,8 @@ impl Loopback {
     /// If the last session has not ended, or if the program still holds a guard of it.
     pub fn recover(&self, client: &Sessions) {
         assert!(client.state().is_final(), "the session goes on");
-        assert_eq!(
-            *client.guards().borrow(),
-            0,
-            "guards of the ended session keep the client from recovering"
-        );
+        let guards = *client.guards().borrow();
+        assert_eq!(guards, 0, "guards of the ended session keep the client from recovering");
         ready(client.follow(self.session()));
     }
 
@@ -283,17 +275,14 @@ impl World {
         let mut more = Vec::new();
         for effect in effects {
             let Effect::Published { session, .. } = effect else { continue };
-            let Some(client) =
-                self.clients.get_mut(session).filter(|client| !client.silent && !client.is_muted)
-            else {
-                continue;
-            };
+            let client = self.clients.get_mut(session).filter(|client| !client.silent && !client.is_muted);
+            let Some(client) = client else { continue };
             for (index, event) in self.table.events(*session, client.delivered) {
                 client.delivered = index;
                 for (instance, body) in &event.parts {
                     let body = &event.bodies[*body as usize];
-                    let meant = client.sinks.iter_mut().filter(|(meant, ..)| meant == instance);
-                    meant.for_each(|(_, _, sink)| sink(index, body));
+                    let meant = client.sinks.values_mut().filter(|(meant, _)| meant == instance);
+                    meant.for_each(|(_, sink)| sink(index, body));
                 }
             }
             if self.table.backlog(*session, Index::ZERO).events > MOST_UNACKNOWLEDGED {
@@ -319,19 +308,10 @@ impl World {
             _ => None,
         });
         let (session, timeout) = opened.unwrap_or_else(|| panic!("a session was not opened: {effects:?}"));
-        let state = watch::Sender::new(SessionState::Connected);
-        let (sequence, heard) = (Sequence::ZERO, self.now());
-        let client = Client {
-            state,
-            timeout,
-            sequence,
-            heard,
-            silent: false,
-            is_muted: false,
-            delivered: Index::ZERO,
-            sinks: Vec::new(),
-            last_sink: 0,
-        };
+        let (state, heard) = (watch::Sender::new(SessionState::Connected), self.now());
+        let (sequence, silent, is_muted, delivered, sinks, last_sink) = Default::default();
+        let client =
+            Client { state, timeout, sequence, heard, silent, is_muted, delivered, sinks, last_sink };
         self.clients.insert(session, client);
         session
     }

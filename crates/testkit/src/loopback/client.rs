@@ -1,5 +1,6 @@
 //! The client's part of a loop-back session.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use atomix_protocol::{Index, InstanceId, LocalTime, Sequence, limits};
@@ -19,8 +20,8 @@ pub(super) struct Client {
     pub(super) is_muted: bool,
     /// Index of the last event that the subscribers have received.
     pub(super) delivered: Index,
-    /// Subscribers: the instance whose events they want, and a unique number.
-    pub(super) sinks: Vec<(InstanceId, u64, EventSink)>,
+    /// Subscribers by a unique number, with the instance whose events they want.
+    pub(super) sinks: BTreeMap<u64, (InstanceId, EventSink)>,
     pub(super) last_sink: u64,
 }
 

@@ -26,20 +26,17 @@ impl World {
     /// Answers the queries whose events have been delivered, and the queries of ended sessions.
     pub(super) fn answer_delivered(&mut self) {
         for asked in std::mem::take(&mut self.asked) {
-            let Asked { session, index, .. } = asked;
-            let has_ended = self.clients[&session].state.borrow().is_final();
-            let is_delivered =
-                self.table.awaited(index).all(|receiver| self.clients[&receiver].delivered >= index);
-            let result = match (has_ended, is_delivered) {
-                (true, _) => Err(SessionError::NotDone(NotDone::SessionEnded)),
-                (_, true) => Ok(Outcome { index: self.table.applied().0, body: Delivered::answer() }),
-                _ => {
-                    self.asked.push(asked);
-                    continue;
-                }
-            };
+            let has_it = |receiver| self.clients[&receiver].delivered >= asked.index;
             // The caller may have dropped its future.
-            let _ = asked.answer.send(result);
+            if self.clients[&asked.session].state.borrow().is_final() {
+                let _ = asked.answer.send(Err(SessionError::NotDone(NotDone::SessionEnded)));
+            } else if self.table.awaited(asked.index).all(has_it) {
+                let _ = asked
+                    .answer
+                    .send(Ok(Outcome { index: self.table.applied().0, body: Delivered::answer() }));
+            } else {
+                self.asked.push(asked);
+            }
         }
     }
 }

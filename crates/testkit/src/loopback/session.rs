@@ -54,16 +54,12 @@ impl Session for LoopbackSession {
         let Ok(client) = world.client(self.id) else { return Subscription::new(|| ()) };
         client.last_sink += 1;
         let number = client.last_sink;
-        client.sinks.push((instance, number, sink));
+        client.sinks.insert(number, (instance, sink));
         let (world, session) = (Arc::downgrade(&self.world), self.id);
         Subscription::new(move || {
             let Some(world) = world.upgrade() else { return };
             let mut world = world.lock();
-            let sinks = world.clients.get_mut(&session).map(|client| &mut client.sinks);
-            let taken = sinks.and_then(|sinks| {
-                let place = sinks.iter().position(|(_, found, _)| *found == number)?;
-                Some(sinks.remove(place))
-            });
+            let taken = world.clients.get_mut(&session).and_then(|client| client.sinks.remove(&number));
             // The sink may use the session when it is dropped. So the lock must be released before.
             drop(world);
             drop(taken);

@@ -18,13 +18,12 @@ const SEGMENT_BYTES: u64 = 16 << 10;
 /// # Errors
 /// The violated invariant and the problem.
 pub fn a_mark_from_before_a_truncation() -> Result<(), String> {
-    let Found { recovered, entries, .. } =
-        recover_with_old_mark().map_err(|error| format!("I15: {error}"))?;
-    let Recovered { abstention, damage, .. } = recovered;
+    let found = recover_with_old_mark().map_err(|error| format!("I15: {error}"))?;
+    let Recovered { abstention, damage, .. } = found.recovered;
     if abstention.is_some() || !damage.is_empty() {
         return Err(format!("L5: repairs until {abstention:?} for {damage:?}, and nothing was damaged"));
     }
-    let (last, expected) = (entries.last().map(|entry| entry.id), Some(no_op(2, 3).id));
+    let (last, expected) = (found.entries.last().map(|entry| entry.id), Some(no_op(2, 3).id));
     if last == expected { Ok(()) } else { Err(format!("I15: the log ends with {last:?}, not {expected:?}")) }
 }
 
@@ -36,12 +35,12 @@ fn recover_with_old_mark() -> Result<Found, Box<dyn std::error::Error>> {
     storage.write(&WriteBatch { identity, ..WriteBatch::default() })?;
     let entries = (1..=5).map(|index| no_op(1, index)).collect();
     storage.write(&WriteBatch { entries, ..WriteBatch::default() })?;
-    let mark = *disk.image.lock().names.get("mark").ok_or("there is no mark")?;
-    let aged = disk.image.lock().files[&mark].clone();
+    let mark = *disk.lock().names.get("mark").ok_or("there is no mark")?;
+    let aged = disk.lock().files[&mark].clone();
     let truncate_after = Some(no_op(1, 2).id);
     storage.write(&WriteBatch { truncate_after, entries: vec![no_op(2, 3)], ..WriteBatch::default() })?;
     drop(storage);
-    if disk.image.lock().files.insert(mark, aged.clone()).is_none_or(|newer| newer.data == aged.data) {
+    if disk.lock().files.insert(mark, aged.clone()).is_none_or(|newer| newer.data == aged.data) {
         return Err("the mark does not follow the log".into());
     }
     Ok(recover(&disk, SEGMENT_BYTES)?.1)

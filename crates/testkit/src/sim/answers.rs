@@ -6,7 +6,7 @@ use atomix_protocol::client::Consistency;
 use atomix_protocol::envelope::{Envelope, OperationStatus};
 use atomix_protocol::{Index, Sequence, SessionId, codec};
 use atomix_session::core::{Core, Output};
-use atomix_session::{Clock, NotDone, Outcome, SessionEnd, SessionError, SessionState};
+use atomix_session::{NotDone, Outcome, SessionEnd, SessionError, SessionState};
 
 use super::check::{Check, Subject};
 use super::client::{Asked, Client, Shared, Submitted};
@@ -14,9 +14,7 @@ use super::contender::Lock;
 use super::coverage::Situation;
 use super::inspect;
 use super::model::{Model, SessionRecord, Told};
-use super::operation::{
-    Call, Command, Handle, LockCommand, Place, Purpose, is_refusal, read_opened, read_reply,
-};
+use super::operation::{Call, Handle, LockCommand, Place, Purpose, is_refusal, read_opened, read_reply};
 
 /// How a command or a query has ended.
 type Ended = Result<Outcome, SessionError>;
@@ -59,7 +57,7 @@ impl Client {
         let Some(sent) = self.session.commands.remove(&sequence) else {
             return fail!("I7", "it ended twice");
         };
-        self.take_result(sequence, &sent.command, result, shared);
+        self.take_result(sequence, &sent, result, shared);
         match result {
             Ok(outcome) => {
                 let checked = self.check_reply(sequence, &sent, outcome, shared.model);
@@ -101,19 +99,13 @@ impl Client {
     }
 
     /// Gives the result of a command to the user who waits for it.
-    fn take_result(
-        &mut self,
-        sequence: Sequence,
-        command: &Command,
-        result: &Ended,
-        shared: &mut Shared<'_>,
-    ) {
+    fn take_result(&mut self, sequence: Sequence, sent: &Submitted, result: &Ended, shared: &mut Shared<'_>) {
         let reply = result.as_ref().ok().map(|outcome| &outcome.body);
         let not_done = matches!(result, Err(SessionError::NotDone(_)));
         let refused = |status| reply.is_some_and(|reply| is_refusal(reply, status));
         let unsupported = refused(OperationStatus::UnknownOperation);
         let is_no_watch = |reply| !matches!(read_reply::<Watch>(reply), Some(Ok(_)));
-        match (command.purpose, command.to) {
+        match (sent.command.purpose, sent.command.to) {
             (_, Some(handle)) if refused(OperationStatus::Deleted) => self.forget_handle(handle),
             (Purpose::Open(place) | Purpose::WorkloadOpen(place), _) => {
                 let Some((instance, resource)) = reply.and_then(read_opened) else { return };
@@ -132,7 +124,7 @@ impl Client {
                 LockCommand::Acquire(_) if not_done => self.contender.end((Lock::of(&handle), sequence)),
                 LockCommand::Acquire(_) => {
                     let reply = reply.and_then(read_reply::<Acquire>);
-                    self.contender.acquired(self.shown.now(), (Lock::of(&handle), sequence), reply, shared);
+                    self.contender.acquired((Lock::of(&handle), sequence), reply, shared);
                 }
                 // The user still has to release the lock.
                 _ if not_done => self.contender.owed.push((Lock::of(&handle), command)),
@@ -167,7 +159,7 @@ impl Client {
                     check!("I12", grant.is_some(), "the lock has never granted {token}")?;
                     shared.coverage.count(Situation::HandOverAcrossLeaders, u64::from(grant == Some(&true)));
                 }
-                self.contender.told(self.shown.now(), Lock::of(&lock), told, shared);
+                self.contender.told(Lock::of(&lock), told, shared);
             }
             _ => {}
         }

@@ -9,13 +9,12 @@ use atomix_collections::map::op::Page;
 use atomix_protocol::Sequence;
 use atomix_resource::Session;
 use atomix_session::Sessions;
-use parking_lot::Mutex;
 
 use super::check::Check;
+use super::client::Shared;
 use super::line::Line;
 use super::random::{Component, Random};
-use super::settings::Settings;
-use super::workload::{self, Board, Meetings, Task, User};
+use super::workload::{self, Board, Task, User};
 
 /// Program of one client. It ends with the session, unless the client recovers.
 pub(super) struct Application {
@@ -29,22 +28,17 @@ pub(super) struct Application {
 }
 
 impl Application {
-    pub(super) fn new(
-        seed: u64,
-        settings: &Settings,
-        line: Arc<Line>,
-        meetings: &Arc<Mutex<Meetings>>,
-    ) -> Self {
+    pub(super) fn new(seed: u64, line: Arc<Line>, shared: &Shared<'_>) -> Self {
         let (board, mut random) = (Rc::<RefCell<Board>>::default(), Random::of(seed));
         let sessions = seed.is_multiple_of(2).then(|| Sessions::new(line.clone()));
         let user = || User {
             session: sessions.clone().map_or::<Arc<dyn Session>, _>(line.clone(), |sessions| sessions),
             board: board.clone(),
-            meetings: meetings.clone(),
+            meetings: shared.meetings.clone(),
             random: Random::of(random.next()),
-            settings: settings.clone(),
+            settings: shared.settings.clone(),
         };
-        let tasks = workload::start(settings, user);
+        let tasks = workload::start(shared.settings, user);
         Application { line, sessions, board, tasks, contenders: Vec::new() }
     }
 

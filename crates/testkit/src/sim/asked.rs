@@ -70,11 +70,8 @@ impl Membership {
     /// A completed change is committed and has the requested configuration.
     pub(super) fn check_changed(&self, change: &Change, told: &Configuration) -> Check {
         let committed = self.exactly(told.index);
-        check!(
-            "I13",
-            committed == Some(told) && told.outgoing_voters.is_none(),
-            "an operator was told of {told:?}, committed is {committed:?}"
-        )?;
+        let is_complete = committed == Some(told) && told.outgoing_voters.is_none();
+        check!("I13", is_complete, "an operator was told of {told:?}, committed is {committed:?}")?;
         self.check_planned(change, told)
     }
 }
@@ -83,11 +80,8 @@ impl World {
     /// The server to which leadership was transferred has led since the request.
     pub(super) fn check_transferred(&self, since: Term, to: ServerId) -> Check {
         let Some(node) = self.servers.iter().position(|server| server.id == Some(to)) else { return Ok(()) };
-        check!(
-            "I13",
-            self.checker.led_after(since, node),
-            "an operator was told that server {to} leads, and it has not since {since}"
-        )
+        let has_led = self.checker.leaders.range(since.next()..).any(|(_, leader)| *leader == node);
+        check!("I13", has_led, "an operator was told that server {to} leads, and it has not since {since}")
     }
 
     /// No change was made whose every request was refused.

@@ -50,10 +50,11 @@ pub(super) struct Checker {
     pub(super) seen: Vec<Seen>,
     /// Configurations that servers have stored as committed, and that are not checked yet.
     pub(super) kept: Vec<(usize, Configuration)>,
-    leaders: BTreeMap<Term, usize>,
+    pub(super) leaders: BTreeMap<Term, usize>,
     /// Hash of the state at an index, and the first server that had it.
     pub(super) digests: BTreeMap<Index, (u64, usize)>,
     pub(super) contents: Contents,
+    /// They are counted at the end of the run.
     pub(super) situations: Vec<Situation>,
 }
 
@@ -73,11 +74,6 @@ impl Checker {
         Checker { shadows, seen, directories: (0..servers).collect(), ..Checker::default() }
     }
 
-    /// Whether a server has led in a term after this one.
-    pub(super) fn led_after(&self, term: Term, server: usize) -> bool {
-        self.leaders.range(term.next()..).any(|(_, leader)| *leader == server)
-    }
-
     pub(super) fn shadow(&self, server: usize) -> &Shadow {
         &self.shadows[self.directories[server]]
     }
@@ -88,7 +84,7 @@ impl Checker {
 
     /// Links the incarnation to the server's data directory.
     pub(super) fn inhabits(&mut self, server: usize, incarnation: Incarnation) {
-        self.membership.inhabits(incarnation, self.directories[server]);
+        self.membership.directories.insert(incarnation, self.directories[server]);
     }
 
     /// A server writes a batch. Logs match. Cluster time never decreases along a log.
@@ -125,11 +121,6 @@ impl Checker {
         let same_vote = before.voted_for.is_none() || before.voted_for == after.voted_for;
         let kept = after.term > before.term || after.term == before.term && same_vote;
         check!("I6", kept, "durable {before:?} became {after:?}")
-    }
-
-    /// The disk had no room for a write.
-    pub(super) fn refused(&mut self, server: usize, token: u64) {
-        self.shadows[self.directories[server]].refused(token);
     }
 
     /// A snapshot is published.
@@ -277,7 +268,7 @@ impl Checker {
 
     /// Committed entries never change, and are on a majority of disks.
     fn committed(&mut self, server: usize, raft: &Raft, before: &Seen, through: Index) -> Check {
-        let first = before.commit.max(raft.snapshot_index()).max(self.shadow(server).issued.base().index);
+        let first = before.commit.max(raft.snapshot_index()).max(self.shadow(server).issued.base.index);
         for index in (first.0 + 1..=through.0).map(Index) {
             match (self.id_at(server, raft, index), self.ledger.id_at(index)) {
                 (None, _) => return fail!("I4", "knows {index} committed and does not hold it"),

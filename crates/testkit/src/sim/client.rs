@@ -71,6 +71,8 @@ pub(super) struct ClientSession {
     pub(super) outlived: bool,
     /// Whether the client had seen a later state than that of the backup.
     pub(super) ahead: bool,
+    /// The server that the client reads from, if it has chosen one.
+    pub(super) reads_from: Option<usize>,
 }
 
 impl ClientSession {
@@ -105,8 +107,6 @@ pub(super) struct Client {
     name: ClientId,
     /// Whether the client takes a new id at each start.
     pub(super) renames: bool,
-    /// The server that the client reads from, if it has chosen one.
-    pub(super) reads_from: Option<usize>,
     pub(super) role: Role,
     /// Tag of the last written value.
     pub(super) tag: u64,
@@ -123,6 +123,8 @@ pub(super) struct Shared<'a> {
     pub(super) completed: &'a mut Index,
     /// Whether faults still happen.
     pub(super) faults_on: bool,
+    /// The time on the clock of the client that acts.
+    pub(super) now: LocalTime,
 }
 
 impl Client {
@@ -145,7 +147,6 @@ impl Client {
             watcher: Watcher::new(seed, number, role.slow),
             name: ClientId(random.token()),
             renames: random.chance(0.5),
-            reads_from: None,
             role,
             tag: (number as u64) << 32,
             random,
@@ -172,7 +173,7 @@ impl Client {
         }
         let (low, high) = settings.session_timeout;
         let read_from = servers.get(self.random.below(2 * servers.len() as u64) as usize).cloned();
-        self.reads_from = read_from.as_ref().and_then(server_at);
+        self.session.reads_from = read_from.as_ref().and_then(server_at);
         let options = Options {
             client: self.name,
             key: SessionKey(self.random.token()),
@@ -271,7 +272,7 @@ impl Client {
         // Visitors get no events, because a session with too many events can be given up.
         let runs = shared.settings.demand.handles && !shared.settings.demand.is_visitor(self.number);
         let seed = application::seed_of(seed, self.number, session.0).filter(|_| runs);
-        self.application = seed.map(|seed| Application::new(seed, shared.settings, line(), shared.meetings));
+        self.application = seed.map(|seed| Application::new(seed, line(), shared));
         Ok(())
     }
 

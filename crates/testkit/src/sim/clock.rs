@@ -6,7 +6,7 @@ use super::check::Check;
 use super::settings::Time;
 
 /// A boot clock.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Clock {
     since: Time,
     shown: f64,

@@ -29,7 +29,7 @@ impl Checker {
         now: &Seen,
     ) -> Check {
         if self.membership.latest().is_none() && raft.configuration().index == Index::ZERO {
-            self.membership.formed(raft.configuration().clone());
+            self.membership.committed.push(raft.configuration().clone());
         }
         for (_, configuration) in self.kept.extract_if(.., |(at, _)| *at == server) {
             self.membership.kept(&configuration, self.ledger.last())?;

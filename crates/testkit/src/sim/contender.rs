@@ -54,7 +54,7 @@ pub(super) enum Action {
 }
 
 /// The lock user of one client.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Contender {
     random: Random,
     attempts: BTreeMap<Attempt, Stage>,
@@ -68,13 +68,9 @@ pub(super) struct Contender {
 
 impl Contender {
     pub(super) fn new(seed: u64, client: usize) -> Self {
-        let random = Random::stream(seed, Component::Contender, client as u64);
         Contender {
-            random,
-            attempts: BTreeMap::new(),
-            cancels: BTreeMap::new(),
-            owed: vec![],
-            writes: vec![],
+            random: Random::stream(seed, Component::Contender, client as u64),
+            ..Contender::default()
         }
     }
 
@@ -172,15 +168,9 @@ impl Contender {
     }
 
     /// A request was answered. `None` if its outcome is unknown.
-    pub(super) fn acquired(
-        &mut self,
-        now: LocalTime,
-        attempt: Attempt,
-        reply: Option<Acquired>,
-        shared: &mut Shared<'_>,
-    ) {
+    pub(super) fn acquired(&mut self, attempt: Attempt, reply: Option<Acquired>, shared: &mut Shared<'_>) {
         match reply {
-            Some(Acquired::Granted { token }) => self.granted(now, attempt, token, shared),
+            Some(Acquired::Granted { token }) => self.granted(attempt, token, shared),
             Some(Acquired::Held | Acquired::QueueFull | Acquired::Deleting) => self.end(attempt),
             // The request may still be queued, so the user cancels it.
             None if self.attempts.get(&attempt) == Some(&Stage::Wanted) => self.cancel(attempt.0, attempt.1),
@@ -202,9 +192,9 @@ impl Contender {
         }
     }
 
-    pub(super) fn told(&mut self, now: LocalTime, lock: Lock, event: LockEvent, shared: &mut Shared<'_>) {
+    pub(super) fn told(&mut self, lock: Lock, event: LockEvent, shared: &mut Shared<'_>) {
         match event {
-            LockEvent::Granted { contender, token } => self.granted(now, (lock, contender), token, shared),
+            LockEvent::Granted { contender, token } => self.granted((lock, contender), token, shared),
             LockEvent::TimedOut { contender } | LockEvent::Deleted { contender } => {
                 self.end((lock, contender))
             }
@@ -215,11 +205,11 @@ impl Contender {
         }
     }
 
-    fn granted(&mut self, now: LocalTime, attempt: Attempt, token: Index, shared: &mut Shared<'_>) {
+    fn granted(&mut self, attempt: Attempt, token: Index, shared: &mut Shared<'_>) {
         match self.attempts.get_mut(&attempt) {
             Some(stage @ Stage::Wanted) => {
                 let hold = self.random.exponential(shared.settings.demand.hold);
-                *stage = Stage::Held { token, until: now + Duration::from_micros(hold) };
+                *stage = Stage::Held { token, until: shared.now + Duration::from_micros(hold) };
             }
             Some(Stage::Cancelled) => shared.coverage.count(Situation::GrantCrossedCancel, 1),
             Some(Stage::Held { .. }) | None => {}

@@ -43,22 +43,22 @@ impl Checker {
             Some(Content::Read(last, bytes)) => self.check_bytes(*last, 0, bytes, true)?,
             None => {}
         }
-        running.reports.iter().try_for_each(|report| match report {
-            Input::Written(token) => self.written(server, *token),
-            Input::NotWritten(token, _) => {
-                self.refused(server, *token);
-                Ok(())
+        for report in &running.reports {
+            match report {
+                Input::Written(token) => self.written(server, *token)?,
+                Input::NotWritten(token, _) => self.shadows[self.directories[server]].refused(*token),
+                Input::Published(last) => self.published(server, *last)?,
+                // Data that was read for another server.
+                Input::Fetched { entries: Some(entries), .. } => {
+                    entries.iter().try_for_each(|entry| self.check_entry("read", entry))?
+                }
+                Input::ChunkRead { last, offset, data: Some(data), .. } => {
+                    self.check_bytes(*last, *offset, data, false)?
+                }
+                _ => {}
             }
-            Input::Published(last) => self.published(server, *last),
-            // Data that was read for another server.
-            Input::Fetched { entries: Some(entries), .. } => {
-                entries.iter().try_for_each(|entry| self.check_entry("read", entry))
-            }
-            Input::ChunkRead { last, offset, data: Some(data), .. } => {
-                self.check_bytes(*last, *offset, data, false)
-            }
-            _ => Ok(()),
-        })
+        }
+        Ok(())
     }
 
     fn check_bytes(&self, last: EntryId, offset: u64, bytes: &[u8], whole: bool) -> Check {

@@ -16,12 +16,10 @@ macro_rules! situations {
             $($(#[$meta])* $name,)*
         }
 
-        /// Number of situations.
-        const COUNT: usize = [$(stringify!($name)),*].len();
 
         impl Situation {
             /// All situations.
-            pub const ALL: [Situation; COUNT] = [$(Situation::$name),*];
+            pub const ALL: [Situation; [$(Situation::$name),*].len()] = [$(Situation::$name),*];
 
             /// Description.
             #[must_use]
@@ -276,8 +274,6 @@ pub struct Coverage {
     pub slips: Slips,
     /// Runs that ended without service, because no resource could ever be created.
     pub without_service: u64,
-    /// Runs after which no leader could be elected, because too many disks were damaged.
-    pub without_recovery: u64,
     /// Runs in which no majority worked alone, because all servers were needed.
     pub without_majority: u64,
 }
@@ -341,7 +337,6 @@ impl Coverage {
         self.slips.odd_leaders += other.slips.odd_leaders;
         self.slips.stopped += other.slips.stopped;
         self.without_service += other.without_service;
-        self.without_recovery += other.without_recovery;
         self.without_majority += other.without_majority;
     }
 }

@@ -12,7 +12,7 @@ use super::network::{Node, Reach};
 use super::random::{Component, Random, mix};
 use super::server::{Server, place_of};
 use super::settings::{MILLISECOND, SECOND, Time};
-use super::storage::LOG;
+use super::storage::{LOG, Threads};
 use super::upgrades::attempt;
 use super::world::{Event, World};
 
@@ -46,7 +46,7 @@ impl World {
         }
         let in_repair = loss == Loss::Power && self.checker.is_repairing(server);
         self.coverage.count(Situation::CutInRepair, u64::from(in_repair));
-        let damage = at.disk.crash(loss, wear, random);
+        let damage = at.disk.lock().crash(loss, wear, random);
         at.faults.gone();
         at.rising = Some(Random::of(random.next()));
         at.stop(if silent { Reach::Silent } else { Reach::Refuses });
@@ -108,36 +108,35 @@ impl World {
         if self.is_foreign(server) {
             return self.boot_foreign(server);
         }
-        let id = id_of(server);
+        let (id, segment_bytes) = (id_of(server), self.settings.segment_bytes);
         let failed = |why: &dyn std::fmt::Display| format!("server {id} can't start: {why}");
-        let (threads, found, job) = match self.servers[server].open_disk(&self.settings) {
+        let (threads, found, job) = match Threads::open(&self.servers[server].disk, segment_bytes) {
             Ok(opened) => opened,
             Err(error) if self.forgets(server, &error) => return Ok(()),
             Err(StorageError::Full(_)) if self.checker.owes_nothing(server) => {
                 // The operator tries again until the start succeeds.
                 let mut random = Random::stream(self.seed, Component::Decay, mix(self.events, server as u64));
-                self.servers[server].disk.crash(Loss::Process, Wear::default(), &mut random);
+                self.servers[server].disk.lock().crash(Loss::Process, Wear::default(), &mut random);
                 self.after(SECOND, Event::Boot(server));
                 return Ok(());
             }
             Err(error @ StorageError::Full(_)) => return hold("L5", false, || failed(&error)),
             Err(error) => return hold("I15", false, || failed(&error)),
         };
-        self.coverage.count(Situation::TornTail, u64::from(self.servers[server].disk.has_zeroed(job)));
+        self.coverage.count(Situation::TornTail, u64::from(self.servers[server].disk.lock().has_zeroed(job)));
         if let Some(mut random) = self.servers[server].rising.take()
             && self.faults_on
             && random.chance(self.swarm.rate(Class::P2))
         {
             self.coverage.fault(Class::P2);
-            self.servers[server].disk.crash(Loss::Power, self.wear(), &mut random);
+            self.servers[server].disk.lock().crash(Loss::Power, self.wear(), &mut random);
             self.after(random.range(1, 200) * MILLISECOND, Event::Boot(server));
             self.servers[server].rising = Some(random);
             return Ok(());
         }
-        self.servers[server].disk.complete(job);
+        self.servers[server].disk.lock().complete(job);
         let (hard_state, snapshot) = (found.recovered.hard_state, found.recovered.snapshot.clone());
         self.checker.check_found(server, &found).context(|| name_of(server))?;
-        self.take_checker_situations();
         self.trace.change(self.now, || format!("server {id} starts: {hard_state:?} {snapshot:?}"));
         let damage = found.recovered.damage.clone();
         let version = self.servers[server].version;
@@ -150,7 +149,8 @@ impl World {
             Err(panic) => return self.panicked(server, panic),
         }
         self.after_start(server, &damage);
-        let full = self.servers[server].disk.take_refused() && self.servers[server].disk.is_limited();
+        let disk = &self.servers[server].disk;
+        let full = disk.lock().take_refused() && disk.lock().is_limited();
         self.coverage.count(Situation::StartedFull, u64::from(full));
         // If disks can be full, the server looks for room regularly.
         if self.swarm.has(Class::D12) {

@@ -7,7 +7,7 @@ use super::network::Node;
 use super::profile::Profile;
 use super::random::Random;
 use super::settings::{MILLISECOND, Time};
-use super::world::{Ending, Event, World};
+use super::world::{Event, World};
 
 /// Number of proposals in a burst.
 const BURST: u64 = 6;
@@ -72,6 +72,7 @@ impl World {
         }
     }
 
+    /// Cuts at least one link for a time.
     pub(super) fn block(&mut self, class: Class, pairs: Links, lasts: Time, random: &mut Random) {
         self.coverage.fault(class);
         for (from, to) in &pairs {
@@ -82,7 +83,7 @@ impl World {
             }
         }
         self.look_for_deaf();
-        self.end_later(lasts, Ending::Cut(pairs));
+        self.end_after(lasts, class, pairs[0].0, move |world| world.unblock(&pairs));
     }
 
     pub(super) fn unblock(&mut self, pairs: &Links) -> Check {
@@ -137,8 +138,8 @@ impl World {
     pub(super) fn look_for_deaf(&mut self) {
         for (server, at) in self.servers.iter().enumerate() {
             let hears = self.other_servers(server).any(|other| !self.network.is_blocked(other, server));
-            if let Some(raft) = at.raft().filter(|_| !hears && !self.decides_alone(server) && at.is_running())
-            {
+            let is_deaf = !hears && !self.decides_alone(server) && at.is_running();
+            if let Some(raft) = at.raft().filter(|_| is_deaf) {
                 self.deaf.entry(server).or_insert((self.now, raft.term().0, at.epoch));
             } else {
                 self.deaf.remove(&server);

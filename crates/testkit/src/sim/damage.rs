@@ -34,29 +34,29 @@ impl World {
             _ if !self.may_harm(server) => {}
             Damage::Rot { .. } if self.servers[server].process.is_none() => {}
             Damage::Rot { part, harm, when: When::Running, .. } => {
-                disk.let_marks_settle();
-                self.note_harm(class, server, part, disk.rot(part, harm, r));
+                disk.lock().let_marks_settle();
+                self.note_harm(class, server, part, disk.lock().rot(part, harm, r));
                 // The process ends later, so that the next start detects the damage.
                 self.relapse_after(down, server, r.next());
             }
             Damage::Rot { part, harm, when: When::Down, loss } => {
                 // With the power, the unsynced mark could be lost.
-                disk.let_marks_settle();
+                disk.lock().let_marks_settle();
                 self.crash(server, loss, false, r);
-                self.note_harm(class, server, part, disk.rot(part, harm, r));
+                self.note_harm(class, server, part, disk.lock().rot(part, harm, r));
                 self.come_back(server, down, r);
             }
             Damage::Lose { part, which, loss } => {
-                disk.let_marks_settle();
+                disk.lock().let_marks_settle();
                 self.crash(server, loss, false, r);
-                let lost = self.note_harm(class, server, part, disk.lose(part, which, r));
+                let lost = self.note_harm(class, server, part, disk.lock().lose(part, which, r));
                 self.servers[server].damage.gap |= lost && part == Part::Log;
                 self.come_back(server, down, r);
             }
             Damage::Amnesia { .. } if !self.may_lose(server) => {}
             Damage::Amnesia { harm } => {
                 self.crash(server, Loss::Process, false, r);
-                let lost = self.note_harm(class, server, Part::Manifest, disk.rot_manifest(harm, r));
+                let lost = self.note_harm(class, server, Part::Manifest, disk.lock().rot_manifest(harm, r));
                 self.servers[server].damage.amnesia |= lost;
                 self.come_back(server, down, r);
             }
@@ -94,12 +94,12 @@ impl World {
         let loss = if self.faults_on && random.chance(0.6) { Loss::Power } else { Loss::Process };
         let repairing = self.checker.is_repairing(server);
         if repairing {
-            self.servers[server].disk.let_marks_settle();
+            self.servers[server].disk.lock().let_marks_settle();
         }
         self.crash(server, loss, false, random);
         // A repairing server does not count for any quorum, so it may lose more.
         if repairing && self.faults_on && random.chance(0.3) {
-            let what = self.servers[server].disk.rot(Part::Log, Harm::Bit, random);
+            let what = self.servers[server].disk.lock().rot(Part::Log, Harm::Bit, random);
             self.note_harm(Class::D4, server, Part::Log, what);
         }
         self.come_back(server, random.exponential(self.settings.longest_election() / 2), random);
@@ -109,10 +109,11 @@ impl World {
     /// A server has started.
     pub(super) fn after_start(&mut self, server: Node, reported: &[String]) {
         let Server { disk, damage, armed, .. } = &mut self.servers[server];
-        disk.looked_over();
+        disk.lock().looked_over();
         damage.amnesia = false;
         let (manifest, gap) = (std::mem::take(&mut damage.manifest), std::mem::take(&mut damage.gap));
-        self.coverage.count(Situation::ManifestMended, u64::from(manifest && disk.has_whole_manifest()));
+        let mended = manifest && disk.lock().has_whole_manifest();
+        self.coverage.count(Situation::ManifestMended, u64::from(mended));
         self.coverage.count(Situation::SegmentMissed, u64::from(gap && !reported.is_empty()));
         for what in reported {
             self.trace.change(self.now, || format!("server {}: {what}", id_of(server)));
@@ -134,7 +135,8 @@ impl World {
     /// A start has failed. If that is because identity and vote are lost, an operator empties the directory, and the
     /// server joins again. Returns whether it is so.
     pub(super) fn forgets(&mut self, server: Node, error: &StorageError) -> bool {
-        let may_forget = self.servers[server].damage.amnesia || self.checker.is_harmed_at_birth(server);
+        let may_forget =
+            self.servers[server].damage.amnesia || self.checker.shadow(server).is_harmed_at_birth();
         if !may_forget || !matches!(error, StorageError::Corrupt(_)) {
             return false;
         }
@@ -167,12 +169,12 @@ impl World {
     pub(super) fn may_misdirect(&mut self, server: Node, lane: usize) {
         let stray = self.servers[server].damage.astray.map(|(stray, _)| stray);
         let stray = stray.filter(|_| self.faults_on && lane != READS && self.may_harm(server));
-        self.servers[server].disk.stray_next(stray);
+        self.servers[server].disk.lock().stray_next(stray);
     }
 
     /// A write has gone wrong.
     pub(super) fn look_for_stray(&mut self, server: Node) {
-        let what = self.servers[server].disk.take_strayed();
+        let what = self.servers[server].disk.lock().take_strayed();
         if let Some((stray, down)) = self.servers[server].damage.astray.take_if(|_| what.is_some()) {
             self.note_harm(Class::D6, server, stray.part, what);
             self.relapse_after(down, server, stray.seed);

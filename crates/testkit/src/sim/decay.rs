@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::disk::{Image, Inode, Operation, Recorded, SimDisk};
+use super::disk::{Image, Inode, Operation, Recorded};
 use super::file::{File, Harm};
 use super::random::Random;
 
@@ -88,33 +88,26 @@ impl Part {
     }
 }
 
-impl SimDisk {
-    /// Makes the mark durable, also at later power cuts until the next start.
-    pub(super) fn let_marks_settle(&self) {
-        self.image.lock().settle_marks();
-    }
-
+impl Image {
     /// Damages a random file of this kind. Returns a description, or `None` if there is no such file.
-    pub(super) fn rot(&self, part: Part, harm: Harm, random: &mut Random) -> Option<String> {
-        let mut image = self.image.lock();
-        if !image.may_harm(part) {
+    pub(super) fn rot(&mut self, part: Part, harm: Harm, random: &mut Random) -> Option<String> {
+        if !self.may_harm(part) {
             return None;
         }
-        let name = image.victim(part, random)?;
-        image.harm(&name, part);
-        Some(format!("{harm:?} in {name} at {:?}", image.file(&name)?.rot(harm, random)?))
+        let name = self.victim(part, random)?;
+        self.harm(&name, part);
+        Some(format!("{harm:?} in {name} at {:?}", self.file(&name)?.rot(harm, random)?))
     }
 
     /// Damages all copies of the manifest.
-    pub(super) fn rot_manifest(&self, harm: Harm, random: &mut Random) -> Option<String> {
-        let mut image = self.image.lock();
-        if image.names_of(Part::Manifest).len() < 2 {
+    pub(super) fn rot_manifest(&mut self, harm: Harm, random: &mut Random) -> Option<String> {
+        if self.names_of(Part::Manifest).len() < 2 {
             // With only one copy, a storage can't distinguish the damage from an incomplete first write.
             return None;
         }
         let mut done = String::new();
-        for name in image.names_of(Part::Manifest) {
-            let file = image.file(&name)?;
+        for name in self.names_of(Part::Manifest) {
+            let file = self.file(&name)?;
             // Bytes after the end of the copy don't count, nor do zeros that replace zeros.
             let whole = file.manifest();
             file.data.truncate(whole.len());
@@ -124,67 +117,54 @@ impl SimDisk {
             }
             done.push_str(&format!("{harm:?} in {name} at {at:?}; "));
         }
-        image.decay.harmed = true;
+        self.decay.harmed = true;
         Some(done)
     }
 
     /// Removes a file of this kind.
-    pub(super) fn lose(&self, part: Part, which: Which, random: &mut Random) -> Option<String> {
-        let mut image = self.image.lock();
-        let all = image.names_of(part);
+    pub(super) fn lose(&mut self, part: Part, which: Which, random: &mut Random) -> Option<String> {
+        let all = self.names_of(part);
         let name = match (part, which) {
             // Storages detect a missing segment without the mark.
-            (Part::Mark, _) if !image.may_harm(part) => return None,
-            (Part::Manifest, _) => image.victim(part, random)?,
+            (Part::Mark, _) if !self.may_harm(part) => return None,
+            (Part::Manifest, _) => self.victim(part, random)?,
             (_, Which::First) => all.first()?.clone(),
             (_, Which::Middle) => all.get(all.len() / 2)?.clone(),
             (_, Which::Last) => all.last()?.clone(),
         };
-        image.harm(&name, part);
-        image.names.remove(&name);
-        image.durable_names.remove(&name);
-        image
-            .pending
-            .retain(|one| !matches!(&one.operation, Operation::Link { name: to, .. } if *to == name));
-        image.drop_unnamed();
+        self.harm(&name, part);
+        self.names.remove(&name);
+        self.durable_names.remove(&name);
+        self.pending.retain(|one| !matches!(&one.operation, Operation::Link { name: to, .. } if *to == name));
+        self.drop_unnamed();
         Some(format!("{name} is gone"))
     }
 
     /// A start has checked all files and repaired what it could.
-    pub(super) fn looked_over(&self) {
+    pub(super) fn looked_over(&mut self) {
         // If there is no room, a copy of the manifest may still be missing.
-        let mended = self.has_whole_manifest();
-        let decay = &mut self.image.lock().decay;
-        decay.harmed = false;
-        if mended {
+        self.decay.harmed = false;
+        if self.has_whole_manifest() {
             // The manifest now contains what the start has found.
-            (decay.mark, decay.log, decay.manifest) = (false, false, None);
+            (self.decay.mark, self.decay.log, self.decay.manifest) = (false, false, None);
         }
     }
 
-    /// Whether both copies of the manifest are there, with the same in them.
-    pub(super) fn has_whole_manifest(&self) -> bool {
-        self.image.lock().manifests_agree()
-    }
-
     /// Limits the room to this number of further bytes, or removes the limit.
-    pub(super) fn limit(&self, more: Option<u64>) {
-        let mut image = self.image.lock();
-        image.decay.quota = more.map(|more| image.used() + more);
+    pub(super) fn limit(&mut self, more: Option<u64>) {
+        self.decay.quota = more.map(|more| self.used() + more);
     }
 
     /// Whether there is a limit.
     pub(super) fn is_limited(&self) -> bool {
-        self.image.lock().decay.quota.is_some()
+        self.decay.quota.is_some()
     }
 
     /// Whether the disk has refused a write since the last call.
-    pub(super) fn take_refused(&self) -> bool {
-        std::mem::take(&mut self.image.lock().decay.refused)
+    pub(super) fn take_refused(&mut self) -> bool {
+        std::mem::take(&mut self.decay.refused)
     }
-}
 
-impl Image {
     pub(super) fn names_of(&self, part: Part) -> Vec<String> {
         self.names.keys().filter(|name| Part::of(name) == Some(part)).cloned().collect()
     }
@@ -194,14 +174,14 @@ impl Image {
     }
 
     /// Whether both copies of the manifest are there, with the same in them.
-    fn manifests_agree(&self) -> bool {
+    pub(super) fn has_whole_manifest(&self) -> bool {
         let content = |name: &String| self.files.get(&self.names[name]).map(File::manifest);
         matches!(&self.names_of(Part::Manifest)[..], [first, second, ..] if content(first) == content(second))
     }
 
     /// Selects a file to damage. For the manifest, it is the same copy until the next start.
     fn victim(&self, part: Part, random: &mut Random) -> Option<String> {
-        if part == Part::Manifest && self.decay.manifest.is_none() && !self.manifests_agree() {
+        if part == Part::Manifest && self.decay.manifest.is_none() && !self.has_whole_manifest() {
             // The crash may have torn one copy just now, so the other must stay whole.
             return None;
         }
@@ -227,7 +207,7 @@ impl Image {
         if part == Part::Manifest {
             self.decay.manifest = Some(name.to_owned());
         }
-        self.settle_marks();
+        self.let_marks_settle();
     }
 
     /// Files whose changes a power cut must not undo, because that would be a second loss beside the damage.
@@ -242,8 +222,8 @@ impl Image {
         self.names_of(Part::Manifest).iter().find(|name| *name != bad).map(|name| self.names[name])
     }
 
-    /// Makes all writes to the mark durable.
-    fn settle_marks(&mut self) {
+    /// Makes the mark durable, also at later power cuts until the next start.
+    pub(super) fn let_marks_settle(&mut self) {
         self.decay.harmed = true;
         let Some(mark) = self.names.get("mark").copied() else { return };
         let settles = |one: &mut Recorded| one.changes(mark) && one.job.is_none() && !one.clean;
@@ -278,6 +258,7 @@ mod tests {
     use super::super::file::SECTOR;
     use super::super::loss::{Loss, Wear};
     use super::*;
+    use crate::sim::disk::SimDisk;
 
     /// A disk with two synced files of the log. Each is filled with its own byte.
     fn disk() -> SimDisk {
@@ -312,22 +293,22 @@ mod tests {
         for (harm, most) in [(Harm::Bit, 1), (Harm::Zeros, SECTOR), (Harm::Noise, SECTOR)] {
             for seed in 0..20 {
                 let (disk, random) = (disk(), &mut Random::of(seed));
-                assert!(disk.rot(Part::Log, harm, random).is_some());
+                assert!(disk.lock().rot(Part::Log, harm, random).is_some());
                 let harmed = log(&disk);
                 assert!((1..=most).contains(&changed(&disk)), "{harm:?}");
-                disk.crash(Loss::Power, Wear::default(), random);
+                disk.lock().crash(Loss::Power, Wear::default(), random);
                 assert_eq!(log(&disk), harmed);
             }
         }
-        assert_eq!(disk().rot(Part::Snapshot, Harm::Bit, &mut Random::of(1)), None, "there is none");
+        assert_eq!(disk().lock().rot(Part::Snapshot, Harm::Bit, &mut Random::of(1)), None, "there is none");
     }
 
     #[test]
     fn a_lost_file_is_lost_for_good() {
         for (which, left) in [(Which::First, "log-2.seg"), (Which::Last, "log-1.seg")] {
             let disk = disk();
-            assert!(disk.lose(Part::Log, which, &mut Random::of(1)).is_some());
-            disk.crash(Loss::Power, Wear::default(), &mut Random::of(1));
+            assert!(disk.lock().lose(Part::Log, which, &mut Random::of(1)).is_some());
+            disk.lock().crash(Loss::Power, Wear::default(), &mut Random::of(1));
             let names: Vec<String> = disk.clone().list().unwrap().into_iter().map(|(name, _)| name).collect();
             assert_eq!(names, [left]);
         }
@@ -342,18 +323,18 @@ mod tests {
                 disk.allocate(name, 64).unwrap();
                 disk.write_at(name, 0, &[&[1; 64]]).unwrap();
             }
-            assert!(disk.has_whole_manifest());
+            assert!(disk.lock().has_whole_manifest());
             for _ in 0..5 {
-                disk.rot(Part::Manifest, Harm::Bit, &mut Random::of(seed));
+                disk.lock().rot(Part::Manifest, Harm::Bit, &mut Random::of(seed));
             }
-            disk.stray_next(Some(Stray { part: Part::Manifest, way: Way::Nowhere, seed }));
+            disk.lock().stray_next(Some(Stray { part: Part::Manifest, way: Way::Nowhere, seed }));
             let whole = || names.iter().filter(|name| read(&disk, name) == Some(vec![1; 64])).count();
             assert_eq!(whole(), 1);
             disk.clone().write_at(names[0], 0, &[&[1; 64]]).unwrap();
             disk.clone().write_at(names[1], 0, &[&[1; 64]]).unwrap();
             assert_eq!(whole(), 2, "no write went astray");
-            disk.looked_over();
-            disk.rot_manifest(Harm::Bit, &mut Random::of(seed));
+            disk.lock().looked_over();
+            disk.lock().rot_manifest(Harm::Bit, &mut Random::of(seed));
             assert_eq!(whole(), 0);
         }
     }
@@ -373,7 +354,7 @@ mod tests {
                 disk.allocate(name, 4_096).unwrap();
                 disk.write_at(name, 0, &[&copy]).unwrap();
             }
-            assert!(disk.rot_manifest(harm, &mut Random::of(seed)).is_some());
+            assert!(disk.lock().rot_manifest(harm, &mut Random::of(seed)).is_some());
             for name in names {
                 assert_ne!(read(&disk, name).unwrap()[..104], copy[..104], "{harm:?} {seed}");
             }
@@ -383,20 +364,20 @@ mod tests {
     #[test]
     fn what_finds_no_room_is_refused_and_leaves_what_it_could() {
         let mut disk = disk();
-        disk.limit(Some(1_000));
-        assert!(disk.is_limited() && !disk.take_refused());
+        disk.lock().limit(Some(1_000));
+        assert!(disk.lock().is_limited() && !disk.lock().take_refused());
         disk.write_at("log-1.seg", 0, &[&[8; 2_048]]).unwrap();
         let error = disk.allocate("log-3.seg", 1_001).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
-        assert!(disk.take_refused());
+        assert!(disk.lock().take_refused());
         let error = disk.write_at("log-1.seg", 2_048, &[&[9; 3_000]]).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
         assert_eq!(read(&disk, "log-1.seg").unwrap().len(), 3_048);
         assert!(disk.allocate("log-3.seg", 1).is_err(), "what was begun takes room");
-        disk.limit(None);
+        disk.lock().limit(None);
         disk.allocate("log-3.seg", 5_000).unwrap();
         disk.remove("log-3.seg").unwrap();
-        disk.limit(Some(0));
+        disk.lock().limit(Some(0));
         disk.remove("log-2.seg").unwrap();
         disk.allocate("log-3.seg", 2_048).unwrap();
     }
@@ -408,10 +389,10 @@ mod tests {
                 let (mut disk, random) = (disk(), &mut Random::of(seed));
                 disk.allocate("mark", 8).unwrap();
                 if harmed {
-                    disk.rot(Part::Log, Harm::Bit, random);
+                    disk.lock().rot(Part::Log, Harm::Bit, random);
                 }
                 disk.write_at("mark", 0, &[b"far"]).unwrap();
-                disk.crash(Loss::Power, Wear { tearing: true, recycling: true }, random);
+                disk.lock().crash(Loss::Power, Wear { tearing: true, recycling: true }, random);
                 read(&disk, "mark").is_some_and(|mark| mark.starts_with(b"far"))
             };
             (0..50).map(one).collect::<BTreeSet<bool>>()

@@ -1,7 +1,7 @@
 //! A simulated disk that may lose everything that was not synced.
 //!
 //! Each call changes the volatile image at once and is recorded. The operations of a job are those of one call of the
-//! storage, see [`SimDisk::begin`]. Its syncs take effect with [`SimDisk::complete`]. A crash before that interrupts
+//! storage, see [`Image::begin`]. Its syncs take effect with [`Image::complete`]. A crash before that interrupts
 //! the job after a random operation. Of all operations that no sync covers, each one is then kept, dropped or torn.
 //!
 //! Each file is kept as its volatile image. Pending operations remember the bytes that they have replaced. So a sync
@@ -12,7 +12,7 @@ use std::io;
 use std::sync::Arc;
 
 use atomix_storage_file::Disk;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::Operation::{Allocate, Link, Prepare, Sync, SyncDir, Unlink, Write};
 use super::decay::Decay;
@@ -24,9 +24,7 @@ const WRITE_BACK: usize = 16;
 
 /// One server's disk. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SimDisk {
-    pub(super) image: Arc<Mutex<Image>>,
-}
+pub(super) struct SimDisk(Arc<Mutex<Image>>);
 
 /// Number of a job.
 pub(super) type Job = u64;
@@ -46,6 +44,7 @@ pub(super) struct Image {
     /// covered them.
     pub(super) open: BTreeMap<Job, u64>,
     pub(super) recorded: u64,
+    jobs: Job,
     /// The next call of this kind fails.
     pub(super) failing: Option<Call>,
     /// Whether such a call has failed.
@@ -91,69 +90,56 @@ pub(super) enum Operation {
 impl SimDisk {
     /// Copies the disk.
     pub(super) fn copy(&self) -> SimDisk {
-        SimDisk { image: Arc::new(Mutex::new(self.image.lock().clone())) }
+        SimDisk(Arc::new(Mutex::new(self.lock().clone())))
     }
 
-    /// Begins a job. All operations up to [`SimDisk::end`] belong to it.
-    pub(super) fn begin(&self, job: Job) {
-        let mut image = self.image.lock();
-        image.current = Some(job);
-        image.open.insert(job, 0);
+    /// The content of the disk. Only one thread uses it, so a second lock is a bug and must not wait.
+    pub(super) fn lock(&self) -> MutexGuard<'_, Image> {
+        self.0.try_lock().expect("the disk is locked only once")
     }
+}
 
-    /// The job has made all its calls, but is not complete.
-    pub(super) fn end(&self) {
-        self.image.lock().current = None;
+impl Image {
+    /// Begins a job. All operations belong to it for as long as it is the `current` one.
+    pub(super) fn begin(&mut self) -> Job {
+        self.jobs += 1;
+        self.current = Some(self.jobs);
+        self.open.insert(self.jobs, 0);
+        self.jobs
     }
 
     /// Completes the job. Its syncs take effect.
-    pub(super) fn complete(&self, job: Job) {
-        let mut image = self.image.lock();
-        image.open.remove(&job);
-        image.settle(Some(job));
-        for recorded in &mut image.pending {
+    pub(super) fn complete(&mut self, job: Job) {
+        self.open.remove(&job);
+        self.settle(Some(job));
+        for recorded in &mut self.pending {
             recorded.job.take_if(|of| *of == job);
         }
     }
 
     /// Lets the next call of this kind fail, or none.
-    pub(super) fn fail_next(&self, call: Option<Call>) {
-        let mut image = self.image.lock();
-        image.failing = call;
-        image.failed = false;
-    }
-
-    /// Whether the call has failed.
-    pub(super) fn has_failed(&self) -> bool {
-        self.image.lock().failed
+    pub(super) fn fail_next(&mut self, call: Option<Call>) {
+        (self.failing, self.failed) = (call, false);
     }
 
     /// A job has ended with an error. Its operations so far take effect.
-    pub(super) fn break_off(&self) {
-        let current = self.image.lock().current.take();
-        if let Some(job) = current {
+    pub(super) fn break_off(&mut self) {
+        if let Some(job) = self.current.take() {
             self.complete(job);
         }
     }
 
     /// Whether a job in progress has created a file.
     pub(super) fn has_allocated(&self, job: Job) -> bool {
-        self.image.lock().of_job(job).any(|recorded| matches!(recorded.operation, Allocate { .. }))
+        self.of_job(job).any(|recorded| matches!(recorded.operation, Allocate { .. }))
     }
 
     /// Whether a job in progress has overwritten data with zeros. A recovery does so with a torn end of the log.
     pub(super) fn has_zeroed(&self, job: Job) -> bool {
         let zeroes = |done: &_| matches!(done, Write { data, .. } if data.iter().all(|byte| *byte == 0));
-        self.image.lock().of_job(job).any(|recorded| zeroes(&recorded.operation))
+        self.of_job(job).any(|recorded| zeroes(&recorded.operation))
     }
 
-    /// Empties the disk.
-    pub(super) fn wipe(&self) {
-        *self.image.lock() = Image::default();
-    }
-}
-
-impl Image {
     /// Pending operations of a job.
     pub(super) fn of_job(&self, job: Job) -> impl Iterator<Item = &Recorded> {
         self.pending.iter().filter(move |recorded| recorded.job == Some(job))
@@ -302,29 +288,29 @@ impl Operation {
 
 impl Disk for SimDisk {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
-        let image = self.image.lock();
+        let image = self.lock();
         let length = |inode: &Inode| image.files.get(inode).map_or(0, |file| file.length);
         Ok(image.names.iter().map(|(name, inode)| (name.clone(), length(inode))).collect())
     }
 
     fn allocate(&mut self, name: &str, length: u64) -> io::Result<()> {
-        let mut image = self.image.lock();
+        let mut image = self.lock();
         image.take_prepared();
         image.make(name, length)
     }
 
     fn set_aside(&mut self, name: &str, length: u64) -> io::Result<()> {
-        self.image.lock().make(name, length)
+        self.lock().make(name, length)
     }
 
     fn prepare(&mut self, name: &str, length: u64) {
-        let mut image = self.image.lock();
+        let mut image = self.lock();
         image.take_prepared();
         image.record(Prepare { name: name.to_owned(), length });
     }
 
     fn read_at(&mut self, name: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut image = self.image.lock();
+        let mut image = self.lock();
         image.may_fail(Call::Read)?;
         let Some(file) = image.files.get(&image.inode(name)?) else { return Ok(0) };
         let length = buffer.len().min(file.length.saturating_sub(offset) as usize);
@@ -333,7 +319,7 @@ impl Disk for SimDisk {
     }
 
     fn write_at(&mut self, name: &str, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        let mut image = self.image.lock();
+        let mut image = self.lock();
         image.may_fail(Call::Write)?;
         let inode = image.inode(name)?;
         let mut data = parts.concat();
@@ -348,7 +334,7 @@ impl Disk for SimDisk {
     }
 
     fn sync(&mut self, name: &str) -> io::Result<()> {
-        let mut image = self.image.lock();
+        let mut image = self.lock();
         let inode = image.inode(name)?;
         image.may_fail(Call::Sync).inspect_err(|_| {
             // After a failed sync, the system considers the writes complete.
@@ -359,21 +345,21 @@ impl Disk for SimDisk {
     }
 
     fn sync_dir(&mut self) -> io::Result<()> {
-        let mut image = self.image.lock();
+        let mut image = self.lock();
         image.may_fail(Call::Sync)?;
         image.record(SyncDir);
         Ok(())
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
-        let mut image = self.image.lock();
+        let mut image = self.lock();
         let inode = image.inode(from)?;
         image.record(Link { name: to.to_owned(), inode, from: Some(from.to_owned()) });
         Ok(())
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
-        let mut image = self.image.lock();
+        let mut image = self.lock();
         image.inode(name)?;
         image.record(Unlink { name: name.to_owned() });
         Ok(())

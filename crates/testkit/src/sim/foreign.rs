@@ -21,7 +21,7 @@ use super::random::{Random, mix};
 use super::server::configuration;
 use super::server_faults::storage_failed;
 use super::settings::Time;
-use super::storage::recover;
+use super::storage::{Threads, recover};
 use super::world::World;
 
 /// Kinds of frames for consensus.
@@ -53,13 +53,10 @@ impl World {
         self.coverage.fault(Class::D16);
         self.crash_for(down, server, Loss::Process, false, random);
         let at = &mut self.servers[server];
-        at.foreign =
-            Some(Box::new(Foreign { own: std::mem::take(&mut *at.disk.image.lock()), stopped: false }));
+        at.foreign = Some(Foreign { own: std::mem::take(&mut *at.disk.lock()), stopped: false });
         let batch = foreign_data(server, self.settings.servers, random);
-        let opened = recover(&at.disk, self.settings.segment_bytes);
-        opened
-            .and_then(|(mut storage, _)| storage.write(&batch))
-            .map_err(|why| storage_failed(server, why))?;
+        let written = recover(&at.disk, self.settings.segment_bytes).and_then(|(mut to, _)| to.write(&batch));
+        written.map_err(|why| storage_failed(server, why))?;
         let lasts = lasts + self.settings.longest_election();
         self.end_after(lasts, Class::D16, server, move |world| {
             // The server gets its own directory back, unless an operator has emptied the directory since.
@@ -68,9 +65,9 @@ impl World {
             let mut random = Random::of(mix(world.seed, world.next_ending));
             world.crash_for(down, server, Loss::Process, false, &mut random);
             let at = &mut world.servers[server];
-            (at.foreign, *at.disk.image.lock()) = (None, own);
+            (at.foreign, *at.disk.lock()) = (None, own);
             // The disk may have room again.
-            at.disk.limit(None);
+            at.disk.lock().limit(None);
             Ok(())
         });
         Ok(())
@@ -82,9 +79,9 @@ impl World {
         if at.foreign.as_ref().is_none_or(|foreign| foreign.stopped) {
             return Ok(());
         }
-        let (threads, found, job) =
-            at.open_disk(&self.settings).map_err(|why| storage_failed(server, why))?;
-        at.disk.complete(job);
+        let opened = Threads::open(&at.disk, self.settings.segment_bytes);
+        let (threads, found, job) = opened.map_err(|why| storage_failed(server, why))?;
+        at.disk.lock().complete(job);
         let started = at.start(self.now, self.profile, &self.settings, threads, found);
         started.map_err(|why| storage_failed(server, why))?;
         self.step(server)
@@ -93,12 +90,8 @@ impl World {
     /// No member sends it messages of consensus.
     pub(super) fn check_told_foreign(&self, server: Node, frame: &Bytes) -> Check {
         let consensus = frame.first().is_some_and(|kind| CONSENSUS.contains(kind));
-        check!(
-            "I14",
-            !self.is_foreign(server) || !consensus,
-            "server {} of another cluster is spoken to of consensus",
-            id_of(server)
-        )
+        let is_told = consensus && self.is_foreign(server);
+        check!("I14", !is_told, "server {} of another cluster is spoken to of consensus", id_of(server))
     }
 
     /// The server has noticed the error.

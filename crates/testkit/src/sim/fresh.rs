@@ -4,24 +4,17 @@ use std::collections::BTreeSet;
 
 use atomix_engine::Input as EngineInput;
 use atomix_protocol::LinkId;
-use atomix_protocol::client::{ClientRequest, ClientResponse, Consistency};
-use atomix_protocol::codec::{self, Frame};
+use atomix_protocol::client::Consistency::Linearizable;
+use atomix_protocol::client::{ClientRequest, ClientResponse};
+use atomix_protocol::codec::Frame;
 use atomix_protocol::peer::PeerMessage;
 use atomix_raft::Role;
-use bytes::Bytes;
 
 use super::check::Check;
-use super::faults::Class;
 use super::network::Node;
 use super::server::{Heard, Hearing, Input};
 use super::world::World;
 
-/// Kinds of frames: the first byte.
-const APPEND: u8 = 20;
-const QUERY: u8 = 35;
-const ANSWER: u8 = 53;
-/// Position of the header. Messages between servers begin it with their term.
-const HEADER: usize = 9;
 /// Number of heartbeat intervals for which a state is fresh.
 const HEARTBEATS: u32 = 2;
 /// Longer messages contain entries. They are ignored, because a heartbeat follows soon.
@@ -33,7 +26,7 @@ type Asked = ((LinkId, u64), Heard);
 impl World {
     /// Reads the next inputs of a server. Returns the queries that a follower may answer.
     pub(super) fn listen(&mut self, server: Node) -> Vec<Asked> {
-        let (committed, harmed) = (self.checker.ledger.last(), self.swarm.has(Class::X2));
+        let committed = self.checker.ledger.last();
         let at = &mut self.servers[server];
         let mut term = at.raft().map(atomix_raft::Raft::term).unwrap_or_default();
         let local = at.clock.read(self.now);
@@ -42,31 +35,23 @@ impl World {
         let mut ended = BTreeSet::new();
         for input in &at.inbox {
             let Input::Common(EngineInput::Frame(link, frame)) = input else { continue };
-            if ended.contains(link) || (harmed && Frame::decode(frame).is_err()) {
-                ended.insert(*link);
-                continue;
-            }
-            match frame.first() {
-                Some(&APPEND) => {
+            match Frame::decode(frame) {
+                _ if ended.contains(link) => {}
+                Err(_) => _ = ended.insert(*link),
+                Ok(Frame::Peer(PeerMessage::AppendEntries(append))) => {
                     at.hearing.last.at = Some(local);
                     // Messages of a leader with an earlier term don't count.
-                    let header = frame.slice(HEADER.min(frame.len())..);
-                    term = codec::take_from_bytes(&header).map_or(term, |(sent_in, _)| term.max(sent_in));
+                    term = term.max(append.term);
+                    // A higher commit index comes from an invalid message, which the server rejects.
                     if frame.len() <= HEARTBEAT_BYTES
-                        && let Ok(Frame::Peer(PeerMessage::AppendEntries(heartbeat))) = Frame::decode(frame)
-                        && heartbeat.term >= term
-                        // A higher commit index comes from an invalid message, which the server rejects.
-                        && heartbeat.leader_commit <= committed
+                        && append.term == term
+                        && append.leader_commit <= committed
                     {
-                        at.hearing.last.commit = heartbeat.leader_commit;
+                        at.hearing.last.commit = append.leader_commit;
                     }
                 }
-                Some(&QUERY) => {
-                    if let Ok(Frame::Request(ClientRequest::Query(header, _))) = Frame::decode(frame)
-                        && header.consistency != Consistency::Linearizable
-                    {
-                        asked.push(((*link, header.ticket), at.hearing.last));
-                    }
+                Ok(Frame::Request(ClientRequest::Query(query, _))) if query.consistency != Linearizable => {
+                    asked.push(((*link, query.ticket), at.hearing.last));
                 }
                 _ => {}
             }
@@ -90,15 +75,10 @@ impl World {
         }
     }
 
-    /// Checks a frame from a server to a client.
-    pub(super) fn check_fresh(&self, server: Node, link: LinkId, frame: &Bytes) -> Check {
+    /// Checks a response of a server to a client.
+    pub(super) fn check_fresh(&self, server: Node, link: LinkId, response: &ClientResponse) -> Check {
         let Hearing { last, stale } = &self.servers[server].hearing;
-        if frame.first() == Some(&ANSWER)
-            && !stale.is_empty()
-            && let Ok(Frame::Response(ClientResponse::Answer(answer, _))) = Frame::decode(frame)
-        {
-            check!("I23", !stale.contains(&(link, answer.ticket)), "sends {answer:?} after {last:?}")?;
-        }
-        Ok(())
+        let ClientResponse::Answer(answer, _) = response else { return Ok(()) };
+        check!("I23", !stale.contains(&(link, answer.ticket)), "sends {answer:?} after {last:?}")
     }
 }

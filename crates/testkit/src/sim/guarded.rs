@@ -22,7 +22,7 @@ use super::random::{Component, Random};
 const POWER_CUT: f64 = 0.1;
 
 /// The guarded file.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Guarded {
     /// The highest accepted token of each lock.
     accepted: BTreeMap<ResourceId, Index>,
@@ -34,8 +34,7 @@ pub(super) struct Guarded {
 
 impl Guarded {
     pub(super) fn new(seed: u64) -> Self {
-        let random = Random::stream(seed, Component::Fence, 0);
-        Guarded { accepted: BTreeMap::new(), remembered: BTreeMap::new(), disk: SimDisk::default(), random }
+        Guarded { random: Random::stream(seed, Component::Fence, 0), ..Guarded::default() }
     }
 
     /// Copies the file and its disk.
@@ -80,7 +79,7 @@ impl Guarded {
     /// Restarts the machine with the content of its disk.
     fn lose_power(&mut self) -> Check {
         let wear = Wear { tearing: true, recycling: false };
-        self.disk.crash(Loss::Power, wear, &mut self.random);
+        self.disk.lock().crash(Loss::Power, wear, &mut self.random);
         let locks: Vec<ResourceId> = self.accepted.keys().chain(self.remembered.keys()).copied().collect();
         self.remembered.clear();
         for lock in locks {

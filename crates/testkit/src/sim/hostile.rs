@@ -65,7 +65,8 @@ impl World {
 
     fn speak_to_bare(&mut self) -> Check {
         let Some(absent) = self.draw_absent() else { return Ok(()) };
-        let Some(to) = self.randoms.hostile.pick(&self.servers_that(Server::is_running)) else {
+        let running = self.servers_that(Server::is_running);
+        let Some(to) = self.randoms.hostile.pick(&running) else {
             return Ok(());
         };
         for _ in 0..self.randoms.hostile.range(1, 8) {

@@ -164,6 +164,7 @@ fn nonsense(r: &mut Random) -> ClientRequest {
     let number = r.pick(&[0, 1, 1 << 32, u64::MAX - 1, u64::MAX]).unwrap_or(0);
     let (session, key) = (SessionId(number), SessionKey(r.token()));
     let (index, sequence, server) = (Index(number), Sequence(number), ServerId(number));
+    let removal = Change { expected: index, remove: vec![server], ..Change::default() };
     let manage = |action| ClientRequest::Manage(Manage { ticket: number, action });
     match r.below(8) {
         0 => ClientRequest::Command(Bytes::from_static(b"\xFF\xFF\xFF\xFF\xFF")),
@@ -180,11 +181,7 @@ fn nonsense(r: &mut Random) -> ClientRequest {
         }),
         4 => ClientRequest::Acknowledge { event: index },
         5 => ClientRequest::Close,
-        6 => manage(ManageAction::Change(Change {
-            expected: index,
-            remove: vec![server],
-            ..Change::default()
-        })),
+        6 => manage(ManageAction::Change(removal)),
         _ => manage(ManageAction::Transfer(Some(server))),
     }
 }

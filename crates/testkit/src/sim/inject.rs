@@ -54,9 +54,9 @@ impl World {
             Fault::Reset { victim, half_open } => self.reset(self.victim(victim), half_open, random),
             Fault::Slow { victim, extra, lasts } => {
                 let server = self.victim(victim);
-                self.network.slow(server, Some(extra));
+                self.network.slow[server] = extra;
                 self.end_after(lasts, class, server, move |world| {
-                    world.network.slow(server, None);
+                    world.network.slow[server] = 0;
                     Ok(())
                 });
             }
@@ -123,7 +123,7 @@ impl World {
             DiskFault::Slow { slower } => at.slower = slower,
             DiskFault::Lane { lane, slower } => at.faults.lanes[lane % LANES] = Some(slower),
             DiskFault::Shortage => at.faults.shortages += 1,
-            DiskFault::Fill { more } => at.disk.limit(Some(more)),
+            DiskFault::Fill { more } => at.disk.lock().limit(Some(more)),
         }
         let fills = matches!(how, DiskFault::Fill { .. });
         at.damage.filled |= fills;
@@ -134,7 +134,7 @@ impl World {
                 DiskFault::Slow { .. } => at.slower = 1,
                 DiskFault::Lane { lane, .. } => at.faults.lanes[lane % LANES] = None,
                 DiskFault::Shortage => at.faults.shortages -= 1,
-                DiskFault::Fill { .. } => at.disk.limit(None),
+                DiskFault::Fill { .. } => at.disk.lock().limit(None),
             }
             if !fills {
                 world.release_disk(server);
@@ -177,29 +177,26 @@ impl World {
         });
     }
 
-    pub(super) fn end_later(&mut self, lasts: Time, ending: Ending) {
+    /// Calls `end` when all faults end.
+    pub(super) fn end_with_all(&mut self, class: Class, node: Node, end: impl Later) {
         self.next_ending += 1;
-        self.active.insert(self.next_ending, ending);
-        self.after(lasts, Event::End(self.next_ending));
+        self.active.insert(self.next_ending, Ending(class, node, Box::new(end)));
     }
 
     /// Calls `end` after a time, or earlier if all faults end.
     pub(super) fn end_after(&mut self, lasts: Time, class: Class, node: Node, end: impl Later) {
-        self.end_later(lasts, Ending::Call(class, node, Box::new(end)));
+        self.end_with_all(class, node, end);
+        self.end_in(lasts, self.next_ending);
     }
 
-    pub(super) fn on_end(&mut self, ending: u64) -> Check {
-        self.active.remove(&ending).map_or(Ok(()), |ending| self.end(ending))
+    /// Ends a fault after a time, unless it has ended by then.
+    pub(super) fn end_in(&mut self, wait: Time, fault: u64) {
+        self.call_after(wait, move |world| world.active.remove(&fault).map_or(Ok(()), |end| world.end(end)));
     }
 
-    fn end(&mut self, ending: Ending) -> Check {
-        match ending {
-            Ending::Cut(pairs) => self.unblock(&pairs),
-            Ending::Call(class, node, end) => {
-                self.trace.change(self.now, || format!("ends {class:?} at node {node}"));
-                end(self)
-            }
-        }
+    fn end(&mut self, Ending(class, node, end): Ending) -> Check {
+        self.trace.change(self.now, || format!("ends {class:?} at node {node}"));
+        end(self)
     }
 
     pub(super) fn wake_server(&mut self, server: Node) -> Check {
@@ -211,12 +208,11 @@ impl World {
     fn release_disk(&mut self, server: Node) {
         let at = &self.servers[server];
         let Some(process) = at.process.as_ref().filter(|_| at.hung == 0 && at.slower == 1) else { return };
-        let running =
-            process.threads.running().into_iter().filter(|(lane, _)| at.faults.lanes[*lane].is_none());
-        for (lane, job) in running.collect::<Vec<_>>() {
-            self.server_after(self.settings.disk_latency.0, server, move |world| {
-                world.on_lane(server, lane, job)
-            });
+        let wait = self.settings.disk_latency.0;
+        for (lane, job) in process.threads.running() {
+            if self.servers[server].faults.lanes[lane].is_none() {
+                self.server_after(wait, server, move |world| world.on_lane(server, lane, job));
+            }
         }
     }
 

@@ -19,7 +19,8 @@ pub(super) fn chain(before: Chain, entry: &Entry) -> Chain {
 /// A log with term and hash of each entry, beginning after `base`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LogImage {
-    base: EntryId,
+    /// The entry before the first one.
+    pub(super) base: EntryId,
     base_chain: Chain,
     entries: Vec<(Term, Chain)>,
 }
@@ -27,10 +28,6 @@ pub(super) struct LogImage {
 impl LogImage {
     pub(super) fn behind(base: EntryId, base_chain: Chain) -> Self {
         LogImage { base, base_chain, entries: Vec::new() }
-    }
-
-    pub(super) fn base(&self) -> EntryId {
-        self.base
     }
 
     pub(super) fn last(&self) -> EntryId {
@@ -72,10 +69,8 @@ impl LogImage {
 #[derive(Clone, Debug)]
 pub(super) struct Write {
     pub(super) token: u64,
-    pub(super) identity: Option<Identity>,
-    pub(super) configuration: Option<Configuration>,
-    pub(super) repair_until: Option<Option<Index>>,
-    pub(super) hard_state: Option<HardState>,
+    pub(super) batch: WriteBatch,
+    /// The truncation and the entries of the batch, with their hashes.
     pub(super) truncate_after: Option<(EntryId, Chain)>,
     pub(super) entries: Vec<(Term, Chain)>,
 }
@@ -114,9 +109,7 @@ impl Known {
 
 /// The committed log.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Ledger {
-    entries: Vec<Committed>,
-}
+pub(super) struct Ledger(Vec<Committed>);
 
 /// One committed entry.
 #[derive(Clone, Debug)]
@@ -129,15 +122,15 @@ pub(super) struct Committed {
 
 impl Ledger {
     pub(super) fn last(&self) -> Index {
-        Index(self.entries.len() as u64)
+        Index(self.0.len() as u64)
     }
 
     pub(super) fn last_chain(&self) -> Chain {
-        self.entries.last().map_or(0, |committed| committed.chain)
+        self.0.last().map_or(0, |committed| committed.chain)
     }
 
     pub(super) fn at(&self, index: Index) -> Option<&Committed> {
-        self.entries.get(usize::try_from(index.0.checked_sub(1)?).ok()?)
+        self.0.get(usize::try_from(index.0.checked_sub(1)?).ok()?)
     }
 
     pub(super) fn id_at(&self, index: Index) -> Option<EntryId> {
@@ -149,13 +142,13 @@ impl Ledger {
     }
 
     pub(super) fn push(&mut self, committed: Committed) {
-        self.entries.push(committed);
+        self.0.push(committed);
     }
 
     /// The last entry that was committed in a term before `term`.
     pub(super) fn last_before(&self, term: Term) -> Option<&Committed> {
-        let count = self.entries.partition_point(|committed| committed.in_term < term);
-        self.entries.get(count.checked_sub(1)?)
+        let count = self.0.partition_point(|committed| committed.in_term < term);
+        self.0.get(count.checked_sub(1)?)
     }
 }
 
@@ -215,10 +208,7 @@ impl Shadow {
             self.issued.push(entry.id.term, chain);
             entries.push((entry.id.term, chain));
         }
-        let WriteBatch { identity, configuration, abstention: repair_until, hard_state, .. } = batch.clone();
-        let write =
-            Write { token, identity, configuration, repair_until, hard_state, truncate_after, entries };
-        self.in_flight.push(write);
+        self.in_flight.push(Write { token, batch: batch.clone(), truncate_after, entries });
         Ok(cut)
     }
 
@@ -230,10 +220,10 @@ impl Shadow {
         let write = self.in_flight.remove(0);
         assert_eq!(write.token, token, "writes are done in the order in which they were asked for");
         write.apply(&mut self.durable, write.entries.len());
-        self.durable_hard_state = write.hard_state.unwrap_or(self.durable_hard_state);
-        self.durable_identity = write.identity.or(self.durable_identity);
-        self.durable_configuration = write.configuration.or(self.durable_configuration.take());
-        self.repair_until = write.repair_until.unwrap_or(self.repair_until);
+        self.durable_hard_state = write.batch.hard_state.unwrap_or(self.durable_hard_state);
+        self.durable_identity = write.batch.identity.or(self.durable_identity);
+        self.durable_configuration = write.batch.configuration.or(self.durable_configuration.take());
+        self.repair_until = write.batch.abstention.unwrap_or(self.repair_until);
         self.refused.clear();
     }
 
@@ -266,7 +256,5 @@ impl Shadow {
 }
 
 fn held(snapshot: EntryId, log: &LogImage, index: Index, chain: Chain) -> bool {
-    snapshot.index >= index
-        || log.base().index > index
-        || log.at(index).is_some_and(|(_, held)| held == chain)
+    snapshot.index >= index || log.base.index > index || log.at(index).is_some_and(|(_, held)| held == chain)
 }

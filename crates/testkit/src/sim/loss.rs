@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::disk::{Image, Inode, Job, Operation, Recorded, SimDisk};
+use super::disk::{Image, Inode, Job, Operation, Recorded};
 use super::file::SECTOR;
 use super::random::Random;
 
@@ -37,33 +37,30 @@ pub(super) struct Damage {
     pub(super) cut: u64,
 }
 
-impl SimDisk {
+impl Image {
     /// Simulates a crash. The next start finds the result.
-    pub(super) fn crash(&self, loss: Loss, wear: Wear, random: &mut Random) -> Damage {
-        let mut image = self.image.lock();
+    pub(super) fn crash(&mut self, loss: Loss, wear: Wear, random: &mut Random) -> Damage {
         let mut damage = Damage::default();
-        for (job, floor) in std::mem::take(&mut image.open) {
-            damage.cut += u64::from(image.cut(job, floor, random));
+        for (job, floor) in std::mem::take(&mut self.open) {
+            damage.cut += u64::from(self.cut(job, floor, random));
         }
-        image.pending.iter_mut().for_each(|recorded| recorded.job = None);
-        image.settle(None);
-        let prepared = image.take_prepared();
+        self.pending.iter_mut().for_each(|recorded| recorded.job = None);
+        self.settle(None);
+        let prepared = self.take_prepared();
         if loss == Loss::Power {
-            image.lose(wear, random, &mut damage);
+            self.lose_power(wear, random, &mut damage);
         }
         if let Some((name, length)) = prepared {
-            image.leave_prepared(name, length, random);
+            self.leave_prepared(name, length, random);
         }
-        (image.current, image.failing, image.decay.stray) = (None, None, None);
+        (self.current, self.failing, self.decay.stray) = (None, None, None);
         // Writes of a failed sync exist only in the memory of the operating system.
-        image.pending.retain(|recorded| recorded.clean);
-        image.durable_names = image.names.clone();
-        image.drop_unnamed();
+        self.pending.retain(|recorded| recorded.clean);
+        self.durable_names = self.names.clone();
+        self.drop_unnamed();
         damage
     }
-}
 
-impl Image {
     /// A crash interrupts a job after a random operation, but not before number `floor`. Returns whether any is missing.
     fn cut(&mut self, job: Job, floor: u64, random: &mut Random) -> bool {
         // If one copy of the manifest is damaged, the other one is written nevertheless.
@@ -94,7 +91,7 @@ impl Image {
     }
 
     /// The power fails. Each pending operation survives with a random probability.
-    fn lose(&mut self, wear: Wear, random: &mut Random, damage: &mut Damage) {
+    fn lose_power(&mut self, wear: Wear, random: &mut Random, damage: &mut Damage) {
         // Some power cuts come before all write-backs, and some after them.
         let keep = random.pick(&[0.0, 0.5, 0.5, 0.9, 1.0]).unwrap_or(0.5);
         let steady = self.steady_files();
@@ -201,6 +198,7 @@ mod tests {
 
     use super::super::disk::Call;
     use super::*;
+    use crate::sim::disk::SimDisk;
 
     fn read(disk: &mut SimDisk, name: &str) -> Option<Vec<u8>> {
         let mut bytes = vec![0; 8];
@@ -215,7 +213,7 @@ mod tests {
             let mut disk = SimDisk::default();
             prepare(&mut disk);
             let wear = Wear { tearing, recycling: false };
-            disk.crash(Loss::Power, wear, &mut Random::of(seed));
+            disk.lock().crash(Loss::Power, wear, &mut Random::of(seed));
             read(&mut disk, "a")
         };
         (0..200).map(one).collect()
@@ -262,11 +260,11 @@ mod tests {
         // The second write comes after the sync of the first, so it can't exist alone.
         let found = outcomes(false, |disk| {
             make(disk);
-            disk.begin(1);
+            disk.lock().begin();
             disk.write_at("a", 0, &[b"1"]).unwrap();
             disk.sync("a").unwrap();
             disk.write_at("a", 1, &[b"2"]).unwrap();
-            disk.end();
+            disk.lock().current = None;
         });
         let expected = [b"old!", b"1ld!", b"12d!"].map(|bytes| Some(bytes.to_vec()));
         assert_eq!(found, BTreeSet::from(expected));
@@ -276,11 +274,11 @@ mod tests {
     fn a_job_that_is_done_is_synced() {
         let found = outcomes(true, |disk| {
             make(disk);
-            disk.begin(1);
+            disk.lock().begin();
             disk.write_at("a", 0, &[b"new?"]).unwrap();
             disk.sync("a").unwrap();
-            disk.end();
-            disk.complete(1);
+            disk.lock().current = None;
+            disk.lock().complete(1);
         });
         assert_eq!(found, BTreeSet::from([Some(b"new?".to_vec())]));
     }
@@ -291,7 +289,7 @@ mod tests {
         make(&mut disk);
         disk.rename("a", "b").unwrap();
         disk.write_at("b", 0, &[b"new?"]).unwrap();
-        disk.crash(Loss::Process, Wear::default(), &mut Random::of(1));
+        disk.lock().crash(Loss::Process, Wear::default(), &mut Random::of(1));
         assert_eq!((read(&mut disk, "a"), read(&mut disk, "b")), (None, Some(b"new?".to_vec())));
     }
 
@@ -302,16 +300,16 @@ mod tests {
                 let mut disk = SimDisk::default();
                 make(&mut disk);
                 disk.write_at("a", 0, &[b"new?"]).unwrap();
-                disk.fail_next(Some(Call::Sync));
+                disk.lock().fail_next(Some(Call::Sync));
                 disk.sync("a").unwrap_err();
-                assert!(disk.has_failed());
+                assert!(disk.lock().failed);
                 let random = &mut Random::of(seed);
-                disk.crash(Loss::Process, Wear::default(), random);
+                disk.lock().crash(Loss::Process, Wear::default(), random);
                 assert_eq!(read(&mut disk, "a"), Some(b"new?".to_vec()), "from the system's memory");
                 // A later sync stores only what was written after the failed one.
                 disk.write_at("a", 2, &[b"X"]).unwrap();
                 disk.sync("a").unwrap();
-                disk.crash(Loss::Power, Wear::default(), random);
+                disk.lock().crash(Loss::Power, Wear::default(), random);
                 read(&mut disk, "a")
             })
             .collect();
@@ -330,7 +328,7 @@ mod tests {
                 disk.allocate("a", 1_024).unwrap();
                 disk.write_at("a", 600, &[b"X"]).unwrap();
                 let wear = Wear { tearing: false, recycling: true };
-                disk.crash(Loss::Power, wear, &mut Random::of(seed));
+                disk.lock().crash(Loss::Power, wear, &mut Random::of(seed));
                 let mut bytes = [0; 4];
                 disk.read_at("a", 600, &mut bytes).ok().map(|length| bytes[..length].to_vec())
             })

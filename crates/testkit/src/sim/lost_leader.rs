@@ -1,14 +1,15 @@
 //! A leader is lost while it expires a session. The next leader must commit or undo the expiry.
 
+use atomix_protocol::WriteBatch;
 use atomix_protocol::session::SessionEntry;
-use atomix_protocol::{EntryKind, WriteBatch};
 
 use super::check::Check;
 use super::faults::{Class, DiskFault, Fault};
 use super::loss::Loss;
+use super::model::session_entry;
 use super::network::Node;
 use super::random::{Random, mix};
-use super::world::{Ending, Event, World};
+use super::world::{Ending, World};
 
 impl World {
     /// A server writes a batch. If it is a leader that expires a session, it may be lost now.
@@ -16,11 +17,9 @@ impl World {
         if !self.faults_on || !self.swarm.has(Class::S9) || self.leader() != Some(server) {
             return;
         }
-        let expiry = |entry: &atomix_protocol::Entry| match SessionEntry::decode(&entry.payload) {
-            Ok(SessionEntry::Expire(expire)) if entry.kind == EntryKind::Session => Some(expire.session),
-            _ => None,
-        };
-        let Some(session) = batch.entries.iter().find_map(expiry) else { return };
+        let expiry =
+            |entry| if let SessionEntry::Expire(expire) = entry { Some(expire.session) } else { None };
+        let Some(session) = batch.entries.iter().filter_map(session_entry).find_map(expiry) else { return };
         // Each expiry has its own random stream, so that one more does not change the others.
         let mut random = Random::of(mix(mix(self.seed, Class::S9.key()), session.0));
         if !random.chance(self.swarm.rate(Class::S9)) {
@@ -34,9 +33,9 @@ impl World {
         // If the client of that session is paused, it continues in the middle of this.
         let wait = random.below(2 * self.settings.longest_election());
         let owns = |node: &Node| self.clients[node - self.servers.len()].session.id == Some(session);
-        let pauses = |id: &u64| matches!(&self.active[id], Ending::Call(Class::S8, node, _) if owns(node));
+        let pauses = |id: &u64| matches!(&self.active[id], Ending(Class::S8, node, _) if owns(node));
         for pause in self.active.keys().copied().filter(pauses).collect::<Vec<_>>() {
-            self.after(wait, Event::End(pause));
+            self.end_in(wait, pause);
         }
     }
 

@@ -8,6 +8,7 @@ use atomix_raft::Raft;
 
 use super::check::Check;
 use super::coverage::Situation;
+use super::faults::Class;
 use super::loss::Loss;
 use super::membership::{has_quorum, holds_log, is_joint};
 use super::network::Node;
@@ -15,7 +16,7 @@ use super::profile::Profile;
 use super::random::{Component, Random};
 use super::server::Server;
 use super::versions::KINDS;
-use super::world::{Ending, World};
+use super::world::World;
 
 impl World {
     /// The majority elects a leader, executes a command, and all its members catch up. The check is
@@ -62,8 +63,7 @@ impl World {
 
     /// Selects some of the servers that have a quorum in each configuration in use.
     fn draw_majority(&self, random: &mut Random) -> Option<BTreeSet<Node>> {
-        let mut order: Vec<Node> =
-            (0..self.servers.len()).filter(|server| self.servers[*server].raft().is_some()).collect();
+        let mut order = self.servers_that(|server| server.raft().is_some());
         random.shuffle(&mut order);
         // A server that may have lost data does not count for the quorum, but may belong to the selection.
         order.sort_by_key(|server| !self.checker.is_sound(*server));
@@ -142,8 +142,7 @@ impl World {
             self.network.block(*from, *to);
         }
         self.look_for_deaf();
-        self.next_ending += 1;
-        self.active.insert(self.next_ending, Ending::Cut(pairs));
+        self.end_with_all(Class::N3, server, move |world| world.unblock(&pairs));
     }
 }
 

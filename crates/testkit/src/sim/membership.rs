@@ -17,13 +17,13 @@ pub(super) use crate::succession::has_quorum;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Membership {
     /// Committed configurations, ascending by index. The first one is the initial configuration.
-    committed: Vec<Configuration>,
+    pub(super) committed: Vec<Configuration>,
     /// Configurations that were in a log. Messages can still spread them after that log has lost them.
     proposed: Vec<Configuration>,
     /// Term of the last committed configuration entry.
     last_term: u64,
     /// Number of each data directory.
-    directories: BTreeMap<Incarnation, usize>,
+    pub(super) directories: BTreeMap<Incarnation, usize>,
     /// Incarnations whose directories were emptied.
     pub(super) wiped: Vec<Incarnation>,
 }
@@ -45,15 +45,6 @@ pub(super) fn holds_log(member: &Member) -> bool {
 }
 
 impl Membership {
-    /// Sets the initial configuration.
-    pub(super) fn formed(&mut self, configuration: Configuration) {
-        self.committed.push(configuration);
-    }
-
-    pub(super) fn inhabits(&mut self, incarnation: Incarnation, directory: usize) {
-        self.directories.insert(incarnation, directory);
-    }
-
     pub(super) fn directory(&self, incarnation: Incarnation) -> Option<usize> {
         self.directories.get(&incarnation).copied()
     }

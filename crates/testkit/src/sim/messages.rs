@@ -11,7 +11,7 @@ use super::network::{Node, Parcel};
 use super::random::{Random, mix};
 use super::server::{Input, Machine};
 use super::settings::Time;
-use super::world::{Event, World};
+use super::world::World;
 
 impl World {
     pub(super) fn send_message(&mut self, from: Node, to: ServerId, message: PeerMessage) -> Check {
@@ -29,11 +29,11 @@ impl World {
         if self.faults_on {
             self.repeat(&parcel, &message, delay);
         }
-        let random = &mut self.randoms.message;
-        if self.swarm.loss > 0.0 && random.chance(self.swarm.loss) && self.faults_on {
+        let loss = self.swarm.rate(Class::N1);
+        if loss > 0.0 && self.randoms.message.chance(loss) && self.faults_on {
             self.coverage.fault(Class::N1);
         } else if !self.is_only_late(&message) {
-            self.after(delay, Event::Message(Box::new(parcel)));
+            self.call_after(delay, |world| world.on_message(parcel));
         }
         Ok(())
     }
@@ -76,7 +76,7 @@ impl World {
     /// Repeats a message soon or some terms later. Old acknowledgements and TimeoutNow messages are the most dangerous
     /// ones.
     fn repeat(&mut self, parcel: &Parcel, message: &PeerMessage, delay: Time) {
-        let rate = self.swarm.duplicates;
+        let rate = self.swarm.rate(Class::N2);
         let (class, rate, times, late) = match message {
             PeerMessage::PreVoteReply(_) if self.swarm.has(Class::N8) => (Class::N8, 0.5, 1, 0.8),
             PeerMessage::TimeoutNow(_) if self.swarm.has(Class::M16) => (Class::M16, 0.8, 2, 0.8),
@@ -95,7 +95,7 @@ impl World {
             let later = if late { random.range(earliest, 6 * longest) } else { random.below(delay + 1) };
             self.coverage.fault(class);
             let parcel = Parcel { late, ..parcel.clone() };
-            self.after(delay + later, Event::Message(Box::new(parcel)));
+            self.call_after(delay + later, |world| world.on_message(parcel));
         }
     }
 
@@ -104,7 +104,7 @@ impl World {
         self.servers.iter().position(|server| server.raft().is_some_and(|raft| raft.server() == id))
     }
 
-    pub(super) fn on_message(&mut self, parcel: Parcel) -> Check {
+    fn on_message(&mut self, parcel: Parcel) -> Check {
         let Parcel { from, sender, to, receiver, late, .. } = parcel;
         if late {
             self.deaf.remove(&to);

@@ -44,20 +44,15 @@ pub(super) enum Told {
 }
 
 /// Reachability of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(super) enum Reach {
     /// The process exists, even if it is paused.
     Up,
     /// The machine runs without the process and refuses connections.
+    #[default]
     Refuses,
     /// The machine does not answer.
     Silent,
-}
-
-#[derive(Debug)]
-enum Item {
-    Frame(Bytes),
-    Fin,
 }
 
 #[derive(Debug, Default)]
@@ -66,8 +61,8 @@ struct End {
     link: Option<LinkId>,
     /// Whether the process still uses this end.
     open: bool,
-    /// Frames for this end.
-    queue: VecDeque<Item>,
+    /// Frames for this end. `None` follows the last one if the other end has closed.
+    queue: VecDeque<Option<Bytes>>,
     last_arrival: Time,
     stalled: bool,
     breaking: bool,
@@ -81,7 +76,7 @@ struct Connection {
 }
 
 /// The network.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Network {
     pub(super) nodes: usize,
     blocked: Vec<u32>,
@@ -93,7 +88,7 @@ pub(super) struct Network {
     /// Probability that a packet is lost and sent again much later.
     loss: f64,
     /// Additional delay of slow nodes.
-    slow: Vec<Time>,
+    pub(super) slow: Vec<Time>,
     /// Events that are not scheduled yet.
     pub(super) later: Vec<(Time, ConnectionId, Signal)>,
     pub(super) delayed: u64,
@@ -103,20 +98,9 @@ pub(super) struct Network {
 
 impl Network {
     pub(super) fn new(seed: u64, nodes: usize, settings: &Settings, loss: f64) -> Self {
-        Network {
-            nodes,
-            blocked: vec![0; nodes * nodes],
-            connections: BTreeMap::new(),
-            links: vec![BTreeMap::new(); nodes],
-            next: 0,
-            random: Random::stream(seed, Component::Network, 0),
-            latency: settings.latency,
-            loss,
-            slow: vec![0; nodes],
-            later: Vec::new(),
-            delayed: 0,
-            resets: 0,
-        }
+        let (blocked, links, slow) = (vec![0; nodes * nodes], vec![BTreeMap::new(); nodes], vec![0; nodes]);
+        let random = Random::stream(seed, Component::Network, 0);
+        Network { nodes, blocked, links, random, latency: settings.latency, loss, slow, ..Network::default() }
     }
 
     pub(super) fn is_blocked(&self, from: Node, to: Node) -> bool {
@@ -171,11 +155,6 @@ impl Network {
         delay
     }
 
-    /// Sets the additional delay of a node.
-    pub(super) fn slow(&mut self, node: Node, extra: Option<Time>) {
-        self.slow[node] = extra.unwrap_or(0);
-    }
-
     /// Additional delay between two nodes.
     pub(super) fn extra(&self, from: Node, to: Node) -> Time {
         self.slow[from].max(self.slow[to])
@@ -204,10 +183,10 @@ impl Network {
 
     pub(super) fn send(&mut self, now: Time, node: Node, link: LinkId, frame: Bytes, peer: Reach) {
         let Some((id, end)) = self.links[node].get(&link).copied() else { return };
-        self.push(now, id, 1 - end, Item::Frame(frame), peer);
+        self.push(now, id, 1 - end, Some(frame), peer);
     }
 
-    fn push(&mut self, now: Time, id: ConnectionId, end: usize, item: Item, peer: Reach) {
+    fn push(&mut self, now: Time, id: ConnectionId, end: usize, item: Option<Bytes>, peer: Reach) {
         let Some((from, to)) = self.nodes_of(id) else { return };
         let delay = self.delay() + self.extra(from, to);
         let Some(connection) = self.connections.get_mut(&id) else { return };
@@ -247,7 +226,7 @@ impl Network {
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.ends[end].open = false;
         }
-        self.push(now, id, 1 - end, Item::Fin, Reach::Up);
+        self.push(now, id, 1 - end, None, Reach::Up);
         self.forget(id);
     }
 
@@ -399,8 +378,8 @@ impl Network {
             return None;
         }
         let told = match (at.queue.pop_front()?, at.link) {
-            (Item::Frame(frame), Some(link)) if at.open => Some((to, Told::Frame(link, frame))),
-            (Item::Fin, Some(_)) if at.open => self.broken(id, end),
+            (Some(frame), Some(link)) if at.open => Some((to, Told::Frame(link, frame))),
+            (None, Some(_)) if at.open => self.broken(id, end),
             _ => None,
         };
         self.forget(id);

@@ -3,10 +3,8 @@
 use std::collections::BTreeMap;
 
 use ron::Value;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::settings::Settings;
-use super::versions::{Beginning, Version};
 
 impl Settings {
     /// Name and value of each setting.
@@ -22,18 +20,5 @@ impl Settings {
             all.insert(name.clone(), value.clone()).ok_or(format!("no setting is called `{name}`"))?;
         }
         Value::Map(all.into_iter().collect()).into_rust().map_err(|error| format!("settings: {error}"))
-    }
-}
-
-impl Serialize for Beginning {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        ((self.earlier.map, self.earlier.lock), self.servers).serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for Beginning {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let ((map, lock), servers) = Deserialize::deserialize(deserializer)?;
-        Ok(Beginning { earlier: Version { map, lock }, servers })
     }
 }

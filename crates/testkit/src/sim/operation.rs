@@ -113,12 +113,10 @@ impl Purpose {
     /// Classifies a command that a real handle has submitted.
     pub(super) fn of_workload(body: &Bytes, instances: &BTreeMap<InstanceId, Place>) -> Purpose {
         let is_lock = |instance| matches!(instances.get(&instance), Some(Place::Lock(_)));
+        let contends = |number| matches!(number, Acquire::NUMBER | Release::NUMBER | Cancel::NUMBER);
         match Envelope::decode(body) {
             Ok(Envelope::Open(open)) => Place::at(&open.path).map_or(Purpose::Other, Purpose::WorkloadOpen),
-            Ok(Envelope::Operation(call, _))
-                if is_lock(call.instance)
-                    && matches!(call.number, Acquire::NUMBER | Release::NUMBER | Cancel::NUMBER) =>
-            {
+            Ok(Envelope::Operation(call, _)) if is_lock(call.instance) && contends(call.number) => {
                 Purpose::WorkloadLock(call.number)
             }
             _ => Purpose::Other,
@@ -161,8 +159,6 @@ pub(super) fn is_refusal(body: &Bytes, status: OperationStatus) -> bool {
 
 /// Decodes the reply to [`Place::open`].
 pub(super) fn read_opened(body: &Bytes) -> Option<(InstanceId, ResourceId)> {
-    match codec::from_bytes(body) {
-        Ok(OpenReply::Opened { instance, resource }) => Some((instance, resource)),
-        _ => None,
-    }
+    let OpenReply::Opened { instance, resource } = codec::from_bytes(body).ok()? else { return None };
+    Some((instance, resource))
 }

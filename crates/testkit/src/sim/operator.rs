@@ -24,7 +24,7 @@ impl World {
     pub(super) fn start_operator(&mut self) {
         // Without whole servers, the members are known from the beginning.
         if self.profile == Profile::Core {
-            self.checker.membership.formed(configuration(self.settings.servers));
+            self.checker.membership.committed.push(configuration(self.settings.servers));
             self.servers.iter().for_each(|server| self.checker.inhabits(server.number, server.incarnation));
         }
         if self.settings.operator.mean > 0 {

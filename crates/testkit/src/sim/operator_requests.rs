@@ -73,9 +73,8 @@ impl World {
             Kind::RemoveLeader => change.remove.extend(own),
             Kind::Replace => {
                 change.remove.extend(random.pick(&lost));
-                change
-                    .set_kind
-                    .extend(learner.filter(|id| !change.remove.contains(id)).map(|id| (id, Voter)));
+                let successor = learner.filter(|id| !change.remove.contains(id));
+                change.set_kind.extend(successor.map(|id| (id, Voter)));
             }
             Kind::Reserve => {
                 let wake = random.pick(&reserves).map(|id| (id, Learner));
@@ -96,12 +95,9 @@ impl World {
     fn outsiders(&self, configuration: &Configuration) -> Vec<Node> {
         let membership = &self.checker.membership;
         let settled = configuration.outgoing_voters.is_none() && membership.latest() == Some(configuration);
-        let is_at = |member: &Member, node| {
-            membership.directory(member.incarnation) == self.checker.directory_of(node)
-        };
-        self.servers_that(|at| {
-            settled && !configuration.members.iter().any(|member| is_at(member, at.number))
-        })
+        let members = configuration.members.iter();
+        let taken: Vec<_> = members.map(|member| membership.directory(member.incarnation)).collect();
+        self.servers_that(|at| settled && !taken.contains(&self.checker.directory_of(at.number)))
     }
 
     /// Adds a server to the cluster. A former member gets an empty directory. A whole server joins by itself.

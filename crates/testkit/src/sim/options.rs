@@ -27,10 +27,7 @@ impl Options {
     /// The default length: 20,000 events for whole servers, 5,000 for Raft alone.
     #[must_use]
     pub fn new(profile: Profile) -> Self {
-        let events = match profile {
-            Profile::Full => 20_000,
-            Profile::Core => 5_000,
-        };
+        let events = if profile == Profile::Full { 20_000 } else { 5_000 };
         Options { profile, events, trace: Verbosity::Silent, without: Vec::new(), plan: None, program: None }
     }
 }

@@ -411,7 +411,7 @@ impl World {
             events,
             until: self.healed_at.unwrap_or(self.now),
             settings: self.settings.numbers(),
-            rates: self.swarm.rates(),
+            rates: self.swarm.rates.clone(),
             faults: self.struck.clone(),
         }
     }

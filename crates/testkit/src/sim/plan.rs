@@ -49,7 +49,7 @@ pub(super) fn begin(seed: u64, options: &Options) -> (Settings, Swarm, Vec<Sourc
         settings = plan.settings().expect("the parser has checked the settings");
         // Additional clients must not get the roles of missing ones.
         settings.demand.roles.truncate(settings.clients);
-        swarm = Swarm::new(plan.rates.clone(), plan.classes());
+        swarm = Swarm { rates: plan.rates.clone(), classes: plan.classes() };
         sources = swarm.classes.iter().map(|class| plan.source(*class)).collect();
     } else {
         swarm = Swarm::draw(seed, options.profile, &settings, &options.without);
@@ -67,18 +67,6 @@ pub(super) fn begin(seed: u64, options: &Options) -> (Settings, Swarm, Vec<Sourc
 }
 
 impl Plan {
-    /// What is simulated.
-    #[must_use]
-    pub fn profile(&self) -> Profile {
-        self.profile
-    }
-
-    /// The seed of all other decisions.
-    #[must_use]
-    pub fn seed(&self) -> u64 {
-        self.seed
-    }
-
     /// Number of single faults.
     #[must_use]
     pub fn faults(&self) -> usize {

@@ -31,10 +31,8 @@ where
     assert!(was_opened, "{kind} was never used: can it be created with its default configuration?");
     for number in <H::State as Resource>::Operations::NUMBERS {
         let is_used = coverage.uses.contains_key(&Use::Operation(kind.into(), *number));
-        assert!(
-            is_used,
-            "operation {number} of {kind} was never applied: let clients use it, or try more seeds"
-        );
+        let hint = "let clients use it, or try more seeds";
+        assert!(is_used, "operation {number} of {kind} was never applied: {hint}");
     }
 }
 

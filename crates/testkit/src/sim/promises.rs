@@ -43,9 +43,8 @@ impl Client {
         let expired = self.end_reason(model) == Some(EndReason::Expired);
         check!("I20", !expired, "session {session} has expired while client {} counts on it", self.number)?;
         for held in self.counts_on() {
-            let Some(lock) = self.session.handles.values().find(|at| at.resource == held.lock) else {
-                continue;
-            };
+            let lock = self.session.handles.values().find(|at| at.resource == held.lock);
+            let Some(lock) = lock else { continue };
             let holder = model.reference.holder(session, lock.instance);
             let is_holder = holder == Some((session, held.token));
             check!("I20", is_holder, "session {session} counts on {held:?}, the holder is {holder:?}")?;

@@ -65,7 +65,6 @@ impl World {
             return Ok(false);
         }
         self.trace.change(self.now, || "too much is lost: nothing is owed but safety".into());
-        self.coverage.without_recovery += 1;
         let spell = 20 * self.settings.longest_election();
         self.run(self.now + spell, |world| world.events >= events)?;
         self.cut_power_everywhere()?;
@@ -99,7 +98,7 @@ impl World {
         if self.belongs(server.number) && self.checker.is_repairing(server.number) {
             return Some("is repairing");
         }
-        if !server.process.as_ref()?.threads.room {
+        if server.process.as_ref()?.threads.shortage.is_full {
             return Some("has no room");
         }
         let joins_again = self.profile == Profile::Full && server.wiped && server.id.is_none();

@@ -31,17 +31,6 @@ impl Checker {
         !shadow.harmed && shadow.repair_until.is_none()
     }
 
-    /// Whether data on a server's disk may be damaged since its last start.
-    pub(super) fn is_harmed(&self, server: usize) -> bool {
-        self.shadow(server).harmed
-    }
-
-    /// Whether a server's disk was damaged before the first acknowledgement.
-    pub(super) fn is_harmed_at_birth(&self, server: usize) -> bool {
-        let shadow = self.shadow(server);
-        shadow.harmed && !shadow.acknowledged
-    }
-
     /// Whether no data on a server's disk was ever acknowledged.
     pub(super) fn owes_nothing(&self, server: usize) -> bool {
         let shadow = self.shadow(server);
@@ -106,12 +95,12 @@ impl Checker {
         for (lost_snapshot, lost) in &self.shadow(server).lost {
             let committed = |index: Index| self.ledger.chain_at(index);
             let mut last = lost.last().index.min(self.ledger.last());
-            while last > lost.base().index && lost.at(last).map(|(_, chain)| chain) != committed(last) {
+            while last > lost.base.index && lost.at(last).map(|(_, chain)| chain) != committed(last) {
                 last = Index(last.0 - 1);
             }
             let last = last.max(lost_snapshot.index);
             let held = snapshot.index >= last
-                || log.base().index >= last
+                || log.base.index >= last
                 || log.at(last).is_some_and(|(_, chain)| Some(chain) == committed(last));
             let has = log.last();
             check!("I22", held, "votes again with {has} behind {snapshot}, but acknowledged {last}")?;
@@ -147,14 +136,14 @@ impl Start<'_> {
     /// Checks vote, identity and configuration. Two files have them, so neither a crash nor the damage of one file
     /// loses them.
     fn check_settings(&self, shadow: &Shadow) -> Check {
-        if shadow.harmed && !shadow.acknowledged {
+        if shadow.is_harmed_at_birth() {
             return Ok(());
         }
-        let asked = shadow.asked(|write| write.hard_state).collect();
+        let asked = shadow.asked(|write| write.batch.hard_state).collect();
         check_value(&self.found.hard_state, &shadow.durable_hard_state, asked)?;
-        let asked = shadow.asked(|write| write.identity).map(Some).collect();
+        let asked = shadow.asked(|write| write.batch.identity).map(Some).collect();
         check_value(&self.found.identity, &shadow.durable_identity, asked)?;
-        let asked = shadow.asked(|write| write.configuration.clone()).map(Some).collect();
+        let asked = shadow.asked(|write| write.batch.configuration.clone()).map(Some).collect();
         check_value(&self.found.configuration, &shadow.durable_configuration, asked)
     }
 
@@ -185,7 +174,8 @@ impl Start<'_> {
         }
         let Some(write) = shadow.in_flight.first() else { return false };
         // The fields of a batch are written in order, so the hard state comes before the log.
-        let settled = |write: &Write| write.hard_state.is_none_or(|asked| asked == self.found.hard_state);
+        let settled =
+            |write: &Write| write.batch.hard_state.is_none_or(|asked| asked == self.found.hard_state);
         settled(write)
             && (0..=write.entries.len()).any(|count| {
                 let mut log = shadow.durable.clone();
@@ -218,7 +208,7 @@ impl Start<'_> {
     /// Checks that a server repairs its log exactly if it has lost data, and up to the right index.
     fn check_repair_until(&self, shadow: &Shadow, missing: Option<Index>) -> Check {
         let (found, durable) = (self.found.abstention, shadow.repair_until);
-        let asked: Vec<_> = shadow.asked(|write| write.repair_until).collect();
+        let asked: Vec<_> = shadow.asked(|write| write.batch.abstention).collect();
         let before = if asked.contains(&found) {
             found
         } else if shadow.harmed {
@@ -233,16 +223,12 @@ impl Start<'_> {
         checked.context(|| format!("durable was {durable:?}, missing {missing:?}, found {last}"))?;
         // A server may report a torn write as damage, as long as it still votes.
         let has_reason = found.is_none() || shadow.harmed || before.is_some();
-        check!(
-            "L5",
-            has_reason,
-            "repairs until {found:?} for {:?}, and nothing was damaged",
-            self.found.damage
-        )
+        let damage = &self.found.damage;
+        check!("L5", has_reason, "repairs until {found:?} for {damage:?}, and nothing was damaged")
     }
 
     fn met(&self, shadow: &Shadow) -> impl Iterator<Item = Situation> {
-        let asked = shadow.in_flight.first().and_then(|write| write.hard_state);
+        let asked = shadow.in_flight.first().and_then(|write| write.batch.hard_state);
         let voted = asked.is_some_and(|asked| asked.voted_for.is_some() && self.found.hard_state != asked);
         let begins = self.found.abstention.is_some() && shadow.repair_until.is_none();
         let noticed = shadow.harmed && !self.found.damage.is_empty();
@@ -286,14 +272,17 @@ fn check_value<T: Debug + PartialEq>(found: &T, durable: &T, asked: Vec<T>) -> C
 }
 
 impl Shadow {
+    /// Whether the disk was damaged before the first acknowledgement.
+    pub(super) fn is_harmed_at_birth(&self) -> bool {
+        self.harmed && !self.acknowledged
+    }
+
     /// The server has recovered all lost data. Returns the situations.
     pub(super) fn repaired(&mut self) -> [Situation; 2] {
         self.lost.clear();
         let by_snapshot = std::mem::take(&mut self.given_snapshot);
-        [
-            Situation::RepairEnded,
-            if by_snapshot { Situation::RepairedBySnapshot } else { Situation::RepairedByEntries },
-        ]
+        let way = if by_snapshot { Situation::RepairedBySnapshot } else { Situation::RepairedByEntries };
+        [Situation::RepairEnded, way]
     }
 }
 

@@ -8,12 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use atomix_coordination::lock::LockState;
 use atomix_coordination::lock::op::Inspect;
-use atomix_protocol::client::{ClientResponse, ReplyOutcome};
-use atomix_protocol::codec::{self, Frame};
+use atomix_protocol::client::{EventHeader, ReplyOutcome};
 use atomix_protocol::envelope::{Envelope, OperationStatus};
 use atomix_protocol::question::Delivered;
 use atomix_protocol::session::SessionEntry;
-use atomix_protocol::{Entry, Index, InstanceId, ResourceId, SessionId};
+use atomix_protocol::{Entry, Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_resource::{Registry, Resource};
 use atomix_session::table::{Effect, Limits, Table};
 use atomix_session::{Levels, QueryContext, StateMachine, Traced};
@@ -55,10 +54,9 @@ pub(super) struct Reference {
 
 impl Reference {
     pub(super) fn new(limits: Limits, program: Option<&Program>) -> Self {
-        let (table, registry) =
-            (Table::new(limits), Version::NEWEST.registry(program.map(|program| program.register)));
+        let registry = Version::NEWEST.registry(program.map(|program| program.register));
         let (past, instances, uses, senders) = Default::default();
-        Reference { table, registry, past, instances, uses, senders }
+        Reference { table: Table::new(limits), registry, past, instances, uses, senders }
     }
 
     /// Applies the next committed entry.
@@ -122,10 +120,7 @@ impl Reference {
 
     /// A server sends events to a client. Counts them if another server has sent them before. Returns whether they
     /// announce a deletion.
-    pub(super) fn sent(&mut self, server: Node, client: Node, frame: &Bytes) -> bool {
-        let Ok(Frame::Response(ClientResponse::Event(header, bodies))) = Frame::decode(frame) else {
-            return false;
-        };
+    pub(super) fn sent(&mut self, server: Node, client: Node, header: EventHeader, bodies: &[u8]) -> bool {
         let again = *self.senders.entry((client, header.index)).or_insert(server) != server;
         let mut rare = false;
         for (instance, body) in header.parts {

@@ -46,7 +46,8 @@ impl World {
         for (server, (disk, damage)) in self.servers.iter_mut().zip(copy.disks) {
             (server.disk, server.damage, server.restored) = (disk, damage, true);
         }
-        (self.checker, self.guarded) = (copy.checker, copy.guarded);
+        self.checker = Checker { situations: std::mem::take(&mut self.checker.situations), ..copy.checker };
+        self.guarded = copy.guarded;
         self.model.return_to(copy.model);
         self.completed = self.completed.min(applied);
         self.meetings.lock().restored();

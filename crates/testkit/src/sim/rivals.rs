@@ -39,7 +39,7 @@ impl World {
         self.links_with(server, rival.id).iter().any(known)
     }
 
-    fn links_with(&self, server: Node, other: ServerId) -> Vec<LinkId> {
+    pub(super) fn links_with(&self, server: Node, other: ServerId) -> Vec<LinkId> {
         self.servers[server].engine().map(|engine| engine.links_with(other)).unwrap_or_default()
     }
 

@@ -32,10 +32,10 @@ impl World {
     /// A thread has begun a task. Counts the fault if the disk was full.
     pub(super) fn look_for_room(&mut self, server: Node) {
         let at = &mut self.servers[server];
-        if at.disk.take_refused() && std::mem::take(&mut at.damage.filled) {
+        if at.disk.lock().take_refused() && std::mem::take(&mut at.damage.filled) {
             self.coverage.fault(Class::D12);
         }
-        if at.process.as_mut().is_some_and(|process| std::mem::take(&mut process.threads.holds)) {
+        if at.process.as_mut().is_some_and(|process| std::mem::take(&mut process.threads.shortage.holds)) {
             self.server_after(SNAPSHOT_AGAIN, server, move |world| world.on_room(server, SNAPSHOTS));
         }
     }

@@ -1,6 +1,5 @@
 //! Runs one seed: hands each event to its handler, and reports the result.
 
-use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
@@ -42,7 +41,8 @@ pub struct Report {
 }
 
 /// A violated invariant.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{name} violated in seed {seed} at {:.6} s: {detail}\nreplay: {replay}", at.as_secs_f64())]
 pub struct Violation {
     /// Name of the invariant in `docs/testing.md`, or `assert` for a failed assertion.
     pub name: &'static str,
@@ -56,15 +56,6 @@ pub struct Violation {
     pub at: Duration,
     /// Command that repeats the run.
     pub replay: String,
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Violation { name, detail, seed, at, replay, .. } = self;
-        let seconds = at.as_secs_f64();
-        writeln!(f, "{name} violated in seed {seed} at {seconds:.6} s: {detail}")?;
-        write!(f, "replay: {replay}")
-    }
 }
 
 /// Runs a plan.
@@ -89,6 +80,7 @@ pub fn run(seed: u64, options: &Options) -> Report {
     };
     let violation = |Broken { name, detail }| Violation { name, detail, seed, profile, at, replay };
     world.coverage.uses = world.model.reference.uses.iter().map(|one| (one.clone(), 1)).collect();
+    world.checker.situations.iter().for_each(|situation| world.coverage.count(*situation, 1));
     world.coverage.faults_of(Class::N1, world.network.delayed);
     let counted = world.events ^ world.coverage.operations << 20 ^ world.checker.ledger.last_chain();
     Report {
@@ -125,11 +117,9 @@ impl World {
     fn handle(&mut self, event: Event) -> Check {
         match event {
             Event::Network(connection, signal) => self.on_network(connection, signal),
-            Event::Message(parcel) => self.on_message(*parcel),
             Event::Link { at, other, up } => self.on_link(at, other, up),
             Event::Boot(server) => self.boot(server),
             Event::Fault(source, planned) => self.on_fault(source, planned),
-            Event::End(ending) => self.on_end(ending),
             Event::Call(step) => step(self),
         }
     }

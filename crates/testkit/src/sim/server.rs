@@ -11,12 +11,11 @@ use atomix_protocol::{
     ServerId,
 };
 use atomix_raft::{Input as RaftInput, Raft, Recovered, Role, Stats as RaftStats};
-use atomix_storage::StorageError;
 
 use super::bare::{Bare, Emitted};
 use super::checker::id_of;
 use super::clock::{Clock, Timer};
-use super::disk::{Job, SimDisk};
+use super::disk::SimDisk;
 use super::fault_state::{Armed, DiskDamage, Foreign, ServerFaults};
 use super::network::Reach;
 use super::profile::Profile;
@@ -69,7 +68,9 @@ pub(super) struct Hearing {
 }
 
 /// A server. Its process is `None` while it is down.
+#[derive(Default)]
 pub(super) struct Server {
+    seed: u64,
     pub(super) number: usize,
     /// Number of moves to another address.
     pub(super) moves: u32,
@@ -103,8 +104,6 @@ pub(super) struct Server {
     pub(super) id: Option<ServerId>,
     /// Whether the server must ask to join. Founders with their data need not.
     pub(super) joins: bool,
-    /// The requested role.
-    pub(super) wants: MemberKind,
     /// Whether it was receiving a snapshot at its last step.
     pub(super) receives: bool,
     /// A planned crash during a write.
@@ -117,8 +116,7 @@ pub(super) struct Server {
     /// Whether the disk was restored from a backup since the last start.
     pub(super) restored: bool,
     /// Set while the server has the data directory of another cluster.
-    pub(super) foreign: Option<Box<Foreign>>,
-    next_job: Job,
+    pub(super) foreign: Option<Foreign>,
     boot: Random,
 }
 
@@ -142,45 +140,18 @@ impl Server {
     pub(super) fn new(seed: u64, number: usize, clock: Clock, settings: &Settings) -> Self {
         let founder = number < settings.servers;
         Server {
+            seed,
             number,
-            moves: 0,
             list: (0..settings.servers + settings.operator.spares).map(address_of).collect(),
-            disk: SimDisk::default(),
             clock,
-            epoch: 0,
-            process: None,
-            reach: Reach::Refuses,
-            inbox: VecDeque::new(),
-            paused: 0,
-            asleep: None,
-            hung: 0,
             slower: 1,
-            wiped: false,
             version: settings.versions.of(number),
             incarnation: Incarnation(number as u128 + 1),
             given: founder.then(|| configuration(settings.servers)),
-            left_behind: None,
-            id: None,
-            receives: false,
             joins: !founder,
-            wants: wanted(seed, number),
-            armed: None,
-            rising: None,
-            faults: ServerFaults::default(),
-            hearing: Hearing::default(),
-            damage: DiskDamage::default(),
-            restored: false,
-            foreign: None,
-            next_job: 1,
             boot: Random::stream(seed, Component::Boot, number as u64),
+            ..Server::default()
         }
-    }
-
-    /// Opens the disk and recovers.
-    pub(super) fn open_disk(&mut self, settings: &Settings) -> Result<(Threads, Found, Job), StorageError> {
-        let job = self.next_job;
-        self.next_job += 1;
-        Threads::open(&self.disk, settings.segment_bytes, job).map(|(threads, found)| (threads, found, job))
     }
 
     /// Starts the process.
@@ -238,7 +209,7 @@ impl Server {
         if self.joins {
             options.join = self.list.iter().filter(|address| **address != self.address()).cloned().collect();
             options.bootstrap = Vec::new();
-            options.kind = self.wants;
+            options.kind = wanted(self.seed, self.number);
         }
         options.raft = Self::raft_config(settings);
         options.handshake_timeout = settings.handshake_timeout;
@@ -296,7 +267,7 @@ impl Server {
 
     /// Empties the data directory. From now on this is a new server.
     pub(super) fn wipe(&mut self) {
-        self.disk.wipe();
+        self.disk = SimDisk::default();
         self.damage = DiskDamage::default();
         self.foreign = None;
         self.wiped = true;
@@ -311,9 +282,7 @@ impl Server {
     pub(super) fn stop(&mut self, reach: Reach) {
         let changing = self.raft().filter(|raft| raft.is_change_pending());
         self.left_behind = changing.map(|raft| raft.configuration().clone());
-        if let Some(process) = self.process.take() {
-            self.next_job = process.threads.next_job();
-        }
+        self.process = None;
         self.inbox.clear();
         self.reach = reach;
     }
@@ -367,13 +336,8 @@ pub(super) fn configuration(servers: usize) -> Configuration {
         kind: Voter,
         priority: 0,
     };
-    Configuration {
-        cluster: ClusterId(1),
-        index: Index::ZERO,
-        members: (0..servers).map(member).collect(),
-        outgoing_voters: None,
-        next_server_id: servers as u64 + 1,
-    }
+    let (members, next_server_id) = ((0..servers).map(member).collect(), servers as u64 + 1);
+    Configuration { cluster: ClusterId(1), members, next_server_id, ..Configuration::default() }
 }
 
 impl Machine {

@@ -69,9 +69,9 @@ impl World {
                 self.raise_term(server, terms)?;
             }
             Restart::Reboot { .. } | Restart::Inflate { .. } => {}
-            Restart::Upgrade => self.set_version(class, server, Version::NEWEST, down, random),
+            Restart::Upgrade => self.set_version(server, Version::NEWEST, crash, random),
             Restart::Downgrade { map, lock } => {
-                self.set_version(class, server, Version { map, lock }, down, random)
+                self.set_version(server, Version { map, lock }, crash, random)
             }
         }
         Ok(())
@@ -96,22 +96,14 @@ impl World {
         }
     }
 
-    /// A server has become leader.
-    pub(super) fn leads_now(&mut self, server: Node) {
-        if std::mem::take(&mut self.servers[server].faults.rebooted) {
-            self.coverage.fault(Class::C4);
-        }
-    }
-
     /// A storage thread begins a task. The disk may fail in it.
     pub(super) fn begin_task(&mut self, server: Node, lane: usize) {
         let leads = self.leader() == Some(server);
         let at = &mut self.servers[server];
         let Some(task) = at.process.as_ref().and_then(|process| process.threads.next(lane)) else { return };
         let failing = at.faults.failing.filter(|_| self.faults_on);
-        at.disk.fail_next(failing.and_then(|failing| failing.failing_call(task, leads)));
-        let is_slow =
-            |fault: &Ending| matches!(fault, Ending::Call(Class::N11, other, _) if *other != server);
+        at.disk.lock().fail_next(failing.and_then(|failing| failing.failing_call(task, leads)));
+        let is_slow = |Ending(class, node, _): &Ending| *class == Class::N11 && *node != server;
         match task.moment() {
             Some(Moment::Snapshot) if at.faults.snaps => self.coverage.fault(Class::P6),
             Some(Moment::Compact) if self.active.values().any(is_slow) => self.coverage.fault(Class::N11),
@@ -123,14 +115,14 @@ impl World {
     pub(super) fn task_fails(&mut self, server: Node, lane: usize, error: &StorageError) -> Check {
         let (epoch, at) = (self.servers[server].epoch, &mut self.servers[server]);
         let is_damage = matches!(error, StorageError::Corrupt(_) | StorageError::BadSnapshot(_));
-        if let Some(armed) = at.faults.failing.filter(|_| at.disk.has_failed()) {
+        if let Some(armed) = at.faults.failing.filter(|_| at.disk.lock().failed) {
             // After a failed write or sync, the storage must refuse all further writes.
             let refuses =
                 lane != LOG || at.process.as_mut().is_none_or(|process| process.threads.is_poisoned());
             check!("storage", refuses, "server {} goes on writing after {error}", id_of(server))?;
             let wait = Random::of(armed.seed).exponential(self.settings.disk_latency.1);
             self.crash_after(wait, server, armed);
-        } else if is_damage && self.checker.is_harmed(server) {
+        } else if is_damage && self.checker.shadow(server).harmed {
             self.trace.change(self.now, || format!("server {} stops: {error}", id_of(server)));
             self.coverage.count(Situation::ReadRefused, 1);
             self.relapse_after(self.settings.longest_election(), server, mix(epoch.into(), server as u64));
@@ -139,7 +131,7 @@ impl World {
         }
         // The server hands over leadership and no longer uses the disk.
         let at = &mut self.servers[server];
-        at.disk.break_off();
+        at.disk.lock().break_off();
         at.faults.broken = true;
         at.inbox.push_back(Input::Common(atomix_engine::Input::DiskFailed(error.to_string())));
         self.wake_after(1, server);

@@ -102,7 +102,7 @@ impl World {
             self.lose_client(Class::S20, number, down);
         } else if is_open && !client.renames && swarm.has(Class::S10) {
             self.lose_client(Class::S10, number, down / 4);
-        } else if let Some(server) = client.reads_from.filter(|_| is_open && swarm.has(Class::S16)) {
+        } else if let Some(server) = client.session.reads_from.filter(|_| is_open && swarm.has(Class::S16)) {
             let victim = Target::Server(server);
             let lasts = self.randoms.side.range(election / 4, 2 * election);
             let cut = Fault::Cut { shape: Shape::Deaf, victim, with_clients: false, lasts };

@@ -82,16 +82,12 @@ impl World {
             // The server limit of sessions may have been reached.
             self.expect_progress(self.settings.clients)?;
         }
-        self.expect_none(
-            "M6",
-            self.progress_deadline() + PATIENCE,
-            "servers keep different copies",
-            |world| {
-                let state = |at: &Engine| (at.table().applied().0, digest(at.table(), at.machine()));
-                let mut states = world.replicas().filter_map(Server::engine).map(state);
-                let first = states.next()?;
-                Some((first, states.find(|state| *state != first)?))
-            },
-        )
+        let deadline = self.progress_deadline() + PATIENCE;
+        self.expect_none("M6", deadline, "servers keep different copies", |world| {
+            let state = |at: &Engine| (at.table().applied().0, digest(at.table(), at.machine()));
+            let mut states = world.replicas().filter_map(Server::engine).map(state);
+            let first = states.next()?;
+            Some((first, states.find(|state| *state != first)?))
+        })
     }
 }

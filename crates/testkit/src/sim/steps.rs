@@ -1,7 +1,7 @@
 //! Steps of servers: handles inputs, carries out outputs, and checks all invariants.
 
 use atomix_engine::{Input as EngineInput, Notice, Output, StopReason};
-use atomix_protocol::client::EndReason;
+use atomix_protocol::client::{ClientResponse, EndReason};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::{Address, EntryKind, LinkId, limits};
 use atomix_raft::Role;
@@ -22,14 +22,6 @@ use super::slips::with_slip;
 use super::storage::{Moment, Task};
 use super::upgrades::attempt;
 use super::world::World;
-
-/// Kinds of frames that the checkers read.
-const PRE_VOTE: u8 = 16;
-const VOTE_REPLY: u8 = 19;
-const APPEND: u8 = 20;
-const APPEND_REPLY: u8 = 21;
-/// Kind of frames with events for a client.
-const EVENT: u8 = 56;
 
 impl World {
     pub(super) fn tell_server(&mut self, server: Node, told: Told) -> Check {
@@ -69,10 +61,8 @@ impl World {
 
     /// Lets a server handle its inbox after a time, unless that is scheduled already.
     pub(super) fn wake_after(&mut self, wait: Time, server: Node) {
-        let Some(process) = self.servers[server].process.as_mut().filter(|process| !process.wake) else {
-            return;
-        };
-        process.wake = true;
+        let Some(Process { wake: wake @ false, .. }) = &mut self.servers[server].process else { return };
+        *wake = true;
         self.server_after(wait, server, move |world| {
             let at = &mut world.servers[server];
             at.process.iter_mut().for_each(|process| process.wake = false);
@@ -170,38 +160,32 @@ impl World {
         self.network.dial(self.now, node, link, to);
     }
 
+    /// Checks a frame of a server and sends it.
     fn send(&mut self, server: Node, link: LinkId, frame: Bytes) -> Check {
-        let is_read = match frame.first() {
-            Some(&(VOTE_REPLY | APPEND_REPLY)) => true,
-            Some(&(PRE_VOTE..VOTE_REPLY)) => self.checker.is_repairing(server),
-            Some(&APPEND) => self.swarm.rots(),
-            _ => false,
-        };
-        if is_read
-            && !self.is_foreign(server)
-            && let Ok(Frame::Peer(message)) = Frame::decode(&frame)
-            && let Some(to) = self.network.other_end(server, link)
-        {
-            // Another server may have got this address since the dial.
-            let to = self.servers.get(to).and_then(|to| to.id);
-            let engine = self.servers[server].engine();
-            let to = to.filter(|to| engine.is_none_or(|engine| engine.links_with(*to).contains(&link)));
-            self.checker.sent(server, to, &message)?;
-        }
-        let (event, duplicates) = (frame.first() == Some(&EVENT), self.swarm.duplicates);
-        if event && self.faults_on && duplicates > 0.0 && self.randoms.message.chance(duplicates) {
-            // A leader repeats events if it does not know whether they arrived.
-            self.coverage.fault(Class::N2);
-            self.send_frame(server, link, frame.clone());
-        }
         check!("I17", frame.len() <= limits::FRAME_BYTES, "sends a frame of {} bytes", frame.len())?;
-        self.check_fresh(server, link, &frame)?;
-        let client = self.network.other_end(server, link).filter(|_| event);
-        let rare = client.is_some_and(|client| self.model.reference.sent(server, client, &frame));
-        self.send_frame(server, link, frame);
-        if event {
-            self.after_event(server, link, rare);
+        match (Frame::decode(&frame), self.network.other_end(server, link)) {
+            (Ok(Frame::Peer(message)), Some(to)) if !self.is_foreign(server) => {
+                // Another server may have got this address since the dial.
+                let to = self.servers.get(to).and_then(|to| to.id);
+                let to = to.filter(|to| self.links_with(server, *to).contains(&link));
+                self.checker.sent(server, to, &message)?;
+            }
+            (Ok(Frame::Response(ClientResponse::Event(header, bodies))), client) => {
+                let duplicates = self.swarm.rate(Class::N2);
+                if self.faults_on && duplicates > 0.0 && self.randoms.message.chance(duplicates) {
+                    // A leader repeats events if it does not know whether they arrived.
+                    self.coverage.fault(Class::N2);
+                    self.send_frame(server, link, frame.clone());
+                }
+                let rare = client.is_some_and(|to| self.model.reference.sent(server, to, header, &bodies));
+                self.send_frame(server, link, frame);
+                self.after_event(server, link, rare);
+                return Ok(());
+            }
+            (Ok(Frame::Response(response)), _) => self.check_fresh(server, link, &response)?,
+            _ => {}
         }
+        self.send_frame(server, link, frame);
         Ok(())
     }
 
@@ -221,7 +205,8 @@ impl World {
             Notice::Role { role, term, .. } => {
                 self.note(term.0);
                 if *role == Role::Leader {
-                    self.leads_now(server);
+                    let rebooted = std::mem::take(&mut self.servers[server].faults.rebooted);
+                    self.coverage.faults_of(Class::C4, u64::from(rebooted));
                     self.ask_early(server);
                     self.after_lost_leader();
                     self.check_leases(server)?;
@@ -240,7 +225,6 @@ impl World {
             && !self.is_foreign(server)
         {
             self.checker.issued(server, *token, batch)?;
-            self.take_checker_situations();
             self.may_lose_leader(server, batch);
         }
         let Some(process) = self.servers[server].process.as_mut() else { return Ok(()) };
@@ -291,7 +275,6 @@ impl World {
         if !foreign {
             self.checker.task_done(server, &running).context(|| name_of(server))?;
         }
-        self.take_checker_situations();
         self.start_lane(server, lane)?;
         for report in running.reports {
             self.count_room(server, &report);
@@ -338,7 +321,6 @@ impl World {
         if !std::mem::replace(&mut at.receives, receives) && receives {
             self.receiving(server);
         }
-        self.take_checker_situations();
         self.extend_model()?;
         if let Some(applied) = seen {
             self.note(applied.0);
@@ -347,10 +329,6 @@ impl World {
         self.take_stats(server);
         let sessions = self.servers[server].engine().map_or(0, |engine| engine.table().len());
         check!("I17", sessions <= self.settings.server_sessions, "{sessions} sessions are open")
-    }
-
-    pub(super) fn take_checker_situations(&mut self) {
-        self.checker.situations.drain(..).for_each(|situation| self.coverage.count(situation, 1));
     }
 
     fn extend_model(&mut self) -> Check {

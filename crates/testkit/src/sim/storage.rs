@@ -108,9 +108,14 @@ pub(super) struct Threads {
     writer: Box<dyn SnapshotWriter>,
     reader: Box<dyn StorageReader>,
     lanes: [Lane; LANES],
-    next_job: Job,
-    /// Whether there was room at the last report.
-    pub(super) room: bool,
+    pub(super) shortage: Shortage,
+}
+
+/// What the threads know of a full disk, and the work that waits for room.
+#[derive(Default)]
+pub(super) struct Shortage {
+    /// Whether the disk was full at the last report.
+    pub(super) is_full: bool,
     /// Whether a write was refused since the last look.
     refused: bool,
     /// Snapshots that wait for room to be published.
@@ -128,34 +133,17 @@ pub(super) struct Found {
 }
 
 impl Threads {
-    /// Opens the disk and recovers. The operations belong to a job until [`SimDisk::complete`] or a crash.
-    pub(super) fn open(disk: &SimDisk, segment_bytes: u64, job: Job) -> Result<(Self, Found), StorageError> {
-        disk.begin(job);
+    /// Opens the disk and recovers. The operations belong to a job until the disk completes the job, or a crash.
+    pub(super) fn open(disk: &SimDisk, segment_bytes: u64) -> Result<(Self, Found, Job), StorageError> {
+        let job = disk.lock().begin();
         let (mut storage, mut found) = recover(disk, segment_bytes)?;
         let (writer, mut reader) = (storage.snapshot_writer()?, storage.reader()?);
         if let Some(meta) = &found.recovered.snapshot {
             found.snapshot = Some(atomix_storage::load(reader.as_mut(), meta)?);
         }
-        disk.end();
-        let threads = Threads {
-            disk: disk.clone(),
-            storage,
-            writer,
-            reader,
-            lanes: Default::default(),
-            next_job: job + 1,
-            room: true,
-            refused: false,
-            waiting: VecDeque::new(),
-            held: None,
-            holds: false,
-        };
-        Ok((threads, found))
-    }
-
-    /// Number for the first job of the next start.
-    pub(super) fn next_job(&self) -> Job {
-        self.next_job
+        disk.lock().current = None;
+        let (lanes, shortage) = Default::default();
+        Ok((Threads { disk: disk.clone(), storage, writer, reader, lanes, shortage }, found, job))
     }
 
     /// Adds a task. Returns its thread.
@@ -172,7 +160,7 @@ impl Threads {
             if let Some(running) = running {
                 running.reports.retain(|report| !matches!(report, Input::SnapshotTaken(_)));
             }
-            match &mut self.held {
+            match &mut self.shortage.held {
                 Some(Held::Chunks(answers)) => {
                     answers.push(meta.last);
                     return lane;
@@ -188,11 +176,10 @@ impl Threads {
     pub(super) fn start(&mut self, lane: usize) -> Result<Option<Job>, StorageError> {
         let Lane { queue, running: None } = &mut self.lanes[lane] else { return Ok(None) };
         let Some(task) = queue.pop_front() else { return Ok(None) };
-        let mut running = Running { job: self.next_job, moment: task.moment(), ..Running::default() };
-        self.next_job += 1;
-        self.disk.begin(running.job);
+        let mut running =
+            Running { job: self.disk.lock().begin(), moment: task.moment(), ..Running::default() };
         self.carry_out(task, &mut running)?;
-        self.disk.end();
+        self.disk.lock().current = None;
         Ok(Some(self.lanes[lane].running.insert(running).job))
     }
 
@@ -206,7 +193,7 @@ impl Threads {
         let Some(running) = &self.lanes[lane].running else { return false };
         match moment {
             Moment::Write => lane == LOG,
-            Moment::Roll => lane == LOG && self.disk.has_allocated(running.job),
+            Moment::Roll => lane == LOG && self.disk.lock().has_allocated(running.job),
             other => running.moment == Some(other),
         }
     }
@@ -225,7 +212,7 @@ impl Threads {
     /// Completes a job, if the thread still works on it.
     pub(super) fn done(&mut self, lane: usize, job: Job) -> Option<Running> {
         let running = self.lanes[lane].running.take_if(|running| running.job == job)?;
-        self.disk.complete(running.job);
+        self.disk.lock().complete(running.job);
         Some(running)
     }
 
@@ -238,14 +225,17 @@ impl Threads {
                     return Ok(());
                 }
                 self.storage.has_room()?;
-                self.refused = true;
+                self.shortage.refused = true;
                 run.reports.push(Input::NotWritten(token, batch));
-                run.reports.extend(std::mem::take(&mut self.room).then_some(Input::Room(false)));
+                run.reports.extend(
+                    (!std::mem::replace(&mut self.shortage.is_full, true)).then_some(Input::Room(false)),
+                );
             }
             Task::Publish(meta) => {
-                self.waiting.push_back(meta);
-                if unless_full(self.storage.publish(&self.waiting[0]))?.is_some() {
-                    run.reports.extend(self.waiting.pop_front().map(|meta| Input::Published(meta.last)));
+                let waiting = &mut self.shortage.waiting;
+                waiting.push_back(meta);
+                if unless_full(self.storage.publish(&waiting[0]))?.is_some() {
+                    run.reports.extend(waiting.pop_front().map(|meta| Input::Published(meta.last)));
                 }
             }
             Task::Compact(through) => {
@@ -254,9 +244,10 @@ impl Threads {
             }
             Task::Look => {
                 // The server repeats a refused write when it gets any such input.
-                let room = self.storage.has_room()? && !self.refused;
-                run.reports.extend((self.refused || room != self.room).then_some(Input::Room(room)));
-                (self.room, self.refused) = (room, false);
+                let Shortage { is_full, refused, .. } = &mut self.shortage;
+                let room = self.storage.has_room()? && !*refused;
+                run.reports.extend((*refused || room == *is_full).then_some(Input::Room(room)));
+                (*is_full, *refused) = (!room, false);
             }
             Task::Snapshot(output) | Task::Read(output) => {
                 run.reports.extend(self.answer(output, &mut run.content)?)
@@ -325,13 +316,13 @@ impl Threads {
                 answers.push(meta.last);
             }
         }
-        (self.held, self.holds) = (Some(held), true);
+        (self.shortage.held, self.shortage.holds) = (Some(held), true);
         Ok(None)
     }
 
     /// Tries to publish the next waiting snapshot.
     fn publish_again(&mut self) {
-        if let Some(meta) = self.waiting.pop_front() {
+        if let Some(meta) = self.shortage.waiting.pop_front() {
             self.lanes[LOG].queue.push_front(Task::Publish(meta));
         }
     }
@@ -342,7 +333,7 @@ impl Threads {
         if lane == LOG {
             queue.extend(queue.is_empty().then_some(Task::Look));
             self.publish_again();
-        } else if let Some(held) = self.held.take() {
+        } else if let Some(held) = self.shortage.held.take() {
             let bad = |last| Input::ChunkWritten { last, outcome: ChunkOutcome::Bad };
             match held {
                 Held::Own(output) => queue.push_front(Task::Snapshot(*output)),

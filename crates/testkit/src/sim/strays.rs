@@ -1,26 +1,23 @@
 //! Lost, misplaced and incomplete writes that the disk reports as complete.
 
 use super::decay::{Part, Stray, Way};
-use super::disk::{Image, Inode, SimDisk};
+use super::disk::{Image, Inode};
 use super::file::SECTOR;
 use super::random::Random;
 
-impl SimDisk {
+impl Image {
     /// Plans that the next write of a kind goes wrong, or cancels the plan.
-    pub(super) fn stray_next(&self, stray: Option<Stray>) {
-        let mut image = self.image.lock();
+    pub(super) fn stray_next(&mut self, stray: Option<Stray>) {
         // Only one copy of the manifest may be damaged. A misplaced write may damage the log.
-        let is_second = |stray: &Stray| stray.part == Part::Manifest && image.decay.manifest.is_some();
-        image.decay.stray = stray.filter(|stray| image.may_harm(Part::Log) && !is_second(stray));
+        let is_second = |stray: &Stray| stray.part == Part::Manifest && self.decay.manifest.is_some();
+        self.decay.stray = stray.filter(|stray| self.may_harm(Part::Log) && !is_second(stray));
     }
 
     /// Takes the description of a write that has gone wrong.
-    pub(super) fn take_strayed(&self) -> Option<String> {
-        self.image.lock().decay.strayed.take()
+    pub(super) fn take_strayed(&mut self) -> Option<String> {
+        self.decay.strayed.take()
     }
-}
 
-impl Image {
     /// Lets this write go wrong, if that is planned. `data` then contains what stays at the intended place. Returns
     /// `None` unless the write has landed elsewhere.
     pub(super) fn astray(&mut self, name: &str, inode: Inode, offset: u64, data: &mut Vec<u8>) -> Option<()> {
@@ -62,6 +59,7 @@ mod tests {
     use atomix_storage_file::Disk;
 
     use super::*;
+    use crate::sim::disk::SimDisk;
 
     /// A disk with two synced files of the log. Each is filled with its own byte.
     fn disk() -> SimDisk {
@@ -85,10 +83,10 @@ mod tests {
     fn written(way: Way) -> BTreeSet<(usize, usize, usize)> {
         let one = |seed| {
             let mut disk = disk();
-            disk.stray_next(Some(Stray { part: Part::Log, way, seed }));
+            disk.lock().stray_next(Some(Stray { part: Part::Log, way, seed }));
             disk.write_at("log-1.seg", 0, &[&[8; 1_024]]).unwrap();
             disk.sync("log-1.seg").unwrap();
-            assert!(disk.take_strayed().is_some());
+            assert!(disk.lock().take_strayed().is_some());
             let (first, second) = (read(&disk, "log-1.seg"), read(&disk, "log-2.seg"));
             let eights = |bytes: &[u8]| bytes.iter().filter(|byte| **byte == 8).count();
             // The next write works.

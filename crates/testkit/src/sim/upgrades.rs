@@ -12,13 +12,13 @@ use super::check::{Check, said};
 use super::checker::id_of;
 use super::configurations::raise_in;
 use super::coverage::Situation;
+use super::fault_state::Armed;
 use super::faults::Class;
 use super::loss::Loss;
 use super::membership::holds_log;
 use super::network::Node;
 use super::profile::Profile;
 use super::random::{Component, Random, mix};
-use super::settings::Time;
 use super::versions::Version;
 use super::world::{Event, World};
 
@@ -31,23 +31,16 @@ pub(super) fn attempt<T>(version: Version, act: impl FnOnce() -> T) -> Result<T,
 }
 
 impl World {
-    /// Restarts a server with another version.
-    pub(super) fn set_version(
-        &mut self,
-        class: Class,
-        first: Node,
-        version: Version,
-        down: Time,
-        r: &mut Random,
-    ) {
+    /// Restarts a server with another version, after the downtime of `crash`.
+    pub(super) fn set_version(&mut self, first: Node, version: Version, crash: Armed, random: &mut Random) {
         let count = self.servers.len();
         // An upgrade selects the next server that does not have the version.
-        let tried = if class == Class::U1 { count } else { 1 };
+        let tried = if crash.class == Class::U1 { count } else { 1 };
         let differs = |at: &Node| self.servers[*at].process.is_some() && self.servers[*at].version != version;
         let Some(server) = (first..first + tried).map(|node| node % count).find(differs) else { return };
-        self.coverage.fault(class);
+        self.coverage.fault(crash.class);
         self.servers[server].version = version;
-        self.crash_for(down, server, Loss::Process, false, r);
+        self.crash_for(crash.down, server, Loss::Process, false, random);
     }
 
     /// Upgrades all servers to the newest version.

@@ -4,6 +4,7 @@ use atomix_collections::map::MapState;
 use atomix_coordination::lock::LockState;
 use atomix_resource::{Registry, Resource};
 use atomix_session::{LEADERSHIPS, StateMachine};
+use serde::{Deserialize, Serialize};
 
 use super::profile::Profile;
 use super::random::{Component, Random};
@@ -14,7 +15,7 @@ pub(super) const KINDS: [&str; 2] = [MapState::KIND, LockState::KIND];
 const EARLIER: f64 = 0.35;
 
 /// A version is the highest operation of each kind. Zero means that the version lacks the kind.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub(super) struct Version {
     pub(super) map: u16,
     pub(super) lock: u16,
@@ -54,7 +55,7 @@ impl Version {
 }
 
 /// Versions at the beginning of a run.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Beginning {
     pub(super) earlier: Version,
     /// Bit set of the servers with the earlier version.

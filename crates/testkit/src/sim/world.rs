@@ -15,7 +15,7 @@ use super::coverage::Coverage;
 use super::faults::{Class, Planned, Source, Swarm};
 use super::guarded::Guarded;
 use super::model::Model;
-use super::network::{ConnectionId, Network, Node, Parcel, Signal};
+use super::network::{ConnectionId, Network, Node, Signal};
 use super::options::Options;
 use super::outsiders::{Console, Impostor};
 use super::plan;
@@ -31,27 +31,18 @@ use super::workload::Meetings;
 pub(super) enum Event {
     /// An event of a connection.
     Network(ConnectionId, Signal),
-    /// A message arrives, without whole servers.
-    Message(Box<Parcel>),
     /// A link opens or closes, without whole servers.
     Link { at: Node, other: Node, up: bool },
     /// A server starts.
     Boot(Node),
     /// The next fault of a source.
     Fault(usize, Planned),
-    /// A fault ends.
-    End(u64),
-    /// Any other work, such as a timer, a completed disk task, or a step of a user or the operator.
+    /// Any other work, such as a timer, a message, a completed disk task, the end of a fault, or a step of a user or the operator.
     Call(Box<dyn Later>),
 }
 
-/// What happens when a fault ends.
-pub(super) enum Ending {
-    /// These links work again.
-    Cut(Vec<(Node, Node)>),
-    /// The function ends a fault of this class and node, or begins its next part.
-    Call(Class, Node, Box<dyn Later>),
-}
+/// A fault of this class and node that lasts. The function ends the fault, or begins its next part.
+pub(super) struct Ending(pub(super) Class, pub(super) Node, pub(super) Box<dyn Later>);
 
 /// Work that is scheduled for later.
 pub(super) trait Later: FnOnce(&mut World) -> Check + 'static {}
@@ -146,7 +137,7 @@ impl World {
             scheduled: 0,
             servers,
             clients,
-            network: Network::new(seed, nodes, &settings, swarm.loss),
+            network: Network::new(seed, nodes, &settings, swarm.rate(Class::N1)),
             checker: Checker::new(all),
             model: Model::new(&settings),
             meetings: Arc::default(),
@@ -201,19 +192,15 @@ impl World {
     /// Calls `step` after a time, unless the server's present process has ended by then.
     pub(super) fn server_after(&mut self, wait: Time, server: Node, step: impl Later) {
         let epoch = self.servers[server].epoch;
-        self.call_after(
-            wait,
-            move |world| if world.servers[server].lives(epoch) { step(world) } else { Ok(()) },
-        );
+        let lives = move |world: &World| world.servers[server].lives(epoch);
+        self.call_after(wait, move |world| if lives(world) { step(world) } else { Ok(()) });
     }
 
     /// Calls `step` after a time, unless the client has started or stopped by then.
     pub(super) fn client_after(&mut self, wait: Time, client: usize, step: impl Later) {
         let epoch = self.clients[client].epoch;
-        self.call_after(
-            wait,
-            move |world| if world.clients[client].epoch == epoch { step(world) } else { Ok(()) },
-        );
+        let is_same = move |world: &World| world.clients[client].epoch == epoch;
+        self.call_after(wait, move |world| if is_same(world) { step(world) } else { Ok(()) });
     }
 
     /// Adds a value to the hash of the run.
@@ -239,7 +226,8 @@ impl World {
     pub(super) fn client_and_shared(&mut self, client: usize) -> (&mut Client, Shared<'_>) {
         let World { clients, settings, model, coverage, meetings, completed, faults_on, now, .. } = self;
         let client = &mut clients[client];
-        client.shown.set(client.clock.read(*now));
-        (client, Shared { settings, model, coverage, meetings, completed, faults_on: *faults_on })
+        let now = client.clock.read(*now);
+        client.shown.set(now);
+        (client, Shared { settings, model, coverage, meetings, completed, faults_on: *faults_on, now })
     }
 }

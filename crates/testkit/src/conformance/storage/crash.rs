@@ -103,6 +103,7 @@ impl Step {
         writer: &mut dyn SnapshotWriter,
         model: &mut Model,
     ) -> Vec<Model> {
+        let mut snapshot = |at, length| finish_snapshot(writer, id(1, at), &vec![at as u8; length]);
         match self {
             Step::Write(batch) => {
                 let states = model.prefixes(batch);
@@ -110,11 +111,9 @@ impl Step {
                 model.write(batch);
                 return states;
             }
-            Step::Finish(at, length) => {
-                finish_snapshot(writer, id(1, *at), &vec![*at as u8; *length]);
-            }
+            Step::Finish(at, length) => drop(snapshot(*at, *length)),
             Step::Publish(at, length) => {
-                let meta = finish_snapshot(writer, id(1, *at), &vec![*at as u8; *length]);
+                let meta = snapshot(*at, *length);
                 storage.publish(&meta).expect("publishes");
                 model.publish(&meta);
             }

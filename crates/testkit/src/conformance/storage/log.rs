@@ -28,20 +28,14 @@ pub(super) fn each_field_is_found_again(mut server: Server) {
         entries: entries(3, 1..=3),
         ..WriteBatch::default()
     };
+    let mut model = Model::default();
+    model.write(&whole);
     server.write(whole);
-    let found = Recovered {
-        identity: Some(identity()),
-        hard_state,
-        configuration: Some(configuration(1)),
-        abstention: Some(Index(9)),
-        snapshot: None,
-        damage: Vec::new(),
-    };
     server.finds(&entries(3, 1..=3));
-    assert_eq!(server.recovered, found);
+    assert_eq!(server.recovered, model.recovered);
     server.write(WriteBatch { abstention: Some(None), ..WriteBatch::default() });
     server.finds(&entries(3, 1..=3));
-    assert_eq!(server.recovered, Recovered { abstention: None, ..found });
+    assert_eq!(server.recovered, Recovered { abstention: None, ..model.recovered });
 }
 
 pub(super) fn fields_stay(mut server: Server) {

@@ -17,7 +17,9 @@ const STEPS: usize = 75;
 
 pub(super) fn histories(fresh: &mut dyn FnMut() -> Place) {
     for seed in 0..HISTORIES {
-        let mut history = History::new(Server::start(fresh()), seed);
+        let (mut server, random) = (Server::start(fresh()), Xoshiro256PlusPlus::seed_from_u64(seed));
+        let (sides, (model, published, compacted)) = (Sides::of(&mut server), Default::default());
+        let mut history = History { server, sides, model, published, compacted, random };
         for step in 0..STEPS {
             eprintln!("storage: history {seed}, step {step}");
             history.step();
@@ -51,18 +53,6 @@ impl Sides {
 }
 
 impl History {
-    fn new(mut server: Server, seed: u64) -> Self {
-        let sides = Sides::of(&mut server);
-        History {
-            server,
-            sides,
-            model: Model::default(),
-            published: BTreeMap::new(),
-            compacted: Index::ZERO,
-            random: Xoshiro256PlusPlus::seed_from_u64(seed),
-        }
-    }
-
     fn sides(&mut self) -> &mut Sides {
         self.sides.as_mut().expect("it runs")
     }
@@ -96,15 +86,14 @@ impl History {
     fn entries_after(&mut self, last: EntryId) -> Vec<Entry> {
         let mut of = last.term.0.max(1);
         let count = self.draw(6);
-        (1..=count)
-            .map(|at| {
-                of += u64::from(self.draw(5) == 0);
-                let entry = entry(of, last.index.0 + at);
-                let length = [0, 1, 63, 64, 4_096, 70_000][self.draw(6) as usize];
-                let filled = Bytes::from(vec![at as u8; length]);
-                if self.draw(4) == 0 { Entry { payload: filled, ..entry } } else { entry }
-            })
-            .collect()
+        let draw_entry = |at| {
+            of += u64::from(self.draw(5) == 0);
+            let entry = entry(of, last.index.0 + at);
+            let length = [0, 1, 63, 64, 4_096, 70_000][self.draw(6) as usize];
+            let filled = Bytes::from(vec![at as u8; length]);
+            if self.draw(4) == 0 { Entry { payload: filled, ..entry } } else { entry }
+        };
+        (1..=count).map(draw_entry).collect()
     }
 
     fn append(&mut self) {

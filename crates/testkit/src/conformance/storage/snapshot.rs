@@ -90,11 +90,8 @@ pub(super) fn newest_snapshot_counts(mut server: Server) {
     let mut writer = server.writer();
     let older = finish_snapshot(&mut *writer, id(1, 7), b"older");
     server.refuses(&older, "older than the newest");
-    assert_eq!(
-        server.reader().snapshot(again.last, 0, 99),
-        Ok(Some(Bytes::from_static(b"the same again"))),
-        "nothing has changed"
-    );
+    let kept = server.reader().snapshot(again.last, 0, 99);
+    assert_eq!(kept, Ok(Some(Bytes::from_static(b"the same again"))), "nothing has changed");
     drop(writer);
     server.append(entries(1, 10..=10));
     server.finds(&entries(1, 9..=10));

@@ -16,11 +16,8 @@ const WANTED: f64 = 0.7;
 pub(in crate::sim) struct Swarm {
     /// Which classes it has.
     pub(in crate::sim) classes: Vec<Class>,
-    /// Probability that a message is lost or late, and that it is duplicated.
-    pub(in crate::sim) loss: f64,
-    pub(in crate::sim) duplicates: f64,
     /// Rates of the classes that occur all the time.
-    rates: BTreeMap<Class, f64>,
+    pub(in crate::sim) rates: BTreeMap<Class, f64>,
 }
 
 /// The single faults of one class, ordered by time.
@@ -53,31 +50,16 @@ impl Swarm {
         }
         classes.retain(|class| !without.contains(class));
         let rates = classes.iter().map(|class| (*class, Traits::draw(seed, *class).rate));
-        Swarm::new(rates.filter(|(_, rate)| *rate > 0.0).collect(), classes)
-    }
-
-    pub(in crate::sim) fn new(rates: BTreeMap<Class, f64>, classes: Vec<Class>) -> Swarm {
-        let rate = |class| rates.get(&class).copied().unwrap_or(0.0);
-        Swarm { loss: rate(Class::N1), duplicates: rate(Class::N2), classes, rates }
+        Swarm { rates: rates.filter(|(_, rate)| *rate > 0.0).collect(), classes }
     }
 
     pub(in crate::sim) fn has(&self, class: Class) -> bool {
         self.classes.contains(&class)
     }
 
-    /// Whether data on disks can be damaged.
-    pub(in crate::sim) fn rots(&self) -> bool {
-        [Class::D4, Class::D5, Class::D6, Class::D7, Class::D8].into_iter().any(|class| self.has(class))
-    }
-
     /// Rate of a class that occurs all the time. Zero if the seed does not have the class.
     pub(in crate::sim) fn rate(&self, class: Class) -> f64 {
         self.rates.get(&class).copied().unwrap_or(0.0)
-    }
-
-    /// All rates above zero.
-    pub(in crate::sim) fn rates(&self) -> BTreeMap<Class, f64> {
-        self.rates.clone()
     }
 
     /// Returns one source for each class of single faults.
@@ -107,6 +89,7 @@ struct Traits {
 impl Traits {
     fn draw(seed: u64, class: Class) -> Traits {
         let rates: &[f64] = match class {
+            // Probability that a message is lost or late, and that it is duplicated.
             Class::N1 => &[0.002, 0.02, 0.1, 0.3],
             Class::N2 => &[0.02, 0.2, 0.5],
             Class::P2 => &[0.3],

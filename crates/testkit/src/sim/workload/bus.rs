@@ -9,7 +9,7 @@ use atomix_resource::{Handle, Sharing, View};
 use super::super::check::Check;
 use super::super::settings::MILLISECOND;
 use super::calls::Peer;
-use super::{BUS, Pass, User};
+use super::{Pass, User};
 
 /// Number of registrations before a client opens the bus again.
 const ROUNDS: usize = 6;
@@ -21,7 +21,7 @@ const PAUSE: u64 = 20 * MILLISECOND;
 impl User {
     /// Registers a client, looks at all registrations, and sends requests.
     pub(super) async fn listen(&mut self) -> Pass {
-        let opened = Handle::<Bus>::open(&self.session, BUS, &(), Sharing::Own).await?;
+        let opened = Handle::<Bus>::open(&self.session, "/sim/current/bus", &(), Sharing::Own).await?;
         let bus = opened.present();
         let view = View::new(bus.clone()).await?;
         let own = (bus.session().id(), bus.instance());
@@ -53,7 +53,7 @@ impl User {
                 let name = NAMES[self.random.below(2) as usize];
                 peer.ask(now, &mut self.random, name);
             }
-            peer.step(now, &mut self.random, view.values().values())?;
+            peer.step(now, &mut self.random, view)?;
             self.sleep(PAUSE).await;
         }
         Ok(())

@@ -5,9 +5,9 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_messaging::bus::BusError;
 use atomix_messaging::bus::decisions::{Asker, Core, End, Output};
-use atomix_messaging::bus::op::Place;
+use atomix_messaging::bus::{Bus, BusError};
+use atomix_resource::View;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -85,13 +85,8 @@ impl Peer {
     }
 
     /// Handles arrived events and due deadlines.
-    pub(super) fn step<'a>(
-        &mut self,
-        now: Duration,
-        random: &mut Random,
-        places: impl Iterator<Item = &'a Place>,
-    ) -> Check {
-        self.core.set_places(places);
+    pub(super) fn step(&mut self, now: Duration, random: &mut Random, view: &View<Bus>) -> Check {
+        self.core.set_places(view.values().values());
         let meetings = self.meetings.clone();
         let network = &mut meetings.lock().bus;
         if random.chance(0.01)

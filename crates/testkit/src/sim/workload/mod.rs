@@ -47,15 +47,10 @@ const SEMAPHORE: &str = "/sim/current/semaphore";
 const BARRIER: &str = "/sim/current/barrier";
 const LATCH: &str = "/sim/current/latch";
 const GROUP: &str = "/sim/current/group";
-const BUS: &str = "/sim/current/bus";
 const TOPIC: &str = "/sim/current/topic";
-const SET: &str = "/sim/current/set";
-const MULTIMAP: &str = "/sim/current/multimap";
-const LASTING: &str = "/sim/current/lasting-map";
 const VALUE: &str = "/sim/current/value";
 const TEXT: &str = "/sim/current/text";
 const LONG: &str = "/sim/current/long";
-const NUMBER: &str = "/sim/current/number";
 const IDS: &str = "/sim/current/ids";
 const QUEUE: &str = "/sim/current/queue";
 

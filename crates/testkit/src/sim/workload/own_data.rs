@@ -7,7 +7,7 @@ use atomix_collections::{DistributedMap, DistributedMultiMap, DistributedSet};
 use atomix_variables::{DistributedIdGenerator, DistributedLong, DistributedValue};
 
 use super::super::settings::MILLISECOND;
-use super::{IDS, LASTING, LONG, MULTIMAP, NUMBER, Pass, SET, Stop, TEXT, User, VALUE};
+use super::{IDS, LONG, Pass, Stop, TEXT, User, VALUE};
 
 /// Number of changes after which a client stops a watch.
 const ROUNDS: usize = 6;
@@ -31,7 +31,7 @@ impl User {
     }
 
     async fn use_set(&mut self) -> Pass {
-        let set = DistributedSet::<u64>::open(&self.session, SET).await?;
+        let set = DistributedSet::<u64>::open(&self.session, "/sim/current/set").await?;
         let own = self.random.next();
         let added = [set.add(&own).await?, set.add(&own).await?, set.contains(&own).await?];
         let told = (added, [set.remove(&own).await?, set.contains(&own).await?]);
@@ -39,7 +39,7 @@ impl User {
     }
 
     async fn use_multimap(&mut self) -> Pass {
-        let map = DistributedMultiMap::<u64, u64>::open(&self.session, MULTIMAP).await?;
+        let map = DistributedMultiMap::<u64, u64>::open(&self.session, "/sim/current/multimap").await?;
         // The client also owns the next key.
         let own = self.random.next() & !1;
         for (key, value) in [(own, 1), (own, 2), (own + 1, 3)] {
@@ -84,7 +84,7 @@ impl User {
 
     /// Changes shared data. The reference copy checks the results.
     async fn write_text(&mut self) -> Pass {
-        let number = DistributedLong::open(&self.session, NUMBER).await?;
+        let number = DistributedLong::open(&self.session, "/sim/current/number").await?;
         let (old, new) = (number.get().await?, self.random.below(5) as i64);
         number.compare_and_set(old, new).await?;
         let value = DistributedValue::<u64>::open(&self.session, TEXT).await?;
@@ -102,7 +102,7 @@ impl User {
 
     /// Writes an entry that expires, and then replaces it with one that does not.
     async fn write_for_a_while(&mut self) -> Pass {
-        let map = DistributedMap::<u64, u64>::open(&self.session, LASTING).await?;
+        let map = DistributedMap::<u64, u64>::open(&self.session, "/sim/current/lasting-map").await?;
         let (own, wait) = (self.random.next(), MILLISECOND + self.random.below(self.settings.demand.wait));
         map.put_for(&own, &1, Duration::from_micros(wait)).await?;
         map.put(&own, &2).await?;
