@@ -21,10 +21,8 @@ pub(crate) fn run(args: Cert) -> Result {
             let ca =
                 Authority::new(&cluster, Validity::days(days)).map_err(|error| failure!(Usage, "{error}"))?;
             if ["ca.pem", "ca.key"].iter().any(|name| dir.join(name).exists()) {
-                bail!(
-                    "{} contains a CA already, which is never overwritten: choose another --dir",
-                    dir.display()
-                );
+                let dir = dir.display();
+                bail!("{dir} contains a CA already, which is never overwritten: choose another --dir");
             }
             save(&dir.join(CA), ca.certificate_pem(), ca.key_pem(), false)
         }
@@ -50,10 +48,8 @@ fn issue(
     let issued = sign(&ca, Validity::days(*days)).map_err(|error| failure!(Usage, "{error}"))?;
     let stem = out.clone().unwrap_or_else(|| dir.join(file));
     if stem.file_name().is_none_or(|name| name.eq_ignore_ascii_case(CA)) {
-        bail!(
-            "{} can't name these files, and `ca` is reserved for a CA: choose a name with --out",
-            stem.display()
-        );
+        let stem = stem.display();
+        bail!("{stem} can't name these files, and `ca` is reserved for a CA: choose a name with --out");
     }
     save(&stem, issued.certificate_pem(), issued.key_pem(), true)
 }
@@ -61,14 +57,11 @@ fn issue(
 /// Writes `STEM.key` and `STEM.pem`, and prints their paths. Both are complete on disk before one of them gets its name.
 fn save(stem: &Path, certificate: &str, key: &str, replaces: bool) -> Result {
     let paths = ["key", "pem"].map(|ending| stem.with_added_extension(ending));
+    let persist = if replaces { NamedTempFile::persist } else { NamedTempFile::persist_noclobber };
     let write = || -> io::Result<()> {
         let drafts = [draft(&paths[0], key, 0o600)?, draft(&paths[1], certificate, 0o644)?];
         for (draft, path) in drafts.into_iter().zip(&paths) {
-            if replaces {
-                draft.persist(path)?
-            } else {
-                draft.persist_noclobber(path)?
-            };
+            persist(draft, path)?;
         }
         Ok(())
     };

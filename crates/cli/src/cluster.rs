@@ -248,10 +248,9 @@ impl Cluster {
 
     /// Returns the status of a server. `None` if it does not answer.
     pub async fn status(&self, server: usize) -> Option<Status> {
-        self.servers[server].process.as_ref()?;
-        status::query_one(&credentials::transport(None, None).ok()?, &self.servers[server].address, STATUS)
-            .await
-            .ok()
+        let tcp =
+            credentials::transport(None, None).ok().filter(|_| self.servers[server].process.is_some())?;
+        status::query_one(&tcp, &self.servers[server].address, STATUS).await.ok()
     }
 
     /// Returns the status of each running server.

@@ -41,11 +41,8 @@ impl Identity {
 /// Returns TCP, with TLS and a token if they are given.
 pub(crate) fn transport(tls: Option<TlsFiles>, token: Option<AccessToken>) -> Result<Arc<dyn Transport>> {
     let credentials = tls.into_iter().fold(Credentials::new(), Credentials::tls);
-    token
-        .into_iter()
-        .fold(credentials, Credentials::token)
-        .transport()
-        .map_err(|error| failure!(Usage, "{error}"))
+    let credentials = token.into_iter().fold(credentials, Credentials::token);
+    credentials.transport().map_err(|error| failure!(Usage, "{error}"))
 }
 
 /// Reads the token in a file. Without a file, returns the token in `ATOMIX_TOKEN`.

@@ -33,10 +33,8 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
     note(&format!(
         "the cluster is ready, with its data in {place}; Ctrl-C stops it. In another terminal, run:"
     ));
-    say!(
-        "export ATOMIX_CLUSTER={}",
-        Vec::from_iter(cluster.addresses().iter().map(Address::as_str)).join(",")
-    );
+    let addresses = Vec::from_iter(cluster.addresses().iter().map(Address::as_str)).join(",");
+    say!("export ATOMIX_CLUSTER={addresses}");
     signals.next().await;
     signals.interrupt(async { Ok(cluster.shutdown().await?) }).await
 }

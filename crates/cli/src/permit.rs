@@ -50,10 +50,8 @@ pub(crate) async fn run(args: Permit) -> Result {
         Permit::Token(PermitToken::Remove { id, guarded }) => {
             with(&guarded.cluster, async |_, all| {
                 guarded.check(all.list().await?, |after| after.tokens.retain(|token| token.id != id))?;
-                ensure(
-                    all.remove_token(id).await?,
-                    format!("there is no token {id}; see `atomix permit list`"),
-                )
+                let missing = format!("there is no token {id}; see `atomix permit list`");
+                ensure(all.remove_token(id).await?, missing)
             })
             .await
         }
@@ -86,10 +84,8 @@ async fn add(atomix: &Atomix, all: &DistributedPermissions, rules: &Rules, added
     if is_first {
         note("this is the first rule: from now on, the cluster refuses all that no rule allows");
         if all.list().await.is_err() {
-            note(&format!(
-                "that has ended this client's session: continue with the certificate or a token of {}",
-                rules.client
-            ));
+            let advice = format!("continue with the certificate or a token of {}", rules.client);
+            note(&format!("that has ended this client's session: {advice}"));
         }
     }
     Ok(())
@@ -125,12 +121,8 @@ impl Guarded {
 
 /// Returns a manager, if none of them has a token. The cluster itself refuses rules without a manager.
 fn locked_out(Listing { rules, tokens }: &Listing) -> Option<&str> {
-    let managers = || {
-        rules
-            .iter()
-            .filter(|rule| rule.right == Right::Manage && rule.prefix == "/")
-            .map(|rule| &*rule.client)
-    };
+    let manages = |rule: &&Rule| rule.right == Right::Manage && rule.prefix == "/";
+    let managers = || rules.iter().filter(manages).map(|rule| &*rule.client);
     let can_enter = |client| client == ANONYMOUS || tokens.iter().any(|token| token.client == client);
     managers().next().filter(|_| !managers().any(can_enter))
 }
@@ -149,10 +141,7 @@ fn as_text(listing: &Listing) -> String {
         rules.row([&same[0].client, &rights, &same[0].prefix]);
     }
     listing.tokens.iter().for_each(|token| tokens.mixed_row(&[&token.id, &token.client]));
-    let rules = if listing.rules.is_empty() {
-        "no rules: every client may do everything\n".into()
-    } else {
-        rules.to_string()
-    };
+    let none = "no rules: every client may do everything\n";
+    let rules = if listing.rules.is_empty() { none.into() } else { rules.to_string() };
     if listing.tokens.is_empty() { rules } else { format!("{rules}\n{tokens}") }
 }

@@ -101,8 +101,14 @@ pub(crate) async fn run_tasks(args: Tasks) -> Result<u8> {
             .await?;
         }
         Tasks::Dead(Look { at, json }) => at.find(async |tasks| print_dead(tasks, json).await).await?,
-        Tasks::Revive(task) => change(&task, async |tasks, id| Ok(tasks.revive(id).await?)).await?,
-        Tasks::Discard(task) => change(&task, async |tasks, id| Ok(tasks.discard(id).await?)).await?,
+        Tasks::Revive(TaskAt { at, id }) => {
+            let is_there = at.find(async |tasks: AnyTasks| Ok(tasks.revive(Index(id)).await?)).await?;
+            ensure(is_there, format!("{} has no dead task {id}", at.path))?;
+        }
+        Tasks::Discard(TaskAt { at, id }) => {
+            let is_there = at.find(async |tasks: AnyTasks| Ok(tasks.discard(Index(id)).await?)).await?;
+            ensure(is_there, format!("{} has no dead task {id}", at.path))?;
+        }
     }
     Ok(Exit::Ok as u8)
 }
@@ -132,13 +138,4 @@ async fn print_dead(tasks: AnyTasks, json: bool) -> Result {
         }
     }
     Ok(())
-}
-
-/// Changes a dead task. Fails if there is no such task.
-async fn change(
-    TaskAt { at, id }: &TaskAt,
-    change: impl AsyncFnOnce(AnyTasks, Index) -> Result<bool>,
-) -> Result {
-    let is_there = at.find(async |tasks| change(tasks, Index(*id)).await).await?;
-    ensure(is_there, format!("{} has no dead task {id}", at.path))
 }

@@ -86,16 +86,13 @@ fn configure(builder: ReplicaBuilder, args: &Settings) -> ReplicaBuilder {
     let builder = set(builder, args.priority, ReplicaBuilder::priority);
     let superusers = args.superuser.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
     let builder = superusers.fold(builder, ReplicaBuilder::superuser);
-    let builder = args.limits.0.iter().fold(builder, |builder, (limit, most)| builder.limit(*limit, *most));
+    let builder = args.limits.iter().fold(builder, |builder, (limit, most)| builder.limit(*limit, *most));
     if args.require_auth { builder.require_auth() } else { builder }
 }
 
 /// Applies a setting if it is given.
-pub(crate) fn set<B, T>(builder: B, value: Option<T>, apply: impl FnOnce(B, T) -> B) -> B {
-    match value {
-        Some(value) => apply(builder, value),
-        None => builder,
-    }
+pub(crate) fn set<B, T>(builder: B, value: Option<T>, apply: impl Fn(B, T) -> B) -> B {
+    value.into_iter().fold(builder, apply)
 }
 
 /// Raises the limit of open files, since each client takes one. The default limit suits programs that use `select`.

@@ -12,9 +12,8 @@ const FILE_BYTES: u64 = 1 << 20;
 pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES + 1).read_to_end(&mut bytes));
-    if read.map_err(|error| format!("can't read it: {error}; check the path and its permissions"))? as u64
-        > FILE_BYTES
-    {
+    read.map_err(|error| format!("can't read it: {error}; check the path and its permissions"))?;
+    if bytes.len() as u64 > FILE_BYTES {
         return Err("it has more than 1 MiB; check that it is the right file".into());
     }
     let utf16 = |unit: fn([u8; 2]) -> u16| {

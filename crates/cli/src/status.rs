@@ -49,9 +49,8 @@ pub(crate) async fn run(ClusterLook { cluster, json }: &ClusterLook) -> Result {
 
 /// Returns a line with the counters of refusals that are not zero.
 fn refusals(address: &str, counters: &[(String, u64)]) -> Option<String> {
-    let counted = counters
-        .iter()
-        .filter(|(name, count)| *count > 0 && (name.contains("_refus") || name.contains("_denied")));
+    let is_refusal = |name: &str| name.contains("_refus") || name.contains("_denied");
+    let counted = counters.iter().filter(|(name, count)| *count > 0 && is_refusal(name));
     let counted = Vec::from_iter(counted.map(|(name, count)| format!("{name} {count}")));
     (!counted.is_empty()).then(|| format!("{address}: since its start: {}\n", counted.join(", ")))
 }
@@ -212,11 +211,8 @@ fn as_text(answers: &[Answer]) -> String {
         let status = match status {
             Ok(status) => status,
             Err(error) => {
-                servers.row([
-                    "-",
-                    address.as_str(),
-                    if error.exit == Exit::Refused { "denied" } else { "unreachable" },
-                ]);
+                let role = if error.exit == Exit::Refused { "denied" } else { "unreachable" };
+                servers.row(["-", address, role]);
                 notes += &format!("{address}: {error}\n");
                 continue;
             }

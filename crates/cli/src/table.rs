@@ -4,19 +4,17 @@ use std::fmt;
 
 /// Rows of cells, the first row being the heads. Columns are as wide as their widest cell.
 #[derive(Clone, Debug, Default)]
-pub struct Table {
-    rows: Vec<Vec<String>>,
-}
+pub struct Table(Vec<Vec<String>>);
 
 impl Table {
     /// A table with these heads.
     pub fn new<T: Into<String>>(heads: impl IntoIterator<Item = T>) -> Self {
-        Table { rows: vec![heads.into_iter().map(Into::into).collect()] }
+        Table(vec![heads.into_iter().map(Into::into).collect()])
     }
 
     /// Adds a row.
     pub fn row<T: Into<String>>(&mut self, cells: impl IntoIterator<Item = T>) {
-        self.rows.push(cells.into_iter().map(Into::into).collect());
+        self.0.push(cells.into_iter().map(Into::into).collect());
     }
 
     /// Adds a row whose cells have different types.
@@ -32,13 +30,13 @@ pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut widths = vec![0; self.rows.iter().map(Vec::len).max().unwrap_or(0)];
-        for (column, cell) in self.rows.iter().flat_map(|row| row.iter().enumerate()) {
+        let mut widths = vec![0; self.0.iter().map(Vec::len).max().unwrap_or(0)];
+        for (column, cell) in self.0.iter().flat_map(|row| row.iter().enumerate()) {
             widths[column] = cell.chars().count().max(widths[column]);
         }
         // A width in a format string has 16 bits.
         let padded = |(cell, width): (&String, _)| cell.clone() + &" ".repeat(width - cell.chars().count());
-        self.rows.iter().try_for_each(|row| {
+        self.0.iter().try_for_each(|row| {
             let line: Vec<String> = row.iter().zip(&widths).map(padded).collect();
             writeln!(f, "{}", line.join("  ").trim_end())
         })

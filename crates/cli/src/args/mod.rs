@@ -234,12 +234,8 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Settings of the demo's clients.
     pub(crate) fn at(servers: Vec<String>) -> Self {
-        Cluster {
-            cluster: servers,
-            timeout: Duration::from_secs(10),
-            identity: Identity::default(),
-            exit_with_stdin: false,
-        }
+        let (timeout, identity) = (Duration::from_secs(10), Identity::default());
+        Cluster { cluster: servers, timeout, identity, exit_with_stdin: false }
     }
 }
 

@@ -46,6 +46,8 @@ pub(crate) struct Serve {
 
 /// All settings of a server. Each flag is also a key of the file, a variable, and a row in `docs/configuration.md`.
 #[derive(Debug, Args)]
+#[command(args = Limit::ALL.iter().map(limit_flag))]
+#[group(skip)]
 pub(crate) struct Settings {
     /// Address to listen at, as the other servers and clients reach it
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
@@ -113,8 +115,9 @@ pub(crate) struct Settings {
     /// Clients that may do everything, regardless of the rules. Use it on all servers after the last manager has lost access
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', help_heading = "Security")]
     pub(crate) superuser: Vec<String>,
-    #[command(flatten)]
-    pub(crate) limits: Limits,
+    // The limits that are given. A given limit applies in every cluster, unlike most defaults.
+    #[arg(skip)]
+    pub(crate) limits: Vec<(Limit, u64)>,
     /// Length of a segment of the log
     #[arg(long, value_name = "BYTES", hide = true)]
     pub(crate) segment_bytes: Option<u64>,
@@ -123,73 +126,51 @@ pub(crate) struct Settings {
     pub(crate) exit_with_stdin: bool,
 }
 
-/// Makes a type a part of a command line, from a function that adds its flags and a function that reads them.
-macro_rules! flags {
-    ($type:ty, $add:expr, $read:expr) => {
-        impl Args for $type {
-            fn augment_args(command: Command) -> Command {
-                $add(command)
-            }
-
-            fn augment_args_for_update(command: Command) -> Command {
-                $add(command)
-            }
-        }
-
-        impl FromArgMatches for $type {
-            fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-                Ok(Self($read(matches)))
-            }
-
-            fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-                Self::from_arg_matches(matches).map(|read| *self = read)
-            }
-        }
-    };
-}
-
 /// The flags of [`Settings`] as they were typed.
 #[derive(Debug)]
 pub(crate) struct Flags(pub(crate) ArgMatches);
-flags!(Flags, Settings::augment_args, ArgMatches::clone);
+impl Args for Flags {
+    fn augment_args(command: Command) -> Command {
+        Settings::augment_args(command)
+    }
 
-/// The limits that are given. A given limit applies in every cluster, unlike most defaults.
-#[derive(Debug)]
-pub(crate) struct Limits(pub(crate) Vec<(Limit, u64)>);
-flags!(Limits, add_limits, read_limits);
-
-fn add_limits(command: Command) -> Command {
-    command.args(Limit::ALL.iter().map(|each| {
-        let meaning = match each {
-            Limit::AllConnections => "Most connections of this server, from all clients and servers together",
-            Limit::Connections => "Most connections of one client to this server",
-            Limit::Sessions => "Most open sessions of one client",
-            Limit::Resources => "Most resources below the prefix of the rule by which a client creates them",
-            Limit::Handles => "Most resources that one session has open",
-            Limit::BytesInFlight => {
-                "Most bytes of one client's requests that wait for their answers at this server"
-            }
-            Limit::LogRate => "Most bytes per second that one client adds to the log",
-            _ => "A limit of clients",
-        };
-        let (is_size, most) = (each.name().contains("bytes"), each.default_value());
-        let default = if is_size && most.is_multiple_of(1 << 20) {
-            format!("{}MiB", most >> 20)
-        } else {
-            most.to_string()
-        };
-        let condition = if *each == Limit::AllConnections { "" } else { " with TLS or rules" };
-        Arg::new(each.name())
-            .long(each.name())
-            .value_name(if is_size { "BYTES" } else { "NUMBER" })
-            .value_parser(move |text: &str| limit(text, is_size))
-            .help(format!("{meaning} [default: {default}{condition}]"))
-            .help_heading("Limits")
-    }))
+    fn augment_args_for_update(command: Command) -> Command {
+        Settings::augment_args(command)
+    }
 }
 
-fn read_limits(matches: &ArgMatches) -> Vec<(Limit, u64)> {
-    Limit::ALL.iter().filter_map(|limit| Some((*limit, *matches.get_one(limit.name())?))).collect()
+impl FromArgMatches for Flags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Flags(matches.clone()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|read| *self = read)
+    }
+}
+
+fn limit_flag(each: &Limit) -> Arg {
+    let meaning = match each {
+        Limit::AllConnections => "Most connections of this server, from all clients and servers together",
+        Limit::Connections => "Most connections of one client to this server",
+        Limit::Sessions => "Most open sessions of one client",
+        Limit::Resources => "Most resources below the prefix of the rule by which a client creates them",
+        Limit::Handles => "Most resources that one session has open",
+        Limit::BytesInFlight => {
+            "Most bytes of one client's requests that wait for their answers at this server"
+        }
+        Limit::LogRate => "Most bytes per second that one client adds to the log",
+        _ => "A limit of clients",
+    };
+    let (is_size, most) = (each.name().contains("bytes"), each.default_value());
+    let (default, unit) = if is_size && most % (1 << 20) == 0 { (most >> 20, "MiB") } else { (most, "") };
+    let condition = if *each == Limit::AllConnections { "" } else { " with TLS or rules" };
+    Arg::new(each.name())
+        .long(each.name())
+        .value_name(if is_size { "BYTES" } else { "NUMBER" })
+        .value_parser(move |text: &str| limit(text, is_size))
+        .help(format!("{meaning} [default: {default}{unit}{condition}]"))
+        .help_heading("Limits")
 }
 
 /// Commands for settings.

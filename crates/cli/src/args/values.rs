@@ -33,7 +33,7 @@ pub(super) fn addresses(text: &str) -> Result<String, String> {
 
 /// Parses `50ms`, `5s`, `2m`, `1h` or `7d`.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
-    let text = text.trim();
+    let (text, units) = (text.trim(), "ms, s, m, h or d");
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let number: u64 =
         text[..digits].parse().map_err(|_| format!("`{text}` is not a duration such as 50ms or 5s"))?;
@@ -43,12 +43,8 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
         "m" => 60_000,
         "h" => 3_600_000,
         "d" => 86_400_000,
-        "" => return Err(format!("`{text}` needs a unit: ms, s, m, h or d")),
-        _ => {
-            return Err(format!(
-                "`{text}` is not a duration: write a whole number and one of ms, s, m, h or d"
-            ));
-        }
+        "" => return Err(format!("`{text}` needs a unit: {units}")),
+        _ => return Err(format!("`{text}` is not a duration: write a whole number and one of {units}")),
     };
     Ok(Duration::from_millis(number.saturating_mul(milliseconds)))
 }
@@ -83,11 +79,8 @@ pub(super) fn size(text: &str) -> Result<u64, String> {
 
 /// Parses a limit, which is a size or a plain number.
 pub(super) fn limit(text: &str, is_size: bool) -> Result<u64, String> {
-    let most = if is_size {
-        size(text)?
-    } else {
-        text.parse().map_err(|_| format!("`{text}` is not a whole number such as 1000"))?
-    };
+    let no_number = |_| format!("`{text}` is not a whole number such as 1000");
+    let most = if is_size { size(text)? } else { text.parse().map_err(no_number)? };
     if most == 0 { Err("a limit of zero allows nothing: raise it".into()) } else { Ok(most) }
 }
 
@@ -95,9 +88,8 @@ pub(super) fn limit(text: &str, is_size: bool) -> Result<u64, String> {
 pub(crate) fn rights(text: &str) -> Result<Box<[Right]>, String> {
     let right = |name: &str| {
         let right = Right::ALL.into_iter().find(|right| right.name().eq_ignore_ascii_case(name.trim()));
-        right.ok_or_else(|| {
-            format!("`{name}` is not a right: choose from {}", Right::ALL.map(Right::name).join(", "))
-        })
+        let all = Right::ALL.map(Right::name).join(", ");
+        right.ok_or_else(|| format!("`{name}` is not a right: choose from {all}"))
     };
     text.split(',').map(right).collect()
 }

@@ -43,33 +43,25 @@ impl Layers {
         self.check_times(&settings)?;
         let tls = self.tls(&settings, own)?;
         // The server decides about a host name when it listens.
-        let is_exposed =
-            listen.parse().is_ok_and(|address: SocketAddr| !address.ip().to_canonical().is_loopback());
-        if settings.require_auth && is_exposed && tls.is_none() {
-            let problem = format!(
-                "authentication is required, but {listen} has no TLS: set {}, or listen on loopback",
-                TLS.join(", ")
-            );
+        let is_exposed = |address: SocketAddr| !address.ip().to_canonical().is_loopback();
+        let is_open = tls.is_none() && listen.parse().is_ok_and(is_exposed);
+        if settings.require_auth && is_open {
+            let advice = format!("set {}, or listen on loopback", TLS.join(", "));
+            let problem = format!("authentication is required, but {listen} has no TLS: {advice}");
             return Err(self.refuse(&["require-auth", "listen"], &problem));
         }
         if settings.admin == settings.listen && !listen.ends_with(":0") {
-            return Err(
-                self.refuse(&["admin", "listen"], "the addresses are the same: give `admin` another port")
-            );
+            let problem = "the addresses are the same: give `admin` another port";
+            return Err(self.refuse(&["admin", "listen"], problem));
         }
         let token = credentials::token(settings.token_file.as_deref())
             .map_err(|failure| self.refuse(&["token-file"], &failure.message))?;
-        Ok(Checked { is_open: is_exposed && tls.is_none(), listen, data_dir, tls, token, settings })
+        Ok(Checked { is_open, listen, data_dir, tls, token, settings })
     }
 
     fn missing(&self, name: &str, needed_by: &[&str]) -> Failure {
-        self.refuse(
-            needed_by,
-            &format!(
-                "`{name}` is missing: give --{name} or {}, or set it in the file of --config",
-                variable(name)
-            ),
-        )
+        let advice = format!("give --{name} or {}, or set it in the file of --config", variable(name));
+        self.refuse(needed_by, &format!("`{name}` is missing: {advice}"))
     }
 
     fn check_lists(&self, Settings { bootstrap, join, .. }: &Settings, own: &str) -> Result {
@@ -94,11 +86,9 @@ impl Layers {
         Err(self.refuse(&["bootstrap", "join"], &problem))
     }
 
-    fn check_times(
-        &self,
-        &Settings { heartbeat, election_timeout: (shortest, _), lease, longest_session_timeout, .. }: &Settings,
-    ) -> Result {
-        if longest_session_timeout.is_some_and(|longest| longest < SESSION_TIMEOUT_MIN) {
+    fn check_times(&self, settings: &Settings) -> Result {
+        let Settings { heartbeat, election_timeout: (shortest, _), lease, .. } = *settings;
+        if settings.longest_session_timeout.is_some_and(|longest| longest < SESSION_TIMEOUT_MIN) {
             let problem = format!("no session can be that short: choose at least {SESSION_TIMEOUT_MIN:?}");
             return Err(self.refuse(&["longest-session-timeout"], &problem));
         }
@@ -111,10 +101,8 @@ impl Layers {
             _ => return Ok(()),
         };
         let advice = format!("choose at most {}ms, or a longer `election-timeout`", most.as_millis());
-        Err(self.refuse(
-            &[name, "election-timeout"],
-            &format!("the {name} must be {rule} the shortest election timeout: {advice}"),
-        ))
+        let problem = format!("the {name} must be {rule} the shortest election timeout: {advice}");
+        Err(self.refuse(&[name, "election-timeout"], &problem))
     }
 
     fn tls(&self, settings: &Settings, own: &str) -> Result<Option<TlsFiles>> {
@@ -129,19 +117,16 @@ impl Layers {
             let meant = TLS.into_iter().zip(paths).filter(|(_, path)| path.as_ref().is_some_and(is_meant));
             self.refuse(&Vec::from_iter(meant.map(|(name, _)| name)), &error.to_string())
         })?;
-        let problem = match &tls.server_names()[..] {
-            [] => "the certificate is a client's, not a server's".into(),
-            names
-                if names.iter().any(|name| name.eq_ignore_ascii_case(own) || name.parse::<u64>().is_ok()) =>
-            {
-                return Ok(Some(files));
-            }
-            names => format!(
-                "the certificate is for {}, and names neither the advertised address nor a server id",
-                names.join(", ")
-            ),
+        let names = tls.server_names();
+        if names.iter().any(|name| name.eq_ignore_ascii_case(own) || name.parse::<u64>().is_ok()) {
+            return Ok(Some(files));
+        }
+        let problem = match &*names.join(", ") {
+            "" => "a client's, not a server's".into(),
+            names => format!("for {names}, and names neither the advertised address nor a server id"),
         };
-        Err(self.refuse(&["tls-cert"], &format!("{problem}: issue one with `atomix cert server {own}`")))
+        let advice = format!("issue one with `atomix cert server {own}`");
+        Err(self.refuse(&["tls-cert"], &format!("the certificate is {problem}: {advice}")))
     }
 }
 

@@ -17,11 +17,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<Given>> {
     };
     let table = DeTable::parse(&text).map_err(|error| {
         let place = place(error.span().map_or(0, |span| span.start));
-        failure!(
-            Usage,
-            "{place}: {}; write each setting once, as name = \"value\", with plain spaces and quotes",
-            error.message()
-        )
+        let advice = "write each setting once, as name = \"value\", with plain spaces and quotes";
+        failure!(Usage, "{place}: {}; {advice}", error.message())
     })?;
     let mut entries = Vec::from_iter(table.get_ref());
     entries.sort_by_key(|(key, _)| key.span().start);
@@ -29,10 +26,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<Given>> {
     for (key, value) in entries {
         let (source, key, value) = (place(key.span().start), key.get_ref(), value.get_ref());
         if value.is_table() {
-            bail!(
-                Usage,
-                "{source}: `{key}` is a section, and this file has none: write each setting at the top, such as tls-ca = \"ca.pem\""
-            );
+            let advice = "write each setting at the top, such as tls-ca = \"ca.pem\"";
+            bail!(Usage, "{source}: `{key}` is a section, and this file has none: {advice}");
         }
         let setting = find(key).map_err(|problem| failure!(Usage, "{source}: {problem}"))?;
         if let Some(earlier) = layer.iter().find(|given| given.setting.name() == setting.name()) {

@@ -13,6 +13,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use atomix::Limit;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
@@ -81,9 +82,8 @@ impl Given {
     fn check(&self) -> Result {
         let Err(error) = FLAGS.clone().try_get_matches_from(self.as_flags()) else { return Ok(()) };
         let choices = self.setting.0.get_possible_values();
-        let choices = Vec::from_iter(
-            choices.iter().filter(|choice| !choice.is_hide_set()).map(|choice| choice.get_name()),
-        );
+        let shown = choices.iter().filter(|choice| !choice.is_hide_set());
+        let choices = Vec::from_iter(shown.map(|choice| choice.get_name()));
         let problem = match error.source() {
             _ if !choices.is_empty() => format!("write one of {}", choices.join(", ")),
             Some(cause) => cause.to_string(),
@@ -110,22 +110,15 @@ impl Layers {
             layers.given.remove("token-file");
         }
         let in_environment = |setting: Setting| {
-            Some(Given {
-                setting,
-                texts: vec![from_environment(setting.name())?],
-                source: variable(setting.name()),
-            })
+            let texts = vec![from_environment(setting.name())?];
+            Some(Given { setting, texts, source: variable(setting.name()) })
         };
         layers.add(Setting::all().filter_map(in_environment).collect())?;
         let in_flags = |setting: Setting| {
             let id = setting.0.get_id().as_str();
-            let texts =
-                flags.get_raw(id).filter(|_| flags.value_source(id) == Some(ValueSource::CommandLine))?;
-            Some(Given {
-                setting,
-                texts: texts.map(Into::into).collect(),
-                source: format!("--{}", setting.name()),
-            })
+            let is_typed = flags.value_source(id) == Some(ValueSource::CommandLine);
+            let texts = flags.get_raw(id).filter(|_| is_typed)?.map(Into::into).collect();
+            Some(Given { setting, texts, source: format!("--{}", setting.name()) })
         };
         layers.add(FLAGS.get_arguments().map(Setting).filter_map(in_flags).collect())?;
         Ok(layers)
@@ -146,10 +139,11 @@ impl Layers {
     }
 
     fn parse(&self) -> Result<Settings> {
-        let matches = FLAGS.clone().try_get_matches_from(self.given.values().flat_map(Given::as_flags));
-        matches
-            .and_then(|matches| Settings::from_arg_matches(&matches))
-            .map_err(|error| failure!(Usage, "{error}"))
+        let usage = |error| failure!(Usage, "{error}");
+        let flags = self.given.values().flat_map(Given::as_flags);
+        let matches = FLAGS.clone().try_get_matches_from(flags).map_err(usage)?;
+        let limits = Limit::ALL.iter().filter_map(|limit| Some((*limit, *matches.get_one(limit.name())?)));
+        Ok(Settings { limits: limits.collect(), ..Settings::from_arg_matches(&matches).map_err(usage)? })
     }
 
     /// Returns a failure that begins with the sources of these settings. If none of them is given, it begins with the file.
@@ -178,12 +172,9 @@ pub(crate) fn run(Config::Check { file, serve }: &Config) -> Result {
     }
     let mut table = Table::new(["setting", "source", "value"]);
     for setting in Setting::all() {
+        let value = |given: &Given| given.texts.join(OsStr::new(",")).to_string_lossy().into_owned();
         match layers.given.get(setting.name()) {
-            Some(given) => table.row([
-                setting.name(),
-                &given.source,
-                &given.texts.join(OsStr::new(",")).to_string_lossy(),
-            ]),
+            Some(given) => table.row([setting.name(), &given.source, &value(given)]),
             None => table.row([setting.name(), "default", &setting.help().1]),
         }
     }

@@ -43,12 +43,8 @@ impl Stage {
 
     /// Prints a step, with the time since the previous step.
     pub(super) fn step(&mut self, what: &str) {
-        say!(
-            "  {:>6.2} s  {what} ({})",
-            self.begin.elapsed().as_secs_f64(),
-            milliseconds(self.step.elapsed())
-        );
-        self.step = Instant::now();
+        let took = milliseconds(std::mem::replace(&mut self.step, Instant::now()).elapsed());
+        say!("  {:>6.2} s  {what} ({took})", self.begin.elapsed().as_secs_f64());
     }
 
     /// Prints the result of a check, and keeps it for the table.

@@ -25,11 +25,8 @@ pub(super) async fn run(mut operator: Operator, args: &MemberAdd) -> Result<Conf
     let new = newcomer(&args.server, &operator).await?;
     let view = operator.led_view().await?;
     fits(&args.server, &new, &view)?;
-    let kind = match (args.learner, args.reserve) {
-        (true, _) => MemberKind::Learner,
-        (_, true) => MemberKind::Reserve,
-        _ => MemberKind::Voter,
-    };
+    let with_log = if args.learner { MemberKind::Learner } else { MemberKind::Voter };
+    let kind = if args.reserve { MemberKind::Reserve } else { with_log };
     let goal = Goal { kind, priority: args.priority, replaces: args.replace.map(ServerId) };
     let mut configuration = view.configuration;
     let known = configuration.member_by_incarnation(new.incarnation);
@@ -148,10 +145,9 @@ async fn complete(
             Err(refused @ ChangeRefused::NotCaughtUp { behind, .. }) => {
                 let advice = format!("use `atomix member promote {id}` when it has, or a longer --timeout");
                 ensure(operator.may_retry().await, format!("{refused}; server {id} stays {kind}: {advice}"))?;
-                if !is_reported {
+                if !std::mem::replace(&mut is_reported, true) {
                     note(&format!("server {id} is {behind} entries behind: waiting until it has caught up"));
                 }
-                is_reported = true;
             }
             // The leader promotes a server that joined by itself.
             Err(ChangeRefused::Changed(_)) if operator.has_time() => {

@@ -40,10 +40,9 @@ async fn execute(args: &Member, mut operator: Operator) -> Result {
         }
         Member::Promote { server, to, making } | Member::Demote { server, to, making } => {
             let (id, configuration) = (ServerId(*server), operator.view().await?.configuration);
-            if let Some(member) = configuration.member(id).filter(|member| member.kind != MemberKind::Leaving)
-            {
-                check_direction(member, *to, matches!(args, Member::Promote { .. }))?;
-            }
+            let member = configuration.member(id).filter(|member| member.kind != MemberKind::Leaving);
+            let is_promotion = matches!(args, Member::Promote { .. });
+            member.map_or(Ok(()), |member| check_direction(member, *to, is_promotion))?;
             let change = Change { set_kind: vec![(id, *to)], ..making.change(&configuration) };
             print_members(&operator.make(&change).await?.map_err(refusal)?, making.json);
         }

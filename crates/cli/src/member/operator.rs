@@ -24,11 +24,8 @@ const LOOK: Duration = Duration::from_secs(2);
 /// Sends the requests of one command.
 pub(super) struct Operator {
     transport: Arc<dyn Transport>,
-    without_token: Arc<dyn Transport>,
-    timeout: Duration,
-    /// The servers in `--cluster`.
-    listed: Vec<String>,
-    /// Those servers, and the members that they know.
+    cluster: Cluster,
+    /// The servers in `--cluster`, and the members that they know.
     addresses: Vec<String>,
     /// Newest term of a leader before the first request.
     term: Term,
@@ -38,26 +35,17 @@ pub(super) struct Operator {
 impl Operator {
     /// Starts the time of the command.
     pub(super) fn new(cluster: &Cluster) -> Result<Self> {
-        let (listed, until) = (cluster.cluster.clone(), Instant::now() + cluster.timeout);
-        let (transport, without_token) =
-            (cluster.identity.transport()?, credentials::transport(cluster.identity.tls()?, None)?);
-        Ok(Operator {
-            transport,
-            without_token,
-            addresses: listed.clone(),
-            listed,
-            term: Term::ZERO,
-            until,
-            timeout: cluster.timeout,
-        })
+        let (addresses, until) = (cluster.cluster.clone(), Instant::now() + cluster.timeout);
+        let transport = cluster.identity.transport()?;
+        Ok(Operator { transport, cluster: cluster.clone(), addresses, term: Term::ZERO, until })
     }
 
     /// Returns the status of a server that may not be a member. Such a server knows no tokens, and refuses each of them.
     pub(super) async fn status_of_newcomer(&self, address: &str) -> Result<Status> {
-        match status::query_one(&self.transport, address, LOOK).await {
-            Err(failure) => status::query_one(&self.without_token, address, LOOK).await.or(Err(failure)),
-            status => status,
-        }
+        let with_token = status::query_one(&self.transport, address, LOOK).await;
+        let Err(failure) = with_token else { return with_token };
+        let without_token = credentials::transport(self.cluster.identity.tls()?, None)?;
+        status::query_one(&without_token, address, LOOK).await.or(Err(failure))
     }
 
     /// Returns whether there is time for another attempt.
@@ -100,8 +88,9 @@ impl Operator {
     /// Returns the members as the servers know them now. Adds the members to the known addresses.
     /// Fails if the servers in `--cluster` belong to different clusters.
     pub(super) async fn look(&mut self) -> Result<View> {
-        let answers = status::query_all(&self.transport, &self.addresses, self.timeout.min(LOOK)).await?;
-        if let Some(different) = status::different_clusters(&self.listed, &answers) {
+        let within = self.cluster.timeout.min(LOOK);
+        let answers = status::query_all(&self.transport, &self.addresses, within).await?;
+        if let Some(different) = status::different_clusters(&self.cluster.cluster, &answers) {
             return Err(Error::from(different).into());
         }
         let Some(view) = View::from(answers) else {

@@ -51,11 +51,8 @@ fn as_text(plan: &Plan) -> String {
         let Some(Tolerance { voters, quorum, failures, answering }) = stage else { continue };
         stages.mixed_row(&[&name, &voters, &quorum, &failures, &answering]);
     }
-    let outcome = match &plan.refused {
-        Some(refused) => format!("would be refused: {refused}"),
-        None => "would be made".to_owned(),
-    };
-    format!("{stages}\nafterwards:\n{}\n{outcome}", table(&plan.configuration.members))
+    let outcome = plan.refused.as_ref().map_or("made".into(), |refused| format!("refused: {refused}"));
+    format!("{stages}\nafterwards:\n{}\nwould be {outcome}", table(&plan.configuration.members))
 }
 
 #[cfg(test)]
