@@ -112,7 +112,7 @@ fn report(mutants: &[&Mutant], effort: Effort, planted: &Planted) -> Result<bool
             found.seeds,
             begin.elapsed().as_secs_f64(),
             if clean { "passes" } else { "FAILS" },
-            found.others.join(" ")
+            Vec::from_iter(found.others).join(" ")
         );
         good &= clean && by_seed != "ALIVE" && directed != "ALIVE";
     }

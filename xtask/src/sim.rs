@@ -77,11 +77,8 @@ impl Asked {
     }
 
     fn verbosity(&self) -> Verbosity {
-        match (self.all, self.trace) {
-            (true, _) => Verbosity::All,
-            (_, true) => Verbosity::Changes,
-            _ => Verbosity::Silent,
-        }
+        let traced = if self.trace { Verbosity::Changes } else { Verbosity::Silent };
+        if self.all { Verbosity::All } else { traced }
     }
 
     fn profiles(&self) -> Vec<Profile> {
@@ -120,9 +117,9 @@ pub(crate) fn run(asked: &Asked) -> Result<End> {
     println!("runs in which resources did:");
     sums.coverage.uses().iter().for_each(|(what, runs)| println!("  {what:<50} {runs:>10}"));
     println!("met:");
-    situations(asked).for_each(|situation| {
-        println!("  {:<50} {:>10}", situation.as_str(), sums.coverage.occurrences(situation))
-    });
+    for situation in situations(asked) {
+        println!("  {:<50} {:>10}", situation.as_str(), sums.coverage.occurrences(situation));
+    }
     Ok(verdict(asked, &sums).into())
 }
 
@@ -203,9 +200,8 @@ fn batch(asked: &Asked, profile: Profile, all: &mut Sums) -> Result<()> {
 
 /// Returns the situations that can happen in the profiles of the batch.
 fn situations(asked: &Asked) -> impl Iterator<Item = Situation> {
-    Situation::ALL
-        .into_iter()
-        .filter(|situation| asked.profiles().iter().any(|profile| situation.is_in(*profile)))
+    let profiles = asked.profiles();
+    Situation::ALL.into_iter().filter(move |one| profiles.iter().any(|profile| one.is_in(*profile)))
 }
 
 /// Prints what failed. Returns whether nothing did.

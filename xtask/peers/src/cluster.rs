@@ -33,9 +33,8 @@ impl<'a> Cluster<'a> {
     pub(crate) fn start(system: &'a System, members: usize, data: &Path) -> Result<Self> {
         let folder = TempDir::with_prefix_in("peer-bench-", data)?;
         if rustix::fs::statfs(data)?.f_type == TMPFS {
-            return Err(
-                format!("{} is in memory; pass --data with a folder on a disk", data.display()).into()
-            );
+            let advice = "pass --data with a folder on a disk";
+            return Err(format!("{} is in memory; {advice}", data.display()).into());
         }
         // These members must not wait for the removal of the previous cluster's files.
         File::open(folder.path())?.sync_all()?;

@@ -110,11 +110,8 @@ impl fmt::Display for Measured {
         let [rate, p50, p99] =
             [figures.rate(), figures.milliseconds(0.5), figures.milliseconds(0.99)].map(figure);
         let [idle, stolen] = [idle_micros, stolen_micros].map(|micros| self.cost.percent(micros));
-        write!(
-            f,
-            "{rate}/s, p50 {p50} ms, p99 {p99} ms, {idle:.0} % idle, {stolen:.0} % stolen; per operation: "
-        )?;
-        write!(f, "{busy_micros:.1} µs CPU (servers {servers_micros:.1}), ")?;
+        write!(f, "{rate}/s, p50 {p50} ms, p99 {p99} ms, {idle:.0} % idle, {stolen:.0} % stolen; ")?;
+        write!(f, "per operation: {busy_micros:.1} µs CPU (servers {servers_micros:.1}), ")?;
         write!(f, "{switches:.2} context switches, {disk_kib:.2} KiB to disk")
     }
 }

@@ -30,10 +30,8 @@ pub(crate) async fn ready<C: Client>(cluster: &mut Cluster<'_>) -> Result<usize>
     for (member, address) in cluster.addresses().into_iter().enumerate() {
         polls.spawn(async move {
             loop {
-                match timeout(ATTEMPT, write_if_leader::<C>(&address))
-                    .await
-                    .unwrap_or_else(|late| Err(late.into()))
-                {
+                let written = timeout(ATTEMPT, write_if_leader::<C>(&address)).await;
+                match written.unwrap_or_else(|late| Err(late.into())) {
                     Ok(()) => return Ok(member),
                     Err(problem) if start.elapsed() > PATIENCE => {
                         return Err(format!("no write within {PATIENCE:?}: member {member}: {problem}"));
@@ -86,11 +84,9 @@ pub(crate) async fn failover<C: Client>(
             ticks.reset();
         }
         ticks.tick().await;
-        for client in &clients {
-            let client = client.clone();
-            writes.spawn(
-                async move { client.put(KEY, &VALUE).await.map(|()| signalled.map(|at| at.elapsed())) },
-            );
+        let pause = move |()| signalled.map(|at| at.elapsed());
+        for client in clients.clone() {
+            writes.spawn(async move { client.put(KEY, &VALUE).await.map(pause) });
         }
         while let Some(write) = writes.try_join_next() {
             match write? {

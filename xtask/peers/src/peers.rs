@@ -4,7 +4,7 @@ mod report;
 mod round;
 mod row;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use measure::{Result, text};
@@ -56,11 +56,7 @@ impl Options {
     }
 
     fn systems(&self) -> Result<Vec<System>> {
-        let system = |kind, name: &str, program: &PathBuf| System {
-            kind,
-            name: name.into(),
-            program: program.clone(),
-        };
+        let system = |kind, name: &str, path: &Path| System { kind, name: name.into(), program: path.into() };
         let mut systems = match &self.atomix[..] {
             [] | [_] => vec![System::atomix(self.atomix.first())?],
             all => {

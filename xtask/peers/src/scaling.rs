@@ -58,26 +58,24 @@ struct Point {
 }
 
 impl Axis {
-    /// Returns the quantity's name, its sizes, and the fixed conditions in words.
-    fn plan(self) -> (&'static str, &'static [usize], &'static str) {
+    /// Returns the quantity's name, and the fixed conditions in words.
+    fn words(self) -> (&'static str, &'static str) {
         match self {
-            Axis::Members => ("members", &[1, 3, 5, 7], "64 outstanding, values of 256 B"),
-            Axis::Sessions => (
-                "sessions",
-                &[1, 10, 100, 1_000, 10_000],
-                "3 members, 64 outstanding, all sessions write in turn",
-            ),
-            Axis::Keys => (
-                "keys",
-                &[1_000, 10_000, 100_000, 1_000_000, 10_000_000],
-                "1 member, 64 outstanding, values of 16 B",
-            ),
-            Axis::Watchers => {
-                ("watchers", &[1, 10, 100, 1_000], "3 members, each write waits for the last watcher")
-            }
-            Axis::Value => {
-                ("value bytes", &[16, 256, 4_096, 32_768, 262_144], "3 members, 64 outstanding, 100 keys")
-            }
+            Axis::Members => ("members", "64 outstanding, values of 256 B"),
+            Axis::Sessions => ("sessions", "3 members, 64 outstanding, all sessions write in turn"),
+            Axis::Keys => ("keys", "1 member, 64 outstanding, values of 16 B"),
+            Axis::Watchers => ("watchers", "3 members, each write waits for the last watcher"),
+            Axis::Value => ("value bytes", "3 members, 64 outstanding, 100 keys"),
+        }
+    }
+
+    fn sizes(self) -> &'static [usize] {
+        match self {
+            Axis::Members => &[1, 3, 5, 7],
+            Axis::Sessions => &[1, 10, 100, 1_000, 10_000],
+            Axis::Keys => &[1_000, 10_000, 100_000, 1_000_000, 10_000_000],
+            Axis::Watchers => &[1, 10, 100, 1_000],
+            Axis::Value => &[16, 256, 4_096, 32_768, 262_144],
         }
     }
 
@@ -100,7 +98,7 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     println!("{} on {}; loads of {:?}", system.version()?, machine::describe()?, options.seconds);
     options.charts.iter().try_for_each(fs::create_dir_all)?;
     for &axis in &options.only {
-        let (name, ..) = axis.plan();
+        let (name, _) = axis.words();
         match sweep(options, &system, axis).await {
             Ok(points) => report(options, axis, &points)?,
             Err(problem) => {
@@ -114,8 +112,8 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
 
 /// Measures each size on a fresh cluster. Only the keys grow within one cluster.
 async fn sweep(options: &Options, system: &System, axis: Axis) -> Result<Vec<(usize, Measured)>> {
-    let ((name, sizes, _), mut points, mut kept) = (axis.plan(), Vec::new(), None);
-    for &size in sizes.iter().filter(|size| options.up_to.is_none_or(|most| **size <= most)) {
+    let ((name, _), mut points, mut kept) = (axis.words(), Vec::new(), None);
+    for &size in axis.sizes().iter().filter(|size| options.up_to.is_none_or(|most| **size <= most)) {
         let Point { members, sessions, keys, watchers, bytes, workers } = axis.point(size);
         let (mut cluster, filled) = match kept.take() {
             Some(kept) => kept,
@@ -140,15 +138,13 @@ async fn sweep(options: &Options, system: &System, axis: Axis) -> Result<Vec<(us
 }
 
 fn report(options: &Options, axis: Axis, points: &[(usize, Measured)]) -> Result<()> {
-    let (name, _, conditions) = axis.plan();
+    let (name, conditions) = axis.words();
     let head = [name, "CPU µs of all servers per write", "writes/s", "p50 ms", "KiB to disk per write"];
     let figures = |of: &Measured| {
         [of.cost.servers_micros, of.figures.rate(), of.figures.milliseconds(0.5), of.cost.disk_kib]
     };
-    let rows: Vec<_> = points
-        .iter()
-        .map(|(size, of)| [vec![integer(*size)], figures(of).map(figure).into()].concat())
-        .collect();
+    let row = |(size, of): &(usize, _)| [vec![integer(*size)], figures(of).map(figure).into()].concat();
+    let rows = Vec::from_iter(points.iter().map(row));
     let title = format!("Cost per write against {name}: {conditions}");
     println!("\n{title}\n\n{}", text::table(&head.map(String::from), &rows));
     if let Some(folder) = options.charts.as_ref().filter(|_| points.len() > 1) {

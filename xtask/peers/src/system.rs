@@ -89,9 +89,7 @@ impl System {
                 command.arg("floor").arg(data).arg(address(own.client));
                 command.args(all[1..].iter().map(|ports| address(ports.peer)));
             }
-            Kind::Floor => {
-                command.arg("floor").arg(data).arg(address(own.peer));
-            }
+            Kind::Floor => _ = command.arg("floor").arg(data).arg(address(own.peer)),
         }
         Ok(command)
     }

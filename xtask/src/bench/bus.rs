@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use atomix::{Atomix, DistributedMessageBus, Transport};
 use atomix_cli::cluster::Cluster;
-use atomix_transport::{FrameReceiver, FrameSender};
+use atomix_transport::Connection;
 use atomix_transport_tcp::TcpTransport;
 use bytes::Bytes;
 use measure::rounds::median;
@@ -47,44 +47,31 @@ impl Bare {
             }
             Ok::<_, Problem>(())
         });
-        let connection = transport.connect(&address).await?;
-        let (requests, requested) = mpsc::unbounded_channel();
-        let (waits, waiting) = mpsc::unbounded_channel();
-        tokio::spawn(send_all(connection.sender, requested, waits));
-        tokio::spawn(receive_all(connection.receiver, waiting));
+        let Connection { mut sender, mut receiver, .. } = transport.connect(&address).await?;
+        let (requests, mut requested) = mpsc::unbounded_channel::<Request>();
+        let (waits, mut waiting) = mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            let (mut frames, mut requests) = (Vec::new(), Vec::new());
+            while requested.recv_many(&mut requests, usize::MAX).await > 0 {
+                for (message, answer) in requests.drain(..) {
+                    frames.push(message);
+                    waits.send(answer)?;
+                }
+                sender.send(&mut frames).await?;
+            }
+            Ok::<_, Problem>(())
+        });
+        tokio::spawn(async move {
+            let mut frames = Vec::new();
+            while receiver.receive(&mut frames).await? {
+                for frame in frames.drain(..) {
+                    let _ = waiting.recv().await.ok_or("a reply without a request")?.send(frame);
+                }
+            }
+            Ok::<_, Problem>(())
+        });
         Ok(Bare(requests))
     }
-}
-
-async fn send_all(
-    mut sender: Box<dyn FrameSender>,
-    mut requested: mpsc::UnboundedReceiver<Request>,
-    waits: mpsc::UnboundedSender<oneshot::Sender<Bytes>>,
-) -> Result<()> {
-    let (mut frames, mut requests) = (Vec::new(), Vec::new());
-    while requested.recv_many(&mut requests, usize::MAX).await > 0 {
-        for (message, answer) in requests.drain(..) {
-            frames.push(message);
-            waits.send(answer)?;
-        }
-        sender.send(&mut frames).await?;
-    }
-    Ok(())
-}
-
-async fn receive_all(
-    mut receiver: Box<dyn FrameReceiver>,
-    mut waiting: mpsc::UnboundedReceiver<oneshot::Sender<Bytes>>,
-) -> Result<()> {
-    let mut frames = Vec::new();
-    while receiver.receive(&mut frames).await? {
-        for frame in frames.drain(..) {
-            if let Some(answer) = waiting.recv().await {
-                let _ = answer.send(frame);
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Measures. The only check is that each reply repeats its request.

@@ -69,13 +69,9 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     load.figures().await?;
     let began = Instant::now();
     until("entries to expire", WAIT, async || (expiring.len().await.ok()? == 0).then_some(())).await?;
-    let gone = began.elapsed();
+    let gone = began.elapsed().as_secs_f64();
     let with = print(&format!("while {written} entries expire"), &load.figures().await?);
-    println!(
-        "all were gone after {:.2} s; p99 of writes: {:.2} times as long",
-        gone.as_secs_f64(),
-        with / without
-    );
+    println!("all were gone after {gone:.2} s; p99 of writes: {:.2} times as long", with / without);
     load.stop().await;
     Ok(written == EXPIRING && with <= WANTED * without)
 }

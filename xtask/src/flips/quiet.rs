@@ -19,7 +19,7 @@ impl Cluster {
             self.servers.start(server, false).await?;
         }
         self.compare_states_and_stop().await?;
-        self.tally.lock().acknowledged += self.load.acknowledged();
+        self.tally.lock().count("writes acknowledged", self.load.acknowledged());
         Ok(())
     }
 
@@ -47,7 +47,7 @@ impl Cluster {
                 let (index, own) = (entry.id.0, (entry.id, entry.content));
                 let (other, first) = *all.entry(index).or_insert((server, own));
                 ensure!(first == own, "servers {other} and {server} have different entries at index {index}");
-                self.tally.lock().compared += u64::from(other != server);
+                self.tally.lock().count("entries compared between logs", u64::from(other != server));
             }
         }
         Ok(())

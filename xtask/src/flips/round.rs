@@ -91,7 +91,7 @@ impl Cluster {
         self.evidence = copy::read(&directory)?;
         let meant = hit.filter(|part| part.class.means_something()).map(|part| part.file.as_str());
         verify::look(&directory, &layout, meant).await.context("atomix log verify")?;
-        self.tally.lock().verified += u64::from(meant.is_some());
+        self.tally.lock().count("found by `atomix log verify`", u64::from(meant.is_some()));
         // A server that is cut off can't be repaired before its status is checked.
         self.servers.cut_off((needs_repair || self.draw.random_ratio(1, 3)).then_some(server));
         self.servers.start(server, false).await.context("does not start")?;
@@ -116,7 +116,7 @@ impl Cluster {
 
     pub(super) async fn end_reader(&self, reader: Reader) -> Result<()> {
         let read = reader.end(&self.servers).await?;
-        self.tally.lock().read += read.values;
+        self.tally.lock().count("values read one by one from damaged servers", read.values);
         Ok(())
     }
 
@@ -137,7 +137,7 @@ impl Cluster {
         if self.draw.random_ratio(1, 8) {
             let term = self.servers.status(server).term;
             self.watch(server, |status| status.term == term && !status.votes).await.context("alone")?;
-            self.tally.lock().alone += 1;
+            self.tally.lock().count("without a vote, watched alone", 1);
         }
         if self.draw.random_ratio(1, 8) {
             self.flip_again(server, last).await?;
@@ -167,7 +167,7 @@ impl Cluster {
         self.evidence = copy::read(&directory)?;
         self.servers.start(server, false).await.context(format!("and {flip}: does not start"))?;
         self.check_no_vote(server, last).context(format!("and {flip} before the repair"))?;
-        self.tally.lock().twice += 1;
+        self.tally.lock().count("without a vote, damaged again", 1);
         Ok(())
     }
 
@@ -191,12 +191,9 @@ impl Cluster {
         if self.servers.fresh_status(other).await?.role != "leader" {
             self.servers.cut_off(None);
             let watched = self.watch(server, |_| self.servers.status(other).role != "leader").await;
-            watched.context(format!(
-                "with {} only, a {}",
-                address(other),
-                self.servers.status(other).role
-            ))?;
-            self.tally.lock().pairs += 1;
+            let role = self.servers.status(other).role;
+            watched.context(format!("with {} only, a {role}", address(other)))?;
+            self.tally.lock().count("without a vote, watched with one other server", 1);
         }
         self.servers.start(leader, false).await
     }

@@ -44,7 +44,7 @@ impl Cluster {
         let reader = Reader::begin(&self.load, server).await?;
         let flip = self.flip_live(server, |_| true).await?.ok_or("there is nothing to flip")?;
         tokio::time::sleep(ON).await;
-        self.look_back(flip, reader, "left in files in use").await
+        self.look_back(flip, reader, "in use, left in the files").await
     }
 
     /// Flips a bit of an entry that a follower misses, and that its leader must read from a file.
@@ -59,7 +59,7 @@ impl Cluster {
         self.catch_up(follower).await.context(format!("{flip:?} in use"))?;
         let Some(flip) = flip else { return self.end_reader(reader).await };
         let found = self.servers.check_runs(leader).await.is_err();
-        let how = if found { "found when an entry was read" } else { "not read, found at the next start" };
+        let how = if found { "in use, found by a read" } else { "in use, found at the next start" };
         self.look_back(flip, reader, how).await
     }
 
@@ -74,7 +74,7 @@ impl Cluster {
         let flip = self.flip_live(leader, |part| newest.contains(&part.class)).await?;
         let flip = flip.ok_or("there is no snapshot to flip")?;
         self.catch_up(follower).await.context(format!("{flip} in use"))?;
-        self.look_back(flip, reader, "in a snapshot to be sent").await
+        self.look_back(flip, reader, "in use, in a snapshot to be sent").await
     }
 
     /// Stops a follower. Returns the leader and that follower.
@@ -114,7 +114,7 @@ impl Cluster {
         let (layout, hit) =
             undo(&flip, copy::read(&self.servers.directory(reader.server))?).context(&place)?;
         self.recover(reader, layout, hit.as_ref()).await.context(place)?;
-        *self.tally.lock().running.entry(how).or_default() += 1;
+        self.tally.lock().count(how, 1);
         Ok(())
     }
 
@@ -145,7 +145,7 @@ impl Cluster {
         std::fs::remove_dir_all(&directory)?;
         self.servers.start(server, true).await.context(text)?;
         self.servers.until(server, "does not get its vote again", |status| status.votes).await?;
-        self.tally.lock().refused += 1;
+        self.tally.lock().count("both manifests: refused, emptied and joined again", 1);
         self.end_reader(reader).await
     }
 }

@@ -20,27 +20,18 @@ pub(super) struct Tally {
     pub(super) by_snapshot: u64,
     /// Times for which a server did not vote while it could reach the others.
     pub(super) without_vote: Vec<Duration>,
-    /// Servers without a vote that were watched alone, and with one other server.
-    pub(super) alone: u64,
-    pub(super) pairs: u64,
-    /// Servers that were damaged again before their repair.
-    pub(super) twice: u64,
-    /// Single values that damaged servers have answered.
-    pub(super) read: u64,
-    pub(super) acknowledged: u64,
-    /// Flips in files in use.
-    pub(super) running: BTreeMap<&'static str, u64>,
-    /// Servers with two damaged manifests, which refused to start.
-    pub(super) refused: u64,
-    /// Entries that were compared between logs.
-    pub(super) compared: u64,
-    /// Flips that `atomix log verify` has found.
-    pub(super) verified: u64,
+    /// All other figures, by what they count. They are only printed.
+    counts: BTreeMap<&'static str, u64>,
     /// Flips that a server has noticed without naming the file.
     pub(super) unnamed: Vec<String>,
 }
 
 impl Tally {
+    /// Adds to a figure.
+    pub(super) fn count(&mut self, what: &'static str, times: u64) {
+        *self.counts.entry(what).or_default() += times;
+    }
+
     /// Number of flips in stopped servers that had an effect, in bytes with or without a meaning.
     fn with(&self, effect: Effect, meant: bool) -> u64 {
         let rows = self.flips.iter().filter(|((class, _), _)| class.means_something() == meant);
@@ -54,7 +45,7 @@ impl Tally {
             table.row([cells, effects.map(|times| times.to_string())].concat());
         }
         println!("{table}");
-        let Tally { by_entries, by_snapshot, alone, pairs, twice, verified, .. } = self;
+        let Tally { by_entries, by_snapshot, .. } = self;
         let mended = self.with(Effect::Mended, true);
         let detected = mended + self.with(Effect::NeedsRepair, true);
         let longest = self.without_vote.iter().max().map_or(0, Duration::as_millis);
@@ -62,14 +53,8 @@ impl Tally {
         println!("  {mended} mended by the server, {by_entries} by entries, {by_snapshot} by a snapshot");
         println!("flips: {} more in bytes that a start does not need", self.with(Effect::None, true));
         println!("flips: {} more in bytes without a meaning", self.with(Effect::None, false));
-        println!("flips: in files in use: {:?}", self.running);
-        println!("flips: `atomix log verify` found all {verified} flips in bytes with a meaning");
         println!("flips: longest time without a vote, with the other servers in reach: {longest} ms");
-        println!("  {alone} such servers were watched alone, {pairs} with one other; {twice} damaged again");
-        println!("flips: both manifests: {} refused, emptied and joined again", self.refused);
-        println!("flips: {} writes acknowledged", self.acknowledged);
-        println!("flips: {} values read one by one from damaged servers", self.read);
-        println!("flips: {} entries compared between logs at the end", self.compared);
+        self.counts.iter().for_each(|(what, times)| println!("flips: {what}: {times}"));
     }
 
     /// Checks that each effect, repair and class of bytes has occurred.

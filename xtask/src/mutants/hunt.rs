@@ -2,6 +2,7 @@
 
 use atomix_testkit::sim::{self, Options, Profile};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 use super::list::Mutant;
 use crate::seeds::each_seed;
@@ -27,17 +28,12 @@ pub(super) struct Found {
     /// Number of seeds that were run.
     pub(super) seeds: u64,
     /// Other checkers that found a violation, and an unexpected failure of the test.
-    pub(super) others: Vec<String>,
+    pub(super) others: BTreeSet<String>,
 }
 
 /// Searches in the seeds and in the scenario that the patch names.
 pub(super) fn search(mutant: &Mutant, effort: Effort) -> Result<Found> {
-    let mut found = match mutant.seeds {
-        Some(profile) => seeds(mutant, profile, effort)?,
-        None => Found::default(),
-    };
-    found.others.sort_unstable();
-    found.others.dedup();
+    let mut found = mutant.seeds.map(|of| seeds(mutant, of, effort)).transpose()?.unwrap_or_default();
     if let Some((_, scenario)) = mutant.directed
         && let Err(violation) = scenario()
     {
@@ -55,7 +51,7 @@ fn seeds(mutant: &Mutant, profile: Profile, effort: Effort) -> Result<Found> {
         found.seeds += 1;
         let Some(name) = violation.map(|violation| violation.name.to_owned()) else { return true };
         if !mutant.checkers.contains(&name) {
-            found.others.push(name);
+            found.others.insert(name);
             return true;
         }
         // Two threads may catch the mutant at once. The lower seed makes the result reproducible.

@@ -120,9 +120,7 @@ pub(super) fn apply<'a>(
     let (mut changed, mut problems) = (BTreeMap::new(), Vec::new());
     for (file, hunks) in by_file {
         match read(file) {
-            Ok(text) => {
-                changed.insert(file.to_owned(), merged(file, &text, &hunks, &mut problems));
-            }
+            Ok(text) => _ = changed.insert(file.to_owned(), merged(file, &text, &hunks, &mut problems)),
             Err(problem) => problems.extend(hunks.first().map(|(patch, _)| format!("{patch}: {problem}"))),
         }
     }
