@@ -9,7 +9,6 @@ mod hunt;
 mod list;
 mod patch;
 mod planted;
-mod test;
 
 use std::io::Write as _;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};

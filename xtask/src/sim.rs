@@ -233,7 +233,7 @@ fn gaps(asked: &Asked, sums: &Sums, seeds: u64) -> Vec<String> {
     }
     let possible = |class: &Class| asked.profiles().iter().any(|profile| class.is_in(*profile));
     for class in Class::ALL.into_iter().filter(possible).filter(|class| sums.coverage.faults(*class) == 0) {
-        let name = format!("{} {}", class.row(), class.as_str());
+        let name = format!("{class:?} {}", class.as_str());
         match RARE.iter().find(|(rare, _)| *rare == class && seeds < ALL_CLASSES) {
             Some((_, why)) => println!("rare, and not required of so few seeds: {name}: {why}"),
             None => gaps.push(format!("never struck: {name}")),

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use atomix::resource::Registry;
 use atomix::{ReplicaBuilder, Storage};
-use clap::Parser;
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
 
 use crate::args::Command;
 use crate::exit::{Exit, Failure, Result, complain, failure};
@@ -47,7 +47,8 @@ fn start(
     register: impl FnOnce(Registry) -> Registry,
     store: impl FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>,
 ) -> ExitCode {
-    let command = Command::parse();
+    let line = Command::command().get_matches();
+    let command = Command::from_arg_matches(&line).unwrap_or_else(|error| error.exit());
     let mut runtime = match command {
         // One thread takes a write from the socket to the log and back. Handing it to another thread would cost more than it gains.
         Command::Serve(_) | Command::Supervise { .. } => tokio::runtime::Builder::new_current_thread(),
@@ -57,7 +58,7 @@ fn start(
         Ok(runtime) => runtime,
         Err(error) => return complain(&failure!("can't start threads: {error}")).into(),
     };
-    let result = runtime.block_on(execute(command, register, store));
+    let result = runtime.block_on(execute(command, &line, register, store));
     // Tasks that still run are not needed after the command.
     runtime.shutdown_background();
     result.map_or_else(|failure| complain(&failure).into(), ExitCode::from)
@@ -66,14 +67,15 @@ fn start(
 /// Runs a command. Returns the exit code.
 async fn execute(
     command: Command,
+    line: &ArgMatches,
     register: impl FnOnce(Registry) -> Registry,
     store: impl FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>,
 ) -> Result<u8> {
     match command {
         Command::Demo => demo::run().await?,
-        Command::Serve(args) => serve::run(config::load(&args)?, register, store).await?,
+        Command::Serve(args) => serve::run(config::load(&args, line)?, register, store).await?,
         Command::Dev(args) => dev::run(args, register).await?,
-        Command::Config(args) => config::run(&args)?,
+        Command::Config(args) => config::run(&args, line)?,
         Command::Permit(args) => permit::run(args).await?,
         Command::Cert(args) => cert::run(args)?,
         Command::Map(args) => map::run(args).await?,

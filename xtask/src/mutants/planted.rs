@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::hunt::{Effort, Found};
-use super::list::Mutant;
+use super::list::{Mutant, Test};
 use super::patch;
-use super::test::Test;
 use crate::command::{cargo, output, pass};
 use crate::copy;
 use crate::metadata::Metadata;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use atomix::{Limit, MemberKind};
 use clap::builder::BoolishValueParser;
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand};
+use clap::{Arg, ArgAction, Args, Subcommand};
 
 use super::values::{address, addresses, duration, kind, limit, range, size};
 
@@ -40,8 +40,9 @@ pub(crate) struct Serve {
     /// TOML file with settings [env: ATOMIX_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
+    // The module `config` reads these flags as they were typed, because they are only one of its layers.
     #[command(flatten)]
-    pub(crate) flags: Flags,
+    _settings: Box<Settings>,
 }
 
 /// All settings of a server. Each flag is also a key of the file, a variable, and a row in `docs/configuration.md`.
@@ -124,29 +125,6 @@ pub(crate) struct Settings {
     /// End when standard input closes
     #[arg(long, hide = true)]
     pub(crate) exit_with_stdin: bool,
-}
-
-/// The flags of [`Settings`] as they were typed.
-#[derive(Debug)]
-pub(crate) struct Flags(pub(crate) ArgMatches);
-impl Args for Flags {
-    fn augment_args(command: Command) -> Command {
-        Settings::augment_args(command)
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        Settings::augment_args(command)
-    }
-}
-
-impl FromArgMatches for Flags {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Flags(matches.clone()))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Self::from_arg_matches(matches).map(|read| *self = read)
-    }
 }
 
 fn limit_flag(each: &Limit) -> Arg {

@@ -10,6 +10,7 @@ mod page;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::ffi::{OsStr, OsString};
+use std::iter;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
@@ -101,7 +102,9 @@ struct Layers {
 }
 
 impl Layers {
-    fn read(file: Option<&Path>, flags: &ArgMatches) -> Result<Self> {
+    fn read(file: Option<&Path>, line: &ArgMatches) -> Result<Self> {
+        // The flags belong to the innermost command.
+        let flags = iter::successors(Some(line), |outer| Some(outer.subcommand()?.1)).last().unwrap_or(line);
         let file = file.map(Into::into).or_else(|| from_environment("config").map(PathBuf::from));
         let in_file = file.as_deref().map(file::read).transpose()?.unwrap_or_default();
         let mut layers = Layers { file, ..Layers::default() };
@@ -158,13 +161,13 @@ impl Layers {
 }
 
 /// Reads and checks the settings of `atomix serve`.
-pub(crate) fn load(args: &Serve) -> Result<Checked> {
-    Layers::read(args.config.as_deref(), &args.flags.0)?.check()
+pub(crate) fn load(args: &Serve, line: &ArgMatches) -> Result<Checked> {
+    Layers::read(args.config.as_deref(), line)?.check()
 }
 
 /// Runs `atomix config check`.
-pub(crate) fn run(Config::Check { file, serve }: &Config) -> Result {
-    let layers = Layers::read(file.as_deref().or(serve.config.as_deref()), &serve.flags.0)?;
+pub(crate) fn run(Config::Check { file, serve }: &Config, line: &ArgMatches) -> Result {
+    let layers = Layers::read(file.as_deref().or(serve.config.as_deref()), line)?;
     if layers.check()?.is_open {
         note(
             "warning: without TLS, every process that reaches this server can read, change and remove everything",

@@ -20,7 +20,6 @@ mod parts;
 mod process;
 mod stage;
 mod tasks;
-mod writer;
 
 use std::time::Duration;
 

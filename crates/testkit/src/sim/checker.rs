@@ -13,10 +13,10 @@ use atomix_protocol::{
 use atomix_raft::{Raft, Role};
 
 use super::check::{Broken, Check};
-use super::contents::Contents;
 use super::coverage::Situation;
 use super::ledger::{Chain, Committed, Known, Ledger, Shadow};
 use super::membership::{Membership, has_quorum};
+use super::recoveries::Contents;
 use super::versions::Version;
 
 /// State of a running server after its last step.

@@ -13,12 +13,11 @@ use atomix_session::{SessionEnd, SharedCore};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::application::{self, Application};
+use super::application::{self, Application, Line, Shown};
 use super::check::Check;
 use super::clock::{Clock, Timer};
 use super::contender::Contender;
 use super::coverage::{Coverage, Situation};
-use super::line::{Line, Shown};
 use super::model::{Model, SessionRecord};
 use super::operation::{Command, Handle, Place, Purpose};
 use super::random::{Component, Random};

@@ -152,8 +152,8 @@ impl World {
         let at = &self.servers[server];
         let Some(Brittle { class, part, harm, down, seed }) = at.damage.brittle else { return };
         let read = match at.process.as_ref().and_then(|process| process.threads.next(lane)) {
-            Some(Task::Read(Output::Fetch { .. })) => Part::Log,
-            Some(Task::Read(Output::ReadChunk { .. } | Output::LoadSnapshot(_) | Output::Restore(..))) => {
+            Some(Task::Do(Output::Fetch { .. })) => Part::Log,
+            Some(Task::Do(Output::ReadChunk { .. } | Output::LoadSnapshot(_) | Output::Restore(..))) => {
                 Part::Snapshot
             }
             _ => return,

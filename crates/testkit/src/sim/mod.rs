@@ -12,19 +12,19 @@
 //! | layer | content | modules |
 //! |---|---|---|
 //! | 1. Basics | violations, random streams, and what is simulated | `check` `random` `profile` `versions` |
-//! | 2. Parts, which do not know the world | what a run does, and its record | `options` `settings` `faults` `plan` `numbers` `coverage` `trace` |
-//! | | devices | `network` `clock` `disk` `file` `loss` `decay` `strays` `storage` `aged` |
+//! | 2. Parts, which do not know the world | what a run does, and its record | `settings` `faults` `plan` `coverage` `trace` |
+//! | | devices | `network` `clock` `disk` `file` `loss` `decay` `storage` `aged` |
 //! | | servers, the console and the impostor | `server` `bare` `fault_state` `outsiders` |
 //! | | clients and their users | `client` `requests` `answers` `operation` `contender` `watcher` `proposals` |
-//! | | programs with real handles | `application` `workload` `line` `raw` |
-//! | | invariants of servers | `checker` `ledger` `recoveries` `contents` `membership` `configurations` |
+//! | | programs with real handles | `application` `workload` `raw` |
+//! | | invariants of servers | `checker` `ledger` `recoveries` `membership` `configurations` |
 //! | | invariants of sessions and resources | `model` `reference` `inspect` `guarded` |
 //! | 3. The world | all parts, the time and the scheduled events | `world` |
 //! | 4. What acts on the world | steps of servers and clients | `steps` `messages` `users` |
-//! | | the effects of faults | `inject` `cuts` `crashes` `server_faults` `damage` `room` `foreign` `lost_leader` `leases` `situations` `flood` `slips` |
-//! | | operators, upgrades and restores | `operator` `operator_requests` `members` `console` `asked` `upgrades` `restored` |
-//! | | invalid messages, false identities and damaged frames | `hostile` `impostor` `rivals` `frames` |
-//! | | checks and counters across nodes | `states` `fresh` `promises` `recoverability` `majority` `stats` |
+//! | | the effects of faults | `inject` `cuts` `crashes` `server_faults` `damage` `foreign` `leases` `situations` `slips` |
+//! | | operators, upgrades and restores | `operator` `members` `console` `upgrades` `restored` |
+//! | | invalid messages, false identities and damaged frames | `hostile` `impostor` |
+//! | | checks and counters across nodes | `states` `fresh` `promises` `majority` `stats` |
 //! | 5. Runs | one seed and its phases: begin to read here | `run` `phases` |
 //! | | many runs: resources of other programs, and shorter plans | `program` `shrink` |
 
@@ -34,7 +34,6 @@ mod check;
 mod aged;
 mod answers;
 mod application;
-mod asked;
 mod bare;
 mod checker;
 mod client;
@@ -42,7 +41,6 @@ mod clock;
 mod configurations;
 mod console;
 mod contender;
-mod contents;
 mod coverage;
 mod crashes;
 mod cuts;
@@ -52,9 +50,7 @@ mod disk;
 mod fault_state;
 mod faults;
 mod file;
-mod flood;
 mod foreign;
-mod frames;
 mod fresh;
 mod guarded;
 mod hostile;
@@ -63,20 +59,15 @@ mod inject;
 mod inspect;
 mod leases;
 mod ledger;
-mod line;
 mod loss;
-mod lost_leader;
 mod majority;
 mod members;
 mod membership;
 mod messages;
 mod model;
 mod network;
-mod numbers;
 mod operation;
 mod operator;
-mod operator_requests;
-mod options;
 mod outsiders;
 mod phases;
 mod plan;
@@ -86,13 +77,10 @@ mod promises;
 mod proposals;
 mod random;
 mod raw;
-mod recoverability;
 mod recoveries;
 mod reference;
 mod requests;
 mod restored;
-mod rivals;
-mod room;
 mod run;
 mod server;
 mod server_faults;
@@ -104,7 +92,6 @@ mod states;
 mod stats;
 mod steps;
 mod storage;
-mod strays;
 mod trace;
 mod upgrades;
 mod users;
@@ -116,8 +103,7 @@ mod world;
 pub use aged::a_mark_from_before_a_truncation;
 pub use coverage::{Coverage, Situation, Slips};
 pub use faults::Class;
-pub use options::Options;
-pub use plan::{NoPlan, Plan};
+pub use plan::{NoPlan, Options, Plan};
 pub use profile::Profile;
 pub use program::{check_resource, check_slips, wrong_copies};
 pub use random::Random;

@@ -19,12 +19,11 @@ use super::loss::Loss;
 use super::membership::is_joint;
 use super::model::Model;
 use super::operation::{Call, Place, key_bytes};
-use super::options::Options;
-use super::plan::Plan;
+use super::plan::{Options, Plan};
 use super::profile::Profile;
 use super::random::{Component, Random};
-use super::room::SNAPSHOT_AGAIN;
 use super::server::Server;
+use super::server_faults::SNAPSHOT_AGAIN;
 use super::settings::{MILLISECOND, SECOND, Settings, Time};
 use super::world::{Event, World};
 

@@ -1,18 +1,47 @@
-//! The faults of a run as a list, which can be written, reduced and repeated.
+//! What a run does: the options of its caller, and its faults as a list, which can be written, reduced and repeated.
 //!
 //! The text is a [`Plan`] in RON, a notation like Rust's, with one line for each setting and fault. All other decisions
-//! depend on the seed. Lines that begin with `#` are ignored. Times are in microseconds.
+//! depend on the seed. A plan keeps its meaning even if seeds draw other settings later. Lines that begin with `#` are ignored.
+//! Times are in microseconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
+use ron::Value;
 use serde::{Deserialize, Serialize};
 
 use super::faults::{Class, Planned, Source, Swarm};
-use super::options::Options;
 use super::profile::Profile;
 use super::settings::{Settings, Time};
+use super::trace::Verbosity;
+use super::workload::Program;
+
+/// Settings of a run.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// What is simulated.
+    pub profile: Profile,
+    /// Minimum number of events.
+    pub events: u64,
+    /// Detail of the trace.
+    pub trace: Verbosity,
+    /// Classes of faults that are left out.
+    pub without: Vec<Class>,
+    /// A plan that replaces the seed's faults. Its profile, seed and length also apply.
+    pub plan: Option<Plan>,
+    /// A resource of another program.
+    pub program: Option<Program>,
+}
+
+impl Options {
+    /// The default length: 20,000 events for whole servers, 5,000 for Raft alone.
+    #[must_use]
+    pub fn new(profile: Profile) -> Self {
+        let events = if profile == Profile::Full { 20_000 } else { 5_000 };
+        Options { profile, events, trace: Verbosity::Silent, without: Vec::new(), plan: None, program: None }
+    }
+}
 
 /// The faults of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -25,7 +54,7 @@ pub struct Plan {
     /// Time at which all faults end.
     pub(super) until: Time,
     /// Settings by name. All others depend on the seed.
-    pub(super) settings: BTreeMap<String, ron::Value>,
+    pub(super) settings: BTreeMap<String, Value>,
     pub(super) rates: BTreeMap<Class, f64>,
     /// Ordered by time.
     pub(super) faults: Vec<Planned>,
@@ -116,6 +145,23 @@ impl FromStr for Plan {
         plan.rates.retain(|_, rate| *rate > 0.0);
         plan.faults.sort_by_key(|fault| fault.at);
         Ok(plan)
+    }
+}
+
+impl Settings {
+    /// Name and value of each setting.
+    pub(super) fn numbers(&self) -> BTreeMap<String, Value> {
+        let text = ron::to_string(self).expect("settings are plain data");
+        ron::from_str(&text).expect("a structure with flattened fields is written as a map")
+    }
+
+    /// Returns these settings with some values replaced.
+    pub(super) fn with(&self, changes: &BTreeMap<String, Value>) -> Result<Settings, String> {
+        let mut all = self.numbers();
+        for (name, value) in changes {
+            all.insert(name.clone(), value.clone()).ok_or(format!("no setting is called `{name}`"))?;
+        }
+        Value::Map(all.into_iter().collect()).into_rust().map_err(|error| format!("settings: {error}"))
     }
 }
 

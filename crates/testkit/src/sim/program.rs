@@ -5,7 +5,7 @@ use std::ops::Range;
 use atomix_resource::{Operations, Resource, ResourceHandle};
 
 use super::coverage::{Coverage, Slips, Use};
-use super::options::Options;
+use super::plan::Options;
 use super::profile::Profile;
 use super::random::Random;
 use super::run::{Violation, run};

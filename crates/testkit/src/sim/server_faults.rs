@@ -1,5 +1,8 @@
-//! Faults of single servers: failing disks, panics, restarted clocks, higher terms, and frequent snapshots.
+//! Faults of single servers: failing and full disks, panics, restarted clocks, higher terms, and frequent snapshots.
+//!
+//! As in a real server, the storage threads return or delay a task that finds no room, and try it again later.
 
+use atomix_engine::{Input as EngineInput, Output};
 use atomix_protocol::{HardState, Term, WriteBatch};
 use atomix_storage::{Storage, StorageError};
 
@@ -13,8 +16,8 @@ use super::loss::Loss;
 use super::network::Node;
 use super::random::{Random, mix};
 use super::server::Input;
-use super::settings::Time;
-use super::storage::{LOG, Moment, Task, recover};
+use super::settings::{SECOND, Time};
+use super::storage::{LOG, Moment, SNAPSHOTS, Task, recover};
 use super::versions::Version;
 use super::world::{Ending, World};
 
@@ -25,8 +28,10 @@ impl Armed {
         match (self.class, task) {
             (Class::D9 | Class::D17, task) if task.moment().is_some() => Some(Call::Sync),
             // The leader has already sent these entries.
-            (Class::D10, Task::Write(_, batch)) if leads && !batch.entries.is_empty() => Some(Call::Write),
-            (Class::D11, Task::Write(_, batch)) if vote(batch) => {
+            (Class::D10, Task::Do(Output::Write(_, batch))) if leads && !batch.entries.is_empty() => {
+                Some(Call::Write)
+            }
+            (Class::D11, Task::Do(Output::Write(_, batch))) if vote(batch) => {
                 Some(if self.seed.is_multiple_of(2) { Call::Write } else { Call::Sync })
             }
             (Class::D14, task) if task.moment().is_none() => Some(Call::Read),
@@ -34,6 +39,11 @@ impl Armed {
         }
     }
 }
+
+/// Pause between two attempts, and between two looks at the free room.
+const AGAIN: Time = SECOND;
+/// Pause between two attempts to write a snapshot.
+pub(super) const SNAPSHOT_AGAIN: Time = 5 * SECOND;
 
 impl World {
     /// Ends a process, now or at a later occasion, and starts the next one after the time `down`.
@@ -133,7 +143,7 @@ impl World {
         let at = &mut self.servers[server];
         at.disk.lock().break_off();
         at.faults.broken = true;
-        at.inbox.push_back(Input::Common(atomix_engine::Input::DiskFailed(error.to_string())));
+        at.inbox.push_back(Input::Common(EngineInput::DiskFailed(error.to_string())));
         self.wake_after(1, server);
         Ok(())
     }
@@ -145,6 +155,38 @@ impl World {
         let Some((_, crash)) = at.faults.panics.filter(|(after, _)| is_due(*after)) else { return false };
         self.crash_as_armed(server, crash);
         true
+    }
+
+    /// Tries delayed tasks again.
+    pub(super) fn on_room(&mut self, server: Node, lane: usize) -> Check {
+        let hung = self.servers[server].hung > 0;
+        if lane == LOG || hung {
+            self.server_after(AGAIN, server, move |world| world.on_room(server, lane));
+        }
+        let Some(process) = self.servers[server].process.as_mut().filter(|_| !hung) else { return Ok(()) };
+        let told = process.threads.try_again(lane);
+        self.start_lane(server, lane)?;
+        told.into_iter().try_for_each(|input| self.give(server, Input::Common(input)))
+    }
+
+    /// A thread has begun a task. Counts the fault if the disk was full.
+    pub(super) fn look_for_room(&mut self, server: Node) {
+        let at = &mut self.servers[server];
+        if at.disk.lock().take_refused() && std::mem::take(&mut at.damage.filled) {
+            self.coverage.fault(Class::D12);
+        }
+        if at.process.as_mut().is_some_and(|process| std::mem::take(&mut process.threads.shortage.holds)) {
+            self.server_after(SNAPSHOT_AGAIN, server, move |world| world.on_room(server, SNAPSHOTS));
+        }
+    }
+
+    /// Counts situations of full disks.
+    pub(super) fn count_room(&mut self, server: Node, input: &EngineInput) {
+        self.coverage.count(Situation::WriteRefused, u64::from(matches!(input, EngineInput::NotWritten(..))));
+        if let EngineInput::Room(room) = input {
+            self.trace.change(self.now, || format!("server {}: room: {room}", server + 1));
+            self.coverage.count(if *room { Situation::RoomAgain } else { Situation::DiskFull }, 1);
+        }
     }
 }
 

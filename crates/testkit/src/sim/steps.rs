@@ -8,7 +8,7 @@ use atomix_raft::Role;
 use bytes::Bytes;
 
 use super::bare::Emitted;
-use super::check::{Broken, Check, Subject};
+use super::check::{Check, Subject};
 use super::checker::{id_of, name_of};
 use super::coverage::Situation;
 use super::disk::Job;
@@ -19,7 +19,7 @@ use super::random::Random;
 use super::server::{Input, Machine, Process, server_at};
 use super::settings::{MILLISECOND, Time};
 use super::slips::with_slip;
-use super::storage::{Moment, Task};
+use super::storage::{Moment, lane_of};
 use super::upgrades::attempt;
 use super::world::World;
 
@@ -219,16 +219,15 @@ impl World {
 
     fn start_task(&mut self, server: Node, output: Output) -> Check {
         self.check_silent(server, &output)?;
-        let unknown = |other| Broken { name: "stop", detail: format!("asks for the unknown {other}") };
-        let task = Task::from_output(output).map_err(unknown)?;
-        if let Task::Write(token, batch) = &task
+        let Some(lane) = lane_of(&output) else { return fail!("stop", "asks for the unknown {output:?}") };
+        if let Output::Write(token, batch) = &output
             && !self.is_foreign(server)
         {
             self.checker.issued(server, *token, batch)?;
             self.may_lose_leader(server, batch);
         }
         let Some(process) = self.servers[server].process.as_mut() else { return Ok(()) };
-        let lane = process.threads.push(task);
+        process.threads.push(lane, output);
         self.start_lane(server, lane)
     }
 

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use atomix_engine::{Input, Output};
 use atomix_protocol::peer::SnapshotMeta;
-use atomix_protocol::{Entry, EntryId, Index, WriteBatch};
+use atomix_protocol::{Entry, EntryId, Index};
 use atomix_raft::ChunkOutcome;
 use atomix_session::SnapshotSource;
 use atomix_storage::{Received, Recovered, SnapshotWriter, Storage, StorageError, StorageReader};
@@ -22,39 +22,33 @@ pub(super) const SNAPSHOTS: usize = 1;
 pub(super) const READS: usize = 2;
 
 /// A task of a storage thread.
+#[expect(clippy::large_enum_variant, reason = "nearly every task is an output")]
 pub(super) enum Task {
-    Write(u64, WriteBatch),
-    Publish(SnapshotMeta),
-    Compact(Index),
+    /// Carries out an output of the server.
+    Do(Output),
     /// Looks whether there is room.
     Look,
-    /// Writes an own snapshot, or a chunk of a received one.
-    Snapshot(Output),
-    /// Work of the thread for reads.
-    Read(Output),
+}
+
+/// Returns the thread for an output, unless the output is not for the storage.
+pub(super) fn lane_of(output: &Output) -> Option<usize> {
+    match output {
+        Output::Write(..) | Output::Publish(_) | Output::Compact(_) => Some(LOG),
+        Output::TakeSnapshot(..) | Output::WriteChunk { .. } => Some(SNAPSHOTS),
+        Output::Fetch { .. } | Output::ReadChunk { .. } | Output::ReadBackup { .. } => Some(READS),
+        Output::LoadSnapshot(_) | Output::Restore(..) | Output::Retire(_) => Some(READS),
+        _ => None,
+    }
 }
 
 impl Task {
-    /// Converts an output into a task. Returns a description of other outputs.
-    pub(super) fn from_output(output: Output) -> Result<Task, String> {
-        Ok(match output {
-            Output::Write(token, batch) => Task::Write(token, batch),
-            Output::Publish(meta) => Task::Publish(meta),
-            Output::Compact(through) => Task::Compact(through),
-            Output::TakeSnapshot(..) | Output::WriteChunk { .. } => Task::Snapshot(output),
-            Output::Fetch { .. } | Output::ReadChunk { .. } | Output::ReadBackup { .. } => Task::Read(output),
-            Output::LoadSnapshot(_) | Output::Restore(..) | Output::Retire(_) => Task::Read(output),
-            other => return Err(format!("{other:?}")),
-        })
-    }
-
     /// The kind of write, if the task writes.
     pub(super) fn moment(&self) -> Option<Moment> {
         match self {
-            Task::Write(..) => Some(Moment::Write),
-            Task::Publish(_) => Some(Moment::Publish),
-            Task::Compact(_) => Some(Moment::Compact),
-            Task::Snapshot(_) => Some(Moment::Snapshot),
+            Task::Do(Output::Write(..)) => Some(Moment::Write),
+            Task::Do(Output::Publish(_)) => Some(Moment::Publish),
+            Task::Do(Output::Compact(_)) => Some(Moment::Compact),
+            Task::Do(Output::TakeSnapshot(..) | Output::WriteChunk { .. }) => Some(Moment::Snapshot),
             _ => None,
         }
     }
@@ -146,30 +140,21 @@ impl Threads {
         Ok((Threads { disk: disk.clone(), storage, writer, reader, lanes, shortage }, found, job))
     }
 
-    /// Adds a task. Returns its thread.
-    pub(super) fn push(&mut self, task: Task) -> usize {
-        let lane = match task {
-            Task::Snapshot(_) => SNAPSHOTS,
-            Task::Read(_) => READS,
-            _ => LOG,
-        };
+    /// Adds an output to the tasks of its thread.
+    pub(super) fn push(&mut self, lane: usize, output: Output) {
         let Lane { queue, running } = &mut self.lanes[lane];
         // A received snapshot replaces an own one that is being written.
-        if let Task::Snapshot(Output::WriteChunk { meta, .. }) = &task {
-            queue.retain(|task| !matches!(task, Task::Snapshot(Output::TakeSnapshot(..))));
+        if let Output::WriteChunk { meta, .. } = &output {
+            queue.retain(|task| !matches!(task, Task::Do(Output::TakeSnapshot(..))));
             if let Some(running) = running {
                 running.reports.retain(|report| !matches!(report, Input::SnapshotTaken(_)));
             }
             match &mut self.shortage.held {
-                Some(Held::Chunks(answers)) => {
-                    answers.push(meta.last);
-                    return lane;
-                }
+                Some(Held::Chunks(answers)) => return answers.push(meta.last),
                 held => *held = None,
             }
         }
-        queue.push_back(task);
-        lane
+        queue.push_back(Task::Do(output));
     }
 
     /// Begins the next task if the thread is idle.
@@ -219,7 +204,7 @@ impl Threads {
     /// Carries out a task, and records its results in `run`.
     fn carry_out(&mut self, task: Task, run: &mut Running) -> Result<(), StorageError> {
         match task {
-            Task::Write(token, batch) => {
+            Task::Do(Output::Write(token, batch)) => {
                 if unless_full(self.storage.write(&batch))?.is_some() {
                     run.reports.push(Input::Written(token));
                     return Ok(());
@@ -231,14 +216,14 @@ impl Threads {
                     (!std::mem::replace(&mut self.shortage.is_full, true)).then_some(Input::Room(false)),
                 );
             }
-            Task::Publish(meta) => {
+            Task::Do(Output::Publish(meta)) => {
                 let waiting = &mut self.shortage.waiting;
                 waiting.push_back(meta);
                 if unless_full(self.storage.publish(&waiting[0]))?.is_some() {
                     run.reports.extend(waiting.pop_front().map(|meta| Input::Published(meta.last)));
                 }
             }
-            Task::Compact(through) => {
+            Task::Do(Output::Compact(through)) => {
                 self.storage.compact(through)?;
                 self.publish_again();
             }
@@ -249,9 +234,7 @@ impl Threads {
                 run.reports.extend((*refused || room == *is_full).then_some(Input::Room(room)));
                 (*is_full, *refused) = (!room, false);
             }
-            Task::Snapshot(output) | Task::Read(output) => {
-                run.reports.extend(self.answer(output, &mut run.content)?)
-            }
+            Task::Do(output) => run.reports.extend(self.answer(output, &mut run.content)?),
         }
         Ok(())
     }
@@ -312,7 +295,7 @@ impl Threads {
         unless_full(self.writer.begin(last))?;
         if let Held::Chunks(answers) = &mut held {
             for task in self.lanes[SNAPSHOTS].queue.drain(..) {
-                let Task::Snapshot(Output::WriteChunk { meta, .. }) = task else { continue };
+                let Task::Do(Output::WriteChunk { meta, .. }) = task else { continue };
                 answers.push(meta.last);
             }
         }
@@ -323,7 +306,7 @@ impl Threads {
     /// Tries to publish the next waiting snapshot.
     fn publish_again(&mut self) {
         if let Some(meta) = self.shortage.waiting.pop_front() {
-            self.lanes[LOG].queue.push_front(Task::Publish(meta));
+            self.lanes[LOG].queue.push_front(Task::Do(Output::Publish(meta)));
         }
     }
 
@@ -336,7 +319,7 @@ impl Threads {
         } else if let Some(held) = self.shortage.held.take() {
             let bad = |last| Input::ChunkWritten { last, outcome: ChunkOutcome::Bad };
             match held {
-                Held::Own(output) => queue.push_front(Task::Snapshot(*output)),
+                Held::Own(output) => queue.push_front(Task::Do(*output)),
                 Held::Chunks(answers) => return answers.into_iter().map(bad).collect(),
             }
         }

@@ -4,7 +4,7 @@ use atomix_protocol::{Entry, HardState, Index, ServerId, Term, WriteBatch};
 use atomix_storage::{Recovered, SnapshotWriter, Storage};
 
 use super::model::Model;
-use super::server::{Place, configuration, entries, finish_snapshot, id, identity};
+use super::server::{Place, configuration, entries, finish_snapshot, id, identity, whole_batch};
 
 /// Data on a device that is recorded, so that a crash can be simulated at any operation.
 pub trait Recorded {
@@ -132,14 +132,6 @@ fn cases() -> Vec<Case> {
     let append =
         |from, through| Step::Write(WriteBatch { entries: entries(1, from..=through), ..empty.clone() });
     let vote = |of| HardState { term: Term(of), voted_for: Some(ServerId(of)) };
-    let whole = WriteBatch {
-        identity: Some(identity()),
-        configuration: Some(configuration(1)),
-        abstention: Some(Some(Index(9))),
-        hard_state: Some(vote(1)),
-        entries: entries(1, 1..=3),
-        ..empty.clone()
-    };
     let replacing = WriteBatch {
         configuration: Some(configuration(2)),
         abstention: Some(None),
@@ -152,7 +144,7 @@ fn cases() -> Vec<Case> {
         WriteBatch { truncate_after: Some(id(1, 20)), entries: entries(3, 21..=22), ..empty.clone() };
     vec![
         ("in the first start", vec![], vec![]),
-        ("in the first batch", vec![], vec![Step::Write(whole)]),
+        ("in the first batch", vec![], vec![Step::Write(whole_batch(vote(1)))]),
         ("in a batch of one entry", vec![identify(), append(1, 6)], vec![append(7, 7)]),
         ("in one batch after another", vec![identify()], vec![append(1, 3), append(4, 4), append(5, 9)]),
         ("in a batch that replaces entries", vec![identify(), append(1, 9)], vec![Step::Write(replacing)]),

@@ -5,7 +5,7 @@ use atomix_storage::Recovered;
 use bytes::Bytes;
 
 use super::model::Model;
-use super::server::{Server, configuration, entries, entry, id, identity};
+use super::server::{Server, configuration, entries, entry, id, identity, whole_batch};
 
 pub(super) fn fresh_place_holds_nothing(mut server: Server) {
     for _ in 0..2 {
@@ -19,15 +19,7 @@ pub(super) fn fresh_place_holds_nothing(mut server: Server) {
 
 pub(super) fn each_field_is_found_again(mut server: Server) {
     let hard_state = HardState { term: Term(3), voted_for: Some(ServerId(2)) };
-    let whole = WriteBatch {
-        identity: Some(identity()),
-        configuration: Some(configuration(1)),
-        abstention: Some(Some(Index(9))),
-        hard_state: Some(hard_state),
-        truncate_after: Some(EntryId::ZERO),
-        entries: entries(3, 1..=3),
-        ..WriteBatch::default()
-    };
+    let whole = WriteBatch { truncate_after: Some(EntryId::ZERO), ..whole_batch(hard_state) };
     let mut model = Model::default();
     model.write(&whole);
     server.write(whole);

@@ -2,7 +2,8 @@
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{
-    ClusterTime, Configuration, Entry, EntryId, EntryKind, Identity, Incarnation, Index, Term, WriteBatch,
+    ClusterTime, Configuration, Entry, EntryId, EntryKind, HardState, Identity, Incarnation, Index, Term,
+    WriteBatch,
 };
 use atomix_storage::{Recovered, SnapshotWriter, Storage, StorageError, StorageReader};
 
@@ -113,6 +114,18 @@ pub(super) fn identity() -> Identity {
 
 pub(super) fn configuration(index: u64) -> Configuration {
     Configuration { index: Index(index), next_server_id: index + 4, ..Configuration::default() }
+}
+
+/// A first batch with all fields but a truncation. It has three entries of the term.
+pub(super) fn whole_batch(hard_state: HardState) -> WriteBatch {
+    WriteBatch {
+        identity: Some(identity()),
+        configuration: Some(configuration(1)),
+        abstention: Some(Some(Index(9))),
+        hard_state: Some(hard_state),
+        entries: entries(hard_state.term.0, 1..=3),
+        ..WriteBatch::default()
+    }
 }
 
 pub(super) fn id(term: u64, index: u64) -> EntryId {

@@ -15,7 +15,7 @@ enum Way {
 
 macro_rules! classes {
     ($($(#[$meta:meta])* $name:ident $words:literal $profiles:ident $way:ident;)*) => {
-        /// A class of faults.
+        /// A class of faults. Plans and `docs/testing.md` use the names of the variants.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         pub enum Class {
             $($(#[$meta])* $name,)*
@@ -25,9 +25,8 @@ macro_rules! classes {
             /// All classes.
             pub const ALL: [Class; [$(Class::$name),*].len()] = [$(Class::$name),*];
 
-            /// Name, description, profiles and way of each class.
-            const TABLE: &[(&str, &str, &[Profile], Way)] =
-                &[$((stringify!($name), $words, $profiles, Way::$way)),*];
+            /// Description, profiles and way of each class.
+            const TABLE: &[(&str, &[Profile], Way)] = &[$(($words, $profiles, Way::$way)),*];
         }
     };
 }
@@ -192,22 +191,16 @@ classes! {
 }
 
 impl Class {
-    /// Name in plans and in `docs/testing.md`.
-    #[must_use]
-    pub const fn row(self) -> &'static str {
-        Class::TABLE[self as usize].0
-    }
-
     /// Description.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
-        Class::TABLE[self as usize].1
+        Class::TABLE[self as usize].0
     }
 
     /// Whether the class exists in a profile.
     #[must_use]
     pub fn is_in(self, profile: Profile) -> bool {
-        let (_, _, profiles, _) = Class::TABLE[self as usize];
+        let (_, profiles, _) = Class::TABLE[self as usize];
         profiles.contains(&profile)
     }
 
@@ -219,6 +212,6 @@ impl Class {
     /// Key of the random streams. It is the FNV-1a hash of the name.
     pub(in crate::sim) fn key(self) -> u64 {
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01B3);
-        self.row().bytes().fold(0xCBF2_9CE4_8422_2325, step)
+        format!("{self:?}").bytes().fold(0xCBF2_9CE4_8422_2325, step)
     }
 }

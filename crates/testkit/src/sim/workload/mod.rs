@@ -5,7 +5,6 @@
 //! exactly.
 
 mod bus;
-mod calls;
 mod election;
 mod group;
 mod lock;
@@ -105,7 +104,7 @@ pub(super) struct Meetings {
     arrivals: u64,
     /// For each round of the barrier, whether a client was the last party.
     rounds: BTreeMap<Index, bool>,
-    bus: calls::Network,
+    bus: bus::Network,
 }
 
 impl Meetings {
