@@ -1,21 +1,26 @@
-//! Checks what a server finds on its disk, and its behaviour after a loss of data.
+//! Checks that a server reads from its disk what was written, and checks its behaviour after a loss of data.
 //!
 //! A server that has lost acknowledged data must notice, and must not vote until it has the data again. Its
 //! lost copies still count for committed entries. A committed entry was on a quorum, and each new leader has the votes
 //! of a quorum. Both have a server in common. That server has its copy, or has recovered it before it voted again, or
 //! gives no vote.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
+use atomix_engine::Input;
 use atomix_protocol::peer::PeerMessage;
 use atomix_protocol::{Entry, EntryId, HardState, Index};
 use atomix_raft::Role;
 use atomix_storage::Recovered;
+use bytes::Bytes;
 
 use super::check::{Check, Subject, hold};
 use super::checker::Checker;
 use super::coverage::Situation;
 use super::ledger::{LogImage, Shadow, Write, chain};
+use super::network::Node;
+use super::storage::{Content, Found, Running};
 
 /// The result of a recovery.
 struct Start<'a> {
@@ -29,17 +34,6 @@ impl Checker {
     pub(super) fn is_sound(&self, server: usize) -> bool {
         let shadow = self.shadow(server);
         !shadow.harmed && shadow.repair_until.is_none()
-    }
-
-    /// Whether data on a server's disk may be damaged since its last start.
-    pub(super) fn is_harmed(&self, server: usize) -> bool {
-        self.shadow(server).harmed
-    }
-
-    /// Whether a server's disk was damaged before the first acknowledgement.
-    pub(super) fn is_harmed_at_birth(&self, server: usize) -> bool {
-        let shadow = self.shadow(server);
-        shadow.harmed && !shadow.acknowledged
     }
 
     /// Whether no data on a server's disk was ever acknowledged.
@@ -106,12 +100,12 @@ impl Checker {
         for (lost_snapshot, lost) in &self.shadow(server).lost {
             let committed = |index: Index| self.ledger.chain_at(index);
             let mut last = lost.last().index.min(self.ledger.last());
-            while last > lost.base().index && lost.at(last).map(|(_, chain)| chain) != committed(last) {
+            while last > lost.base.index && lost.at(last).map(|(_, chain)| chain) != committed(last) {
                 last = Index(last.0 - 1);
             }
             let last = last.max(lost_snapshot.index);
             let held = snapshot.index >= last
-                || log.base().index >= last
+                || log.base.index >= last
                 || log.at(last).is_some_and(|(_, chain)| Some(chain) == committed(last));
             let has = log.last();
             check!("I22", held, "votes again with {has} behind {snapshot}, but acknowledged {last}")?;
@@ -141,20 +135,58 @@ impl Checker {
         let mut known = append.entries.iter().filter(|entry| self.known.find(entry.id).is_some());
         known.try_for_each(|entry| self.check_entry("sent", entry))
     }
+
+    /// A storage thread has completed a task.
+    pub(super) fn task_done(&mut self, server: Node, running: &Running) -> Check {
+        match &running.content {
+            Some(Content::Written(last, bytes)) => self.contents.add(*last, bytes.clone()),
+            Some(Content::Read(last, bytes)) => self.check_bytes(*last, 0, bytes, true)?,
+            None => {}
+        }
+        for report in &running.reports {
+            match report {
+                Input::Written(token) => self.written(server, *token)?,
+                Input::NotWritten(token, _) => self.shadows[self.directories[server]].refused(*token),
+                Input::Published(last) => self.published(server, *last)?,
+                // Data that was read for another server.
+                Input::Fetched { entries: Some(entries), .. } => {
+                    entries.iter().try_for_each(|entry| self.check_entry("read", entry))?
+                }
+                Input::ChunkRead { last, offset, data: Some(data), .. } => {
+                    self.check_bytes(*last, *offset, data, false)?
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn check_bytes(&self, last: EntryId, offset: u64, bytes: &[u8], whole: bool) -> Check {
+        let was_written = self.contents.has(last, offset as usize, bytes, whole);
+        check!("I16", was_written, "reads what no server wrote at {offset} of the snapshot of {last}")
+    }
+
+    /// Checks what a server has found at its start.
+    pub(super) fn check_found(&mut self, server: Node, found: &Found) -> Check {
+        if let (Some(meta), Some(bytes)) = (&found.recovered.snapshot, &found.snapshot) {
+            self.check_bytes(meta.last, 0, bytes, true)?;
+        }
+        self.recovered(server, &found.recovered, &found.entries)
+    }
 }
 
 impl Start<'_> {
     /// Checks vote, identity and configuration. Two files have them, so neither a crash nor the damage of one file
     /// loses them.
     fn check_settings(&self, shadow: &Shadow) -> Check {
-        if shadow.harmed && !shadow.acknowledged {
+        if shadow.is_harmed_at_birth() {
             return Ok(());
         }
-        let asked = shadow.asked(|write| write.hard_state).collect();
+        let asked = shadow.asked(|write| write.batch.hard_state).collect();
         check_value(&self.found.hard_state, &shadow.durable_hard_state, asked)?;
-        let asked = shadow.asked(|write| write.identity).map(Some).collect();
+        let asked = shadow.asked(|write| write.batch.identity).map(Some).collect();
         check_value(&self.found.identity, &shadow.durable_identity, asked)?;
-        let asked = shadow.asked(|write| write.configuration.clone()).map(Some).collect();
+        let asked = shadow.asked(|write| write.batch.configuration.clone()).map(Some).collect();
         check_value(&self.found.configuration, &shadow.durable_configuration, asked)
     }
 
@@ -185,7 +217,8 @@ impl Start<'_> {
         }
         let Some(write) = shadow.in_flight.first() else { return false };
         // The fields of a batch are written in order, so the hard state comes before the log.
-        let settled = |write: &Write| write.hard_state.is_none_or(|asked| asked == self.found.hard_state);
+        let settled =
+            |write: &Write| write.batch.hard_state.is_none_or(|asked| asked == self.found.hard_state);
         settled(write)
             && (0..=write.entries.len()).any(|count| {
                 let mut log = shadow.durable.clone();
@@ -218,7 +251,7 @@ impl Start<'_> {
     /// Checks that a server repairs its log exactly if it has lost data, and up to the right index.
     fn check_repair_until(&self, shadow: &Shadow, missing: Option<Index>) -> Check {
         let (found, durable) = (self.found.abstention, shadow.repair_until);
-        let asked: Vec<_> = shadow.asked(|write| write.repair_until).collect();
+        let asked: Vec<_> = shadow.asked(|write| write.batch.abstention).collect();
         let before = if asked.contains(&found) {
             found
         } else if shadow.harmed {
@@ -233,16 +266,12 @@ impl Start<'_> {
         checked.context(|| format!("durable was {durable:?}, missing {missing:?}, found {last}"))?;
         // A server may report a torn write as damage, as long as it still votes.
         let has_reason = found.is_none() || shadow.harmed || before.is_some();
-        check!(
-            "L5",
-            has_reason,
-            "repairs until {found:?} for {:?}, and nothing was damaged",
-            self.found.damage
-        )
+        let damage = &self.found.damage;
+        check!("L5", has_reason, "repairs until {found:?} for {damage:?}, and nothing was damaged")
     }
 
     fn met(&self, shadow: &Shadow) -> impl Iterator<Item = Situation> {
-        let asked = shadow.in_flight.first().and_then(|write| write.hard_state);
+        let asked = shadow.in_flight.first().and_then(|write| write.batch.hard_state);
         let voted = asked.is_some_and(|asked| asked.voted_for.is_some() && self.found.hard_state != asked);
         let begins = self.found.abstention.is_some() && shadow.repair_until.is_none();
         let noticed = shadow.harmed && !self.found.damage.is_empty();
@@ -286,14 +315,41 @@ fn check_value<T: Debug + PartialEq>(found: &T, durable: &T, asked: Vec<T>) -> C
 }
 
 impl Shadow {
+    /// Whether the disk was damaged before the first acknowledgement.
+    pub(super) fn is_harmed_at_birth(&self) -> bool {
+        self.harmed && !self.acknowledged
+    }
+
     /// The server has recovered all lost data. Returns the situations.
     pub(super) fn repaired(&mut self) -> [Situation; 2] {
         self.lost.clear();
         let by_snapshot = std::mem::take(&mut self.given_snapshot);
-        [
-            Situation::RepairEnded,
-            if by_snapshot { Situation::RepairedBySnapshot } else { Situation::RepairedByEntries },
-        ]
+        let way = if by_snapshot { Situation::RepairedBySnapshot } else { Situation::RepairedByEntries };
+        [Situation::RepairEnded, way]
+    }
+}
+
+/// Number of remembered snapshots.
+const REMEMBERED: usize = 48;
+
+/// Snapshots that servers have taken. Servers of different versions may encode one state differently.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Contents(BTreeMap<EntryId, BTreeSet<Bytes>>);
+
+impl Contents {
+    fn add(&mut self, last: EntryId, bytes: Bytes) {
+        self.0.entry(last).or_default().insert(bytes);
+        if self.0.len() > REMEMBERED {
+            self.0.pop_first();
+        }
+    }
+
+    /// Whether a snapshot contains these bytes at `offset`. Any content is accepted for a forgotten snapshot.
+    fn has(&self, last: EntryId, offset: usize, bytes: &[u8], whole: bool) -> bool {
+        let forgotten = || self.0.first_key_value().is_some_and(|(first, _)| last < *first);
+        let fits = |rest: &[u8]| if whole { rest == bytes } else { rest.starts_with(bytes) };
+        let is_part = |known: &Bytes| known.get(offset..).is_some_and(fits);
+        self.0.get(&last).map_or_else(forgotten, |known| known.iter().any(is_part))
     }
 }
 
@@ -422,5 +478,26 @@ mod tests {
         assert_eq!(start(true, true), None);
         assert_eq!(start(false, true), Some("I15"), "the first damage allows no earlier end");
         assert_eq!(start(true, false), Some("I15"), "nothing was damaged since");
+    }
+
+    #[test]
+    fn only_what_was_taken_is_read() {
+        let id = |index| EntryId::new(Term(1), Index(index));
+        let mut contents = Contents::default();
+        contents.add(id(5), Bytes::from_static(b"state"));
+        contents.add(id(5), Bytes::from_static(b"older"));
+        for (offset, bytes, whole, expected) in [
+            (0, &b"state"[..], true, true),
+            (0, b"older", true, true),
+            (0, b"stat", true, false),
+            (2, b"at", false, true),
+            (2, b"aT", false, false),
+            (4, b"ee", false, false),
+            (9, b"", false, false),
+        ] {
+            assert_eq!(contents.has(id(5), offset, bytes, whole), expected, "{bytes:?} at {offset}");
+        }
+        assert!(!contents.has(id(6), 0, b"state", true), "another one");
+        assert!(contents.has(id(4), 0, b"state", true), "too old to be remembered");
     }
 }

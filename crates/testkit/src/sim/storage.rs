@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use atomix_engine::{Input, Output};
 use atomix_protocol::peer::SnapshotMeta;
-use atomix_protocol::{Entry, EntryId, Index, WriteBatch};
+use atomix_protocol::{Entry, EntryId, Index};
 use atomix_raft::ChunkOutcome;
 use atomix_session::SnapshotSource;
 use atomix_storage::{Received, Recovered, SnapshotWriter, Storage, StorageError, StorageReader};
@@ -22,39 +22,33 @@ pub(super) const SNAPSHOTS: usize = 1;
 pub(super) const READS: usize = 2;
 
 /// A task of a storage thread.
+#[expect(clippy::large_enum_variant, reason = "nearly every task is an output")]
 pub(super) enum Task {
-    Write(u64, WriteBatch),
-    Publish(SnapshotMeta),
-    Compact(Index),
+    /// Carries out an output of the server.
+    Do(Output),
     /// Looks whether there is room.
     Look,
-    /// Writes an own snapshot, or a chunk of a received one.
-    Snapshot(Output),
-    /// Work of the thread for reads.
-    Read(Output),
+}
+
+/// Returns the thread for an output, unless the output is not for the storage.
+pub(super) fn lane_of(output: &Output) -> Option<usize> {
+    match output {
+        Output::Write(..) | Output::Publish(_) | Output::Compact(_) => Some(LOG),
+        Output::TakeSnapshot(..) | Output::WriteChunk { .. } => Some(SNAPSHOTS),
+        Output::Fetch { .. } | Output::ReadChunk { .. } | Output::ReadBackup { .. } => Some(READS),
+        Output::LoadSnapshot(_) | Output::Restore(..) | Output::Retire(_) => Some(READS),
+        _ => None,
+    }
 }
 
 impl Task {
-    /// Converts an output into a task. Returns a description of other outputs.
-    pub(super) fn from_output(output: Output) -> Result<Task, String> {
-        Ok(match output {
-            Output::Write(token, batch) => Task::Write(token, batch),
-            Output::Publish(meta) => Task::Publish(meta),
-            Output::Compact(through) => Task::Compact(through),
-            Output::TakeSnapshot(..) | Output::WriteChunk { .. } => Task::Snapshot(output),
-            Output::Fetch { .. } | Output::ReadChunk { .. } | Output::ReadBackup { .. } => Task::Read(output),
-            Output::LoadSnapshot(_) | Output::Restore(..) | Output::Retire(_) => Task::Read(output),
-            other => return Err(format!("{other:?}")),
-        })
-    }
-
     /// The kind of write, if the task writes.
     pub(super) fn moment(&self) -> Option<Moment> {
         match self {
-            Task::Write(..) => Some(Moment::Write),
-            Task::Publish(_) => Some(Moment::Publish),
-            Task::Compact(_) => Some(Moment::Compact),
-            Task::Snapshot(_) => Some(Moment::Snapshot),
+            Task::Do(Output::Write(..)) => Some(Moment::Write),
+            Task::Do(Output::Publish(_)) => Some(Moment::Publish),
+            Task::Do(Output::Compact(_)) => Some(Moment::Compact),
+            Task::Do(Output::TakeSnapshot(..) | Output::WriteChunk { .. }) => Some(Moment::Snapshot),
             _ => None,
         }
     }
@@ -108,9 +102,14 @@ pub(super) struct Threads {
     writer: Box<dyn SnapshotWriter>,
     reader: Box<dyn StorageReader>,
     lanes: [Lane; LANES],
-    next_job: Job,
-    /// Whether there was room at the last report.
-    pub(super) room: bool,
+    pub(super) shortage: Shortage,
+}
+
+/// What the threads know of a full disk, and the work that waits for room.
+#[derive(Default)]
+pub(super) struct Shortage {
+    /// Whether the disk was full at the last report.
+    pub(super) is_full: bool,
     /// Whether a write was refused since the last look.
     refused: bool,
     /// Snapshots that wait for room to be published.
@@ -128,71 +127,44 @@ pub(super) struct Found {
 }
 
 impl Threads {
-    /// Opens the disk and recovers. The operations belong to a job until [`SimDisk::complete`] or a crash.
-    pub(super) fn open(disk: &SimDisk, segment_bytes: u64, job: Job) -> Result<(Self, Found), StorageError> {
-        disk.begin(job);
+    /// Opens the disk and recovers. The operations belong to a job until the disk completes the job, or a crash.
+    pub(super) fn open(disk: &SimDisk, segment_bytes: u64) -> Result<(Self, Found, Job), StorageError> {
+        let job = disk.lock().begin();
         let (mut storage, mut found) = recover(disk, segment_bytes)?;
         let (writer, mut reader) = (storage.snapshot_writer()?, storage.reader()?);
         if let Some(meta) = &found.recovered.snapshot {
             found.snapshot = Some(atomix_storage::load(reader.as_mut(), meta)?);
         }
-        disk.end();
-        let threads = Threads {
-            disk: disk.clone(),
-            storage,
-            writer,
-            reader,
-            lanes: Default::default(),
-            next_job: job + 1,
-            room: true,
-            refused: false,
-            waiting: VecDeque::new(),
-            held: None,
-            holds: false,
-        };
-        Ok((threads, found))
+        disk.lock().current = None;
+        let (lanes, shortage) = Default::default();
+        Ok((Threads { disk: disk.clone(), storage, writer, reader, lanes, shortage }, found, job))
     }
 
-    /// Number for the first job of the next start.
-    pub(super) fn next_job(&self) -> Job {
-        self.next_job
-    }
-
-    /// Adds a task. Returns its thread.
-    pub(super) fn push(&mut self, task: Task) -> usize {
-        let lane = match task {
-            Task::Snapshot(_) => SNAPSHOTS,
-            Task::Read(_) => READS,
-            _ => LOG,
-        };
+    /// Adds an output to the tasks of its thread.
+    pub(super) fn push(&mut self, lane: usize, output: Output) {
         let Lane { queue, running } = &mut self.lanes[lane];
         // A received snapshot replaces an own one that is being written.
-        if let Task::Snapshot(Output::WriteChunk { meta, .. }) = &task {
-            queue.retain(|task| !matches!(task, Task::Snapshot(Output::TakeSnapshot(..))));
+        if let Output::WriteChunk { meta, .. } = &output {
+            queue.retain(|task| !matches!(task, Task::Do(Output::TakeSnapshot(..))));
             if let Some(running) = running {
                 running.reports.retain(|report| !matches!(report, Input::SnapshotTaken(_)));
             }
-            match &mut self.held {
-                Some(Held::Chunks(answers)) => {
-                    answers.push(meta.last);
-                    return lane;
-                }
+            match &mut self.shortage.held {
+                Some(Held::Chunks(answers)) => return answers.push(meta.last),
                 held => *held = None,
             }
         }
-        queue.push_back(task);
-        lane
+        queue.push_back(Task::Do(output));
     }
 
     /// Begins the next task if the thread is idle.
     pub(super) fn start(&mut self, lane: usize) -> Result<Option<Job>, StorageError> {
         let Lane { queue, running: None } = &mut self.lanes[lane] else { return Ok(None) };
         let Some(task) = queue.pop_front() else { return Ok(None) };
-        let mut running = Running { job: self.next_job, moment: task.moment(), ..Running::default() };
-        self.next_job += 1;
-        self.disk.begin(running.job);
+        let mut running =
+            Running { job: self.disk.lock().begin(), moment: task.moment(), ..Running::default() };
         self.carry_out(task, &mut running)?;
-        self.disk.end();
+        self.disk.lock().current = None;
         Ok(Some(self.lanes[lane].running.insert(running).job))
     }
 
@@ -206,7 +178,7 @@ impl Threads {
         let Some(running) = &self.lanes[lane].running else { return false };
         match moment {
             Moment::Write => lane == LOG,
-            Moment::Roll => lane == LOG && self.disk.has_allocated(running.job),
+            Moment::Roll => lane == LOG && self.disk.lock().has_allocated(running.job),
             other => running.moment == Some(other),
         }
     }
@@ -225,42 +197,44 @@ impl Threads {
     /// Completes a job, if the thread still works on it.
     pub(super) fn done(&mut self, lane: usize, job: Job) -> Option<Running> {
         let running = self.lanes[lane].running.take_if(|running| running.job == job)?;
-        self.disk.complete(running.job);
+        self.disk.lock().complete(running.job);
         Some(running)
     }
 
     /// Carries out a task, and records its results in `run`.
     fn carry_out(&mut self, task: Task, run: &mut Running) -> Result<(), StorageError> {
         match task {
-            Task::Write(token, batch) => {
+            Task::Do(Output::Write(token, batch)) => {
                 if unless_full(self.storage.write(&batch))?.is_some() {
                     run.reports.push(Input::Written(token));
                     return Ok(());
                 }
                 self.storage.has_room()?;
-                self.refused = true;
+                self.shortage.refused = true;
                 run.reports.push(Input::NotWritten(token, batch));
-                run.reports.extend(std::mem::take(&mut self.room).then_some(Input::Room(false)));
+                run.reports.extend(
+                    (!std::mem::replace(&mut self.shortage.is_full, true)).then_some(Input::Room(false)),
+                );
             }
-            Task::Publish(meta) => {
-                self.waiting.push_back(meta);
-                if unless_full(self.storage.publish(&self.waiting[0]))?.is_some() {
-                    run.reports.extend(self.waiting.pop_front().map(|meta| Input::Published(meta.last)));
+            Task::Do(Output::Publish(meta)) => {
+                let waiting = &mut self.shortage.waiting;
+                waiting.push_back(meta);
+                if unless_full(self.storage.publish(&waiting[0]))?.is_some() {
+                    run.reports.extend(waiting.pop_front().map(|meta| Input::Published(meta.last)));
                 }
             }
-            Task::Compact(through) => {
+            Task::Do(Output::Compact(through)) => {
                 self.storage.compact(through)?;
                 self.publish_again();
             }
             Task::Look => {
                 // The server repeats a refused write when it gets any such input.
-                let room = self.storage.has_room()? && !self.refused;
-                run.reports.extend((self.refused || room != self.room).then_some(Input::Room(room)));
-                (self.room, self.refused) = (room, false);
+                let Shortage { is_full, refused, .. } = &mut self.shortage;
+                let room = self.storage.has_room()? && !*refused;
+                run.reports.extend((*refused || room == *is_full).then_some(Input::Room(room)));
+                (*is_full, *refused) = (!room, false);
             }
-            Task::Snapshot(output) | Task::Read(output) => {
-                run.reports.extend(self.answer(output, &mut run.content)?)
-            }
+            Task::Do(output) => run.reports.extend(self.answer(output, &mut run.content)?),
         }
         Ok(())
     }
@@ -321,18 +295,18 @@ impl Threads {
         unless_full(self.writer.begin(last))?;
         if let Held::Chunks(answers) = &mut held {
             for task in self.lanes[SNAPSHOTS].queue.drain(..) {
-                let Task::Snapshot(Output::WriteChunk { meta, .. }) = task else { continue };
+                let Task::Do(Output::WriteChunk { meta, .. }) = task else { continue };
                 answers.push(meta.last);
             }
         }
-        (self.held, self.holds) = (Some(held), true);
+        (self.shortage.held, self.shortage.holds) = (Some(held), true);
         Ok(None)
     }
 
     /// Tries to publish the next waiting snapshot.
     fn publish_again(&mut self) {
-        if let Some(meta) = self.waiting.pop_front() {
-            self.lanes[LOG].queue.push_front(Task::Publish(meta));
+        if let Some(meta) = self.shortage.waiting.pop_front() {
+            self.lanes[LOG].queue.push_front(Task::Do(Output::Publish(meta)));
         }
     }
 
@@ -342,10 +316,10 @@ impl Threads {
         if lane == LOG {
             queue.extend(queue.is_empty().then_some(Task::Look));
             self.publish_again();
-        } else if let Some(held) = self.held.take() {
+        } else if let Some(held) = self.shortage.held.take() {
             let bad = |last| Input::ChunkWritten { last, outcome: ChunkOutcome::Bad };
             match held {
-                Held::Own(output) => queue.push_front(Task::Snapshot(*output)),
+                Held::Own(output) => queue.push_front(Task::Do(*output)),
                 Held::Chunks(answers) => return answers.into_iter().map(bad).collect(),
             }
         }

@@ -4,7 +4,7 @@ use atomix_protocol::{Entry, HardState, Index, ServerId, Term, WriteBatch};
 use atomix_storage::{Recovered, SnapshotWriter, Storage};
 
 use super::model::Model;
-use super::server::{Place, configuration, entries, finish_snapshot, id, identity};
+use super::server::{Place, configuration, entries, finish_snapshot, id, identity, whole_batch};
 
 /// Data on a device that is recorded, so that a crash can be simulated at any operation.
 pub trait Recorded {
@@ -103,6 +103,7 @@ impl Step {
         writer: &mut dyn SnapshotWriter,
         model: &mut Model,
     ) -> Vec<Model> {
+        let mut snapshot = |at, length| finish_snapshot(writer, id(1, at), &vec![at as u8; length]);
         match self {
             Step::Write(batch) => {
                 let states = model.prefixes(batch);
@@ -110,11 +111,9 @@ impl Step {
                 model.write(batch);
                 return states;
             }
-            Step::Finish(at, length) => {
-                finish_snapshot(writer, id(1, *at), &vec![*at as u8; *length]);
-            }
+            Step::Finish(at, length) => drop(snapshot(*at, *length)),
             Step::Publish(at, length) => {
-                let meta = finish_snapshot(writer, id(1, *at), &vec![*at as u8; *length]);
+                let meta = snapshot(*at, *length);
                 storage.publish(&meta).expect("publishes");
                 model.publish(&meta);
             }
@@ -133,14 +132,6 @@ fn cases() -> Vec<Case> {
     let append =
         |from, through| Step::Write(WriteBatch { entries: entries(1, from..=through), ..empty.clone() });
     let vote = |of| HardState { term: Term(of), voted_for: Some(ServerId(of)) };
-    let whole = WriteBatch {
-        identity: Some(identity()),
-        configuration: Some(configuration(1)),
-        abstention: Some(Some(Index(9))),
-        hard_state: Some(vote(1)),
-        entries: entries(1, 1..=3),
-        ..empty.clone()
-    };
     let replacing = WriteBatch {
         configuration: Some(configuration(2)),
         abstention: Some(None),
@@ -153,7 +144,7 @@ fn cases() -> Vec<Case> {
         WriteBatch { truncate_after: Some(id(1, 20)), entries: entries(3, 21..=22), ..empty.clone() };
     vec![
         ("in the first start", vec![], vec![]),
-        ("in the first batch", vec![], vec![Step::Write(whole)]),
+        ("in the first batch", vec![], vec![Step::Write(whole_batch(vote(1)))]),
         ("in a batch of one entry", vec![identify(), append(1, 6)], vec![append(7, 7)]),
         ("in one batch after another", vec![identify()], vec![append(1, 3), append(4, 4), append(5, 9)]),
         ("in a batch that replaces entries", vec![identify(), append(1, 9)], vec![Step::Write(replacing)]),

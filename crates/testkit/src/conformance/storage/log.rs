@@ -5,7 +5,7 @@ use atomix_storage::Recovered;
 use bytes::Bytes;
 
 use super::model::Model;
-use super::server::{Server, configuration, entries, entry, id, identity};
+use super::server::{Server, configuration, entries, entry, id, identity, whole_batch};
 
 pub(super) fn fresh_place_holds_nothing(mut server: Server) {
     for _ in 0..2 {
@@ -19,29 +19,15 @@ pub(super) fn fresh_place_holds_nothing(mut server: Server) {
 
 pub(super) fn each_field_is_found_again(mut server: Server) {
     let hard_state = HardState { term: Term(3), voted_for: Some(ServerId(2)) };
-    let whole = WriteBatch {
-        identity: Some(identity()),
-        configuration: Some(configuration(1)),
-        abstention: Some(Some(Index(9))),
-        hard_state: Some(hard_state),
-        truncate_after: Some(EntryId::ZERO),
-        entries: entries(3, 1..=3),
-        ..WriteBatch::default()
-    };
+    let whole = WriteBatch { truncate_after: Some(EntryId::ZERO), ..whole_batch(hard_state) };
+    let mut model = Model::default();
+    model.write(&whole);
     server.write(whole);
-    let found = Recovered {
-        identity: Some(identity()),
-        hard_state,
-        configuration: Some(configuration(1)),
-        abstention: Some(Index(9)),
-        snapshot: None,
-        damage: Vec::new(),
-    };
     server.finds(&entries(3, 1..=3));
-    assert_eq!(server.recovered, found);
+    assert_eq!(server.recovered, model.recovered);
     server.write(WriteBatch { abstention: Some(None), ..WriteBatch::default() });
     server.finds(&entries(3, 1..=3));
-    assert_eq!(server.recovered, Recovered { abstention: None, ..found });
+    assert_eq!(server.recovered, Recovered { abstention: None, ..model.recovered });
 }
 
 pub(super) fn fields_stay(mut server: Server) {

@@ -5,7 +5,6 @@
 //! exactly.
 
 mod bus;
-mod calls;
 mod election;
 mod group;
 mod lock;
@@ -47,15 +46,10 @@ const SEMAPHORE: &str = "/sim/current/semaphore";
 const BARRIER: &str = "/sim/current/barrier";
 const LATCH: &str = "/sim/current/latch";
 const GROUP: &str = "/sim/current/group";
-const BUS: &str = "/sim/current/bus";
 const TOPIC: &str = "/sim/current/topic";
-const SET: &str = "/sim/current/set";
-const MULTIMAP: &str = "/sim/current/multimap";
-const LASTING: &str = "/sim/current/lasting-map";
 const VALUE: &str = "/sim/current/value";
 const TEXT: &str = "/sim/current/text";
 const LONG: &str = "/sim/current/long";
-const NUMBER: &str = "/sim/current/number";
 const IDS: &str = "/sim/current/ids";
 const QUEUE: &str = "/sim/current/queue";
 
@@ -110,7 +104,7 @@ pub(super) struct Meetings {
     arrivals: u64,
     /// For each round of the barrier, whether a client was the last party.
     rounds: BTreeMap<Index, bool>,
-    bus: calls::Network,
+    bus: bus::Network,
 }
 
 impl Meetings {
