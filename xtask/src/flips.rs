@@ -8,21 +8,26 @@
 //! | module | contents |
 //! |---|---|
 //! | `servers` | the servers, and a network that can be cut |
-//! | `layout`, `log` | the meaning of each byte of a directory, and the effect of its flip |
+//! | `layout`, `log`, `snapshots` | the meaning of each byte of a directory, and the effect of its flip |
 //! | `draw` | the choice of the bit |
 //! | `reader` | reads through a damaged server |
-//! | `round` | one flip: stop, flip, start, check; and the end: all servers compared, and started once more |
+//! | `round` | one flip: stop, flip, start, check |
 //! | `running` | flips in files in use, and in both manifests |
+//! | `verify` | `atomix log verify` on a stopped directory |
+//! | `quiet` | the end: all servers compared, and started once more |
 //! | `tally` | figures |
 
 mod draw;
 mod layout;
 mod log;
+mod quiet;
 mod reader;
 mod round;
 mod running;
 mod servers;
+mod snapshots;
 mod tally;
+mod verify;
 
 use std::sync::Arc;
 use std::time::Instant;

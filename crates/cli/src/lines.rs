@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io;
 
 use atomix::resource::ResourceHandle;
+use tokio::sync::mpsc;
 
 use crate::args::At;
 use crate::exit::{Result, bail, try_write};
@@ -43,14 +44,31 @@ impl At {
     }
 }
 
-/// Prints lines until `next` fails or the reader has closed the pipe.
 async fn print(mut next: impl AsyncFnMut() -> Result<String>) -> Result {
-    loop {
-        let line = next().await? + "\n";
-        // A blocked reader of standard output blocks only that thread.
-        let writing = tokio::task::spawn_blocking(move || try_write(line.as_bytes()));
-        if !writing.await.map_err(io::Error::other)?? {
-            return Ok(());
+    let (lines, queue) = mpsc::channel(1);
+    // A blocked reader of standard output blocks only this thread.
+    let writing = tokio::task::spawn_blocking(|| write(queue));
+    let end = loop {
+        let line = tokio::select! {
+            line = next() => line,
+            () = lines.closed() => break Ok(()),
+        };
+        match line {
+            Ok(line) => _ = lines.send(line).await,
+            end => break end.map(drop),
+        }
+    };
+    drop(lines);
+    let is_read = writing.await.map_err(io::Error::other)??;
+    if is_read { end } else { Ok(()) }
+}
+
+/// Returns false if the reader has closed the pipe.
+fn write(mut lines: mpsc::Receiver<String>) -> Result<bool> {
+    while let Some(line) = lines.blocking_recv() {
+        if !try_write((line + "\n").as_bytes())? {
+            return Ok(false);
         }
     }
+    Ok(true)
 }

@@ -25,7 +25,10 @@ const LEVEL_PAUSE: Duration = Duration::from_millis(20);
 
 /// A resource that is being opened. Await it to get the handle.
 #[must_use = "the resource is being opened, but only awaiting this returns the handle"]
-pub struct Opening<R>(Pin<Box<dyn Future<Output = Result<Handle<R>, ResourceError>> + Send>>);
+pub struct Opening<R> {
+    path: Arc<str>,
+    handle: Pin<Box<dyn Future<Output = Result<Handle<R>, ResourceError>> + Send>>,
+}
 
 impl<R: Resource> Opening<R> {
     /// Submits the request immediately. While the kind has no level, the future repeats the request until `patience` has passed.
@@ -44,7 +47,8 @@ impl<R: Resource> Opening<R> {
             (session.submit(open.clone(), &mut |_| ()), open)
         });
         let give_up = session.now() + patience;
-        Opening(Box::pin(async move {
+        let shown = path.clone();
+        let handle = Box::pin(async move {
             let (mut reply, open) = submitted.map_err(|_| ResourceError::Unencodable)?;
             let outcome = loop {
                 let again = match reply.of(client.clone()).await {
@@ -66,7 +70,8 @@ impl<R: Resource> Opening<R> {
             let reopened = Reopened::new(client.clone(), place, again);
             let reopened = reopened.ok_or(ResourceError::NotDone(NotDone::Recovering))?;
             Ok(Handle::new(Opened::Again(reopened), Some(client), path))
-        }))
+        });
+        Opening { path: shown, handle }
     }
 }
 
@@ -85,12 +90,12 @@ impl<R: Resource> Future for Opening<R> {
     type Output = Result<Handle<R>, ResourceError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.0.as_mut().poll(cx)
+        self.handle.as_mut().poll(cx)
     }
 }
 
 impl<R: Resource> fmt::Debug for Opening<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Opening").field("kind", &R::KIND).finish_non_exhaustive()
+        f.debug_struct("Opening").field("kind", &R::KIND).field("path", &self.path).finish_non_exhaustive()
     }
 }

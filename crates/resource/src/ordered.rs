@@ -64,6 +64,14 @@ where
     }
 }
 
+/// A map that is written and read by this module.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Ordered<K: Ord + Clone, V: Clone>(
+    #[serde(with = "self", bound(serialize = "K: Serialize, V: Serialize"))]
+    #[serde(bound(deserialize = "K: Deserialize<'de>, V: Deserialize<'de>"))]
+    pub(crate) OrdMap<K, V>,
+);
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,11 +102,3 @@ mod tests {
         }
     }
 }
-
-/// A map that is written and read by this module.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Ordered<K: Ord + Clone, V: Clone>(
-    #[serde(with = "self", bound(serialize = "K: Serialize, V: Serialize"))]
-    #[serde(bound(deserialize = "K: Deserialize<'de>, V: Deserialize<'de>"))]
-    pub(crate) OrdMap<K, V>,
-);

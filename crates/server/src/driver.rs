@@ -227,7 +227,18 @@ impl Driver {
                 self.epochs.next();
                 disk.writer.give(WriteJob::Chunk { meta, offset, data, done });
             }
-            read => disk.reader.give(read),
+            Output::Fetch { .. }
+            | Output::ReadChunk { .. }
+            | Output::ReadBackup { .. }
+            | Output::LoadSnapshot(_)
+            | Output::Restore(..)
+            | Output::Retire(_) => disk.reader.give(output),
+            Output::Dial(..)
+            | Output::Send(..)
+            | Output::Answer { .. }
+            | Output::Close(_)
+            | Output::Notice(_)
+            | Output::Stop(_) => unreachable!("the event loop handles this output itself: {output:?}"),
         }
     }
 

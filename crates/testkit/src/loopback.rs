@@ -309,9 +309,17 @@ impl World {
         });
         let (session, timeout) = opened.unwrap_or_else(|| panic!("a session was not opened: {effects:?}"));
         let (state, heard) = (watch::Sender::new(SessionState::Connected), self.now());
-        let (sequence, silent, is_muted, delivered, sinks, last_sink) = Default::default();
-        let client =
-            Client { state, timeout, sequence, heard, silent, is_muted, delivered, sinks, last_sink };
+        let client = Client {
+            state,
+            timeout,
+            sequence: Sequence::ZERO,
+            heard,
+            silent: false,
+            is_muted: false,
+            delivered: Index::ZERO,
+            sinks: BTreeMap::new(),
+            last_sink: 0,
+        };
         self.clients.insert(session, client);
         session
     }

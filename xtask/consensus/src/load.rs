@@ -1,16 +1,15 @@
-//! One measurement: its options, the runtimes, the client tasks, and the check of the applied writes.
+//! One measurement: the runtimes, the client tasks, and the check of the applied writes.
 
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
-use clap::Parser;
 use measure::Result;
-use measure::text::seconds;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
+
+use crate::options::Options;
 
 /// Limit on the wait for a leader, for the last replies, and for the followers.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -87,24 +86,4 @@ async fn check(applied: &[Applied], acknowledged: u64) -> Result<()> {
         sleep(Duration::from_millis(5)).await;
     }
     Ok(())
-}
-
-/// Measures consensus alone, with three members in memory, and prints a Markdown table.
-#[derive(Debug, Parser)]
-pub(crate) struct Options {
-    /// Measurements of each system at each load.
-    #[arg(long, default_value = "5")]
-    pub(crate) rounds: NonZeroUsize,
-    /// Length of one measurement. A warm-up of a quarter of it comes first.
-    #[arg(long, default_value = "2", value_parser = seconds)]
-    pub(crate) seconds: Duration,
-    /// Numbers of outstanding writes, one row each.
-    #[arg(long, default_value = "1,64,1024", value_delimiter = ',')]
-    pub(crate) outstanding: Vec<NonZeroUsize>,
-    /// Threads of the members' runtime.
-    #[arg(long, default_value = "2")]
-    pub(crate) member_threads: NonZeroUsize,
-    /// Threads of the clients' runtime. With 0, the clients run on the members' runtime.
-    #[arg(long, default_value = "1")]
-    pub(crate) client_threads: usize,
 }

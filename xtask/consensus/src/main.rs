@@ -7,12 +7,15 @@ mod atomix;
 mod load;
 #[cfg(feature = "openraft")]
 mod open;
+mod options;
 
 use clap::Parser;
-use load::{Options, rate};
 use measure::Result;
 use measure::rounds::median;
 use measure::text::{cell, integer};
+
+use load::rate;
+use options::Options;
 
 /// Returns the writes per second of one system with a number of outstanding writes.
 type Measure = fn(&Options, usize) -> Result<f64>;

@@ -1,8 +1,5 @@
-//! One cluster, and one flip after the other in the files of its stopped servers. At the end, the servers are compared.
-//!
-//! Before each start, `atomix log verify` must name each file in which a byte with a meaning was flipped, and no other file.
+//! One cluster, and one flip after the other in the files of its stopped servers.
 
-use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -10,7 +7,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use atomix::Status;
-use atomix_storage_file::inspect::{Inspection, Report};
 use parking_lot::Mutex;
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
@@ -20,6 +16,7 @@ use super::layout::{Class, Effect, Layout, Part, part};
 use super::reader::Reader;
 use super::servers::{ELECTION, SERVERS, Servers, address};
 use super::tally::Tally;
+use super::verify;
 use crate::copy::{self, Files};
 use crate::load::{Load, Writes};
 use crate::server::{segment_number, used};
@@ -93,7 +90,7 @@ impl Cluster {
         let needs_repair = hit.is_some_and(|part| part.effect == Effect::NeedsRepair);
         self.evidence = copy::read(&directory)?;
         let meant = hit.filter(|part| part.class.means_something()).map(|part| part.file.as_str());
-        verify(&directory, &layout, meant).await.context("atomix log verify")?;
+        verify::look(&directory, &layout, meant).await.context("atomix log verify")?;
         self.tally.lock().count("found by `atomix log verify`", u64::from(meant.is_some()));
         // A server that is cut off can't be repaired before its status is checked.
         self.servers.cut_off((needs_repair || self.draw.random_ratio(1, 3)).then_some(server));
@@ -209,49 +206,6 @@ impl Cluster {
         ensure!(self.load.counts().sessions <= SESSIONS, "the writer has lost {SESSIONS} sessions");
         self.load.progress(1).await
     }
-
-    /// Compares the logs of the stopped servers, starts them again, and checks that no acknowledged write is missing.
-    pub(super) async fn end(mut self) -> Result<()> {
-        self.load.stop().await;
-        let committed = self.compare_states_and_stop().await?;
-        self.compare_logs(committed)?;
-        for server in 0..SERVERS {
-            self.servers.start(server, false).await?;
-        }
-        self.compare_states_and_stop().await?;
-        self.tally.lock().count("writes acknowledged", self.load.acknowledged());
-        Ok(())
-    }
-
-    /// Checks that all servers have the same state, with all acknowledged writes, and stops them. Returns an index that all have committed.
-    async fn compare_states_and_stop(&mut self) -> Result<u64> {
-        for server in 0..SERVERS {
-            let read = Reader::begin(&self.load, server).await?.end(&self.servers).await?;
-            ensure!(read.equals_leader, "{} has another state than the leader", address(server));
-        }
-        // While one server after the other stops, a log may get entries that are never committed.
-        let committed = (0..SERVERS).map(|server| self.servers.status(server).commit_index.0).min();
-        for server in 0..SERVERS {
-            self.servers.stop(server, true).await?;
-        }
-        Ok(committed.unwrap_or(0))
-    }
-
-    /// Checks that all logs have the same committed entries, as far as they have them.
-    fn compare_logs(&self, committed: u64) -> Result<()> {
-        let mut all = BTreeMap::new();
-        for server in 0..SERVERS {
-            let layout =
-                Layout::of(&copy::read(&self.servers.directory(server))?).context(address(server))?;
-            for entry in layout.contents.entries.iter().filter(|entry| entry.id.0 <= committed) {
-                let (index, own) = (entry.id.0, (entry.id, entry.content));
-                let (other, first) = *all.entry(index).or_insert((server, own));
-                ensure!(first == own, "servers {other} and {server} have different entries at index {index}");
-                self.tally.lock().count("entries compared between logs", u64::from(other != server));
-            }
-        }
-        Ok(())
-    }
 }
 
 /// Whether a message about damage names a file.
@@ -266,51 +220,4 @@ pub(super) fn turn(directory: &Path, Flip { part, at, bit }: &Flip) -> std::io::
     let mut byte = [0];
     file.read_exact_at(&mut byte, *at as u64)?;
     file.write_all_at(&[byte[0] ^ 1 << bit], *at as u64)
-}
-
-/// Checks `atomix log verify` on a directory in which a bit of a file was flipped, or no bit.
-async fn verify(directory: &Path, layout: &Layout, flipped: Option<&str>) -> Result<()> {
-    let findings = inspect(directory.to_owned()).await?.findings;
-    let before = layout.known_damage.iter().chain(&layout.quiet_damage);
-    let wanted: Vec<&str> = before.map(String::as_str).chain(flipped).collect();
-    let named = |file: &&str| findings.iter().any(|finding| finding.file.as_deref() == Some(file));
-    let right = wanted.iter().all(named) && wanted.is_empty() == findings.is_empty();
-    ensure!(right, "the damaged files are {wanted:?}, and the findings are {findings:?}");
-    Ok(())
-}
-
-/// Inspects a directory, and checks that this leaves it as it is.
-pub(super) async fn inspect(directory: PathBuf) -> Result<Report> {
-    let inspecting = tokio::task::spawn_blocking(move || {
-        let before = copy::read(&directory)?;
-        let report = Inspection::of_directory(&directory)?.report()?;
-        ensure!(before == copy::read(&directory)?, "the inspection has changed the directory");
-        Ok(report)
-    });
-    inspecting.await?
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::draw::Flip;
-    use super::super::layout::tests::written;
-    use super::super::round::turn;
-    use super::*;
-
-    #[tokio::test]
-    async fn every_part_that_means_something_is_named_and_no_other() {
-        let (image, folder) = (written(), tempfile::tempdir().expect("a directory"));
-        let layout = Layout::of(&image).expect("whole");
-        for (number, part) in layout.parts.iter().enumerate() {
-            let directory = folder.path().join(number.to_string());
-            copy::write(&directory, &image).expect("written");
-            verify(&directory, &layout, None).await.expect("nothing is damaged");
-            let at = part.bytes.start + part.bytes.len() / 2;
-            turn(&directory, &Flip { part: part.clone(), at, bit: 2 }).expect("flipped");
-            let meant = part.class.means_something();
-            let named = verify(&directory, &layout, Some(&part.file)).await;
-            let quiet = verify(&directory, &layout, None).await;
-            assert_eq!((named.is_ok(), quiet.is_ok()), (meant, !meant), "{part:?}: {named:?}, {quiet:?}");
-        }
-    }
 }

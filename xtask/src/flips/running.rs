@@ -12,8 +12,9 @@ use rand::seq::IndexedRandom as _;
 use super::draw::{self, Flip};
 use super::layout::{Class, Layout, Part, Side};
 use super::reader::Reader;
-use super::round::{Cluster, inspect, turn};
+use super::round::{Cluster, turn};
 use super::servers::{SERVERS, address};
+use super::verify;
 use crate::copy::{self, Files};
 use crate::task::{Context as _, Result};
 
@@ -129,7 +130,7 @@ impl Cluster {
         }
         let text = format!("both manifests of {}", address(server));
         let mut before = copy::read(&directory)?;
-        let report = inspect(directory.clone()).await.context(&text)?;
+        let report = verify::inspect(directory.clone()).await.context(&text)?;
         ensure!(report.verdict == Verdict::Lost, "{text}: atomix log verify finds {:?}", report.findings);
         let started = self.servers.start(server, false).await;
         match started.as_ref().map_err(|error| error.downcast_ref::<ServerError>()) {

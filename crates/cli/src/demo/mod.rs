@@ -20,6 +20,7 @@ mod parts;
 mod process;
 mod stage;
 mod tasks;
+mod writer;
 
 use std::time::Duration;
 

@@ -15,7 +15,6 @@ use super::op::Entry;
 use super::opened::{Opened, Submitted};
 use super::read::{read_key, read_pair};
 use super::view::MapView;
-
 use crate::table::When;
 
 /// Most writes under way.

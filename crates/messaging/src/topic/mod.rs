@@ -29,12 +29,10 @@
 //! ```
 
 mod handle;
-
 pub mod op;
 mod state;
 #[cfg(test)]
 mod tests;
 
 pub use self::handle::{Delivery, DistributedTopic, MessageError, Messages};
-
 pub use self::state::Topic;

@@ -360,7 +360,6 @@ impl<G> Request<G> {
     async fn decision(
         &mut self,
         reply: impl Future<Output = Reply<G>>,
-
         time_up: impl Future<Output = ()>,
         session_ended: impl Fn() -> Denied,
     ) -> Decided<G> {

@@ -171,10 +171,22 @@ mod tests {
 
     /// The order of the rows decides, so this counts what each one gets.
     #[test]
-    fn every_combination_of_facts_has_exactly_one_row() {
+    fn each_row_decides_its_share_of_all_combinations() {
         assert_eq!(every_combination().len(), 2 * 3 * 2 * 3 * 3 * 4);
-        let combinations: Vec<usize> = rows().iter().map(|(_, combinations)| *combinations).collect();
-        assert_eq!(combinations, [216, 36, 36, 72, 4, 4, 8, 24, 24, 4, 4], "{:?}", rows());
+        let expected = [
+            ("another format", 216),
+            ("fresh", 36),
+            ("no manifest", 36),
+            ("identity lost", 72),
+            ("clean", 4),
+            ("torn", 4),
+            ("a later record", 8),
+            ("a synced batch", 24),
+            ("a missing segment", 24),
+            ("a lost snapshot", 4),
+            ("a gap", 4),
+        ];
+        assert_eq!(rows(), expected);
     }
 
     /// Operators look up the row names in that document.

@@ -53,8 +53,16 @@ impl Bare {
     pub(super) fn new(raft: Raft, snapshot: Option<&Bytes>, snapshot_log_bytes: u64, padding: usize) -> Self {
         let (state, last_size) = snapshot.map_or((0, 0), |bytes| (state_of(bytes), bytes.len() as u64));
         let snapshots = Snapshots { last_size, ..Snapshots::default() };
-        let (proposed, reads_waiting, emitted) = Default::default();
-        Bare { raft, state, proposed, reads_waiting, snapshot_log_bytes, padding, snapshots, emitted }
+        Bare {
+            raft,
+            state,
+            proposed: Vec::new(),
+            reads_waiting: Vec::new(),
+            snapshot_log_bytes,
+            padding,
+            snapshots,
+            emitted: Vec::new(),
+        }
     }
 
     /// Proposes a command with a payload of this size.

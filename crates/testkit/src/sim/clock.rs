@@ -6,7 +6,7 @@ use super::check::Check;
 use super::settings::Time;
 
 /// A boot clock.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     since: Time,
     shown: f64,

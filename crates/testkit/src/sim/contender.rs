@@ -54,7 +54,7 @@ pub(super) enum Action {
 }
 
 /// The lock user of one client.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Contender {
     random: Random,
     attempts: BTreeMap<Attempt, Stage>,
@@ -70,7 +70,10 @@ impl Contender {
     pub(super) fn new(seed: u64, client: usize) -> Self {
         Contender {
             random: Random::stream(seed, Component::Contender, client as u64),
-            ..Contender::default()
+            attempts: BTreeMap::new(),
+            cancels: BTreeMap::new(),
+            owed: Vec::new(),
+            writes: Vec::new(),
         }
     }
 

@@ -446,18 +446,6 @@ mod tests {
         assert_eq!(kept(false), BTreeSet::from([false, true]));
     }
 
-    /// A disk with two synced files of the log. Each is filled with its own byte.
-    fn disk_for_strays() -> SimDisk {
-        let mut disk = SimDisk::default();
-        for (name, byte) in [("log-1.seg", 1), ("log-2.seg", 2)] {
-            disk.allocate(name, 2_048).unwrap();
-            disk.write_at(name, 0, &[&[byte; 2_048]]).unwrap();
-            disk.sync(name).unwrap();
-        }
-        disk.sync_dir().unwrap();
-        disk
-    }
-
     fn content(disk: &SimDisk, name: &str) -> Vec<u8> {
         let mut bytes = vec![0; 2_048];
         disk.clone().read_at(name, 0, &mut bytes).unwrap();
@@ -467,7 +455,7 @@ mod tests {
     /// Results of a synced write that goes wrong, over many seeds.
     fn written(way: Way) -> BTreeSet<(usize, usize, usize)> {
         let one = |seed| {
-            let mut disk = disk_for_strays();
+            let mut disk = disk();
             disk.lock().stray_next(Some(Stray { part: Part::Log, way, seed }));
             disk.write_at("log-1.seg", 0, &[&[8; 1_024]]).unwrap();
             disk.sync("log-1.seg").unwrap();

@@ -22,7 +22,7 @@ use super::random::{Component, Random};
 const POWER_CUT: f64 = 0.1;
 
 /// The guarded file.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Guarded {
     /// The highest accepted token of each lock.
     accepted: BTreeMap<ResourceId, Index>,
@@ -34,7 +34,8 @@ pub(super) struct Guarded {
 
 impl Guarded {
     pub(super) fn new(seed: u64) -> Self {
-        Guarded { random: Random::stream(seed, Component::Fence, 0), ..Guarded::default() }
+        let random = Random::stream(seed, Component::Fence, 0);
+        Guarded { accepted: BTreeMap::new(), remembered: BTreeMap::new(), disk: SimDisk::default(), random }
     }
 
     /// Copies the file and its disk.

@@ -1,14 +1,9 @@
-//! Input that no correct server sends: invalid messages, and damaged frames.
+//! A process that pretends to be a stopped member and sends invalid messages.
 //!
-//! A process pretends to be a stopped member. Raft does not tolerate servers that lie. So its messages contain no false
-//! acknowledgements, and no votes or entries of the current term or the next ones. All else is possible: extreme terms and indexes,
-//! replies without a request, chunks after the end, and messages of earlier terms.
-//!
-//! A receiver must reject damaged, truncated and joined frames, and close the connection. Damage that a transport detects by its
-//! checksum is a broken connection, which is another fault. Damage that results in another valid frame is not simulated, because only
-//! that checksum could detect it.
+//! Raft does not tolerate servers that lie. So these messages contain no false acknowledgements, and no votes or
+//! entries of the current term or the next ones. All else is possible: extreme terms and indexes, replies without a
+//! request, chunks after the end, and messages of earlier terms.
 
-use atomix_protocol::codec::Frame;
 use atomix_protocol::peer::{
     AppendEntries, AppendEntriesReply, AppendOutcome, Configure, InstallOutcome, InstallSnapshot,
     InstallSnapshotReply, PeerMessage, PreVote, PreVoteReply, RequestVote, RequestVoteReply, SnapshotMeta,
@@ -16,17 +11,16 @@ use atomix_protocol::peer::{
 };
 use atomix_protocol::{ClusterTime, Configuration, Entry, EntryId, EntryKind, Index, Round, ServerId, Term};
 use atomix_raft::{Input as RaftInput, Raft};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::check::Check;
-use super::coverage::Situation;
 use super::faults::Class;
-use super::network::{Node, Parcel, Told};
+use super::network::Node;
 use super::profile::Profile;
 use super::random::Random;
 use super::server::{Input, Server};
 use super::settings::MILLISECOND;
-use super::world::{Event, World};
+use super::world::World;
 
 /// Mean time between two attempts.
 const MEAN: u64 = 400 * MILLISECOND;
@@ -35,9 +29,6 @@ const NOBODY: ServerId = ServerId(1 << 40);
 
 /// Numbers that may overflow, or that a reader must not trust.
 const ABSURD: [u64; 6] = [0, 1, 1 << 32, (1 << 63) - 1, u64::MAX - 1, u64::MAX];
-
-/// Probability that a frame is damaged.
-const PROBABILITY: f64 = 0.001;
 
 impl World {
     pub(super) fn start_hostile(&mut self) {
@@ -91,50 +82,6 @@ impl World {
             self.give(to, Input::Raft(RaftInput::Received { from, message }))?;
         }
         Ok(())
-    }
-
-    /// Whether the message arrives damaged. Then the message and its connection are lost.
-    pub(super) fn is_damaged(&mut self, parcel: &Parcel) -> bool {
-        if self.may_damage(&parcel.bytes).is_none() {
-            return false;
-        }
-        self.coverage.fault(Class::X2);
-        self.coverage.count(Situation::DamageRefused, 1);
-        let Parcel { from, to, .. } = *parcel;
-        self.after(0, Event::Link { at: to, other: from, up: false });
-        for (at, other) in [(from, to), (to, from)] {
-            let wait = self.randoms.frames.range(1, 50) * MILLISECOND;
-            self.after(wait, Event::Link { at, other, up: true });
-        }
-        true
-    }
-
-    /// Now and then, returns a damaged copy of the frame.
-    fn may_damage(&mut self, frame: &Bytes) -> Option<Bytes> {
-        let strikes = self.faults_on && self.swarm.has(Class::X2) && self.randoms.frames.chance(PROBABILITY);
-        if strikes { damaged(&mut self.randoms.frames, frame) } else { None }
-    }
-
-    /// Delivers a frame to a server or a client, perhaps damaged. The receiver must then close the connection.
-    pub(super) fn deliver(&mut self, node: Node, mut told: Told) -> Check {
-        let mut broken = None;
-        if let Told::Frame(link, frame) = &mut told
-            && let Some(damaged) = self.may_damage(frame)
-        {
-            self.trace.change(self.now, || format!("damaged on its way to node {node}, link {link}"));
-            (broken, *frame) = (Some(*link), damaged);
-        }
-        let is_handled = match node.checked_sub(self.servers.len()) {
-            _ if node == self.console_node() => return self.tell_console(told),
-            _ if node == self.impostor_node() => return self.tell_impostor(told),
-            Some(client) => self.tell_client(client, told).map(|()| self.clients[client].paused == 0)?,
-            None => self.tell_server(node, told).map(|()| self.servers[node].inbox.is_empty())?,
-        };
-        let Some(link) = broken.filter(|_| is_handled) else { return Ok(()) };
-        self.coverage.fault(Class::X2);
-        self.coverage.count(Situation::DamageRefused, 1);
-        let closed = self.network.other_end(node, link).is_none();
-        check!("X2", closed, "node {node} got a damaged frame on link {link}, and goes on with it")
     }
 }
 
@@ -214,44 +161,5 @@ fn entries(r: &mut Random, prev: EntryId) -> Vec<Entry> {
         0 => Vec::new(),
         1 => vec![entry(prev.index.0.saturating_add(1)), entry(prev.index.0.saturating_add(2))],
         _ => vec![entry(1), entry(u64::MAX), entry(0)],
-    }
-}
-
-/// Damages a frame. Returns `None` if the result is valid.
-fn damaged(random: &mut Random, bytes: &Bytes) -> Option<Bytes> {
-    let mut damaged = BytesMut::from(&bytes[..]);
-    match random.below(4) {
-        // Truncated.
-        0 => damaged.truncate(random.below(bytes.len() as u64) as usize),
-        // Joined with a copy.
-        1 => damaged.put_slice(bytes),
-        // With an additional byte.
-        2 => damaged.put_u8(random.next() as u8),
-        _ => {
-            // With a wrong bit in the header.
-            let at = random.below((bytes.len() as u64).min(24)) as usize;
-            damaged[at] ^= 1 << random.below(8);
-        }
-    }
-    let damaged = damaged.freeze();
-    Frame::decode(&damaged).is_err().then_some(damaged)
-}
-
-#[cfg(test)]
-mod tests {
-    use atomix_protocol::GroupId;
-
-    use super::super::random::Component;
-    use super::*;
-
-    #[test]
-    fn damage_is_always_such_as_can_be_told() {
-        let mut random = Random::stream(1, Component::Frames, 0);
-        let frame = Frame::Ping(77).encode(GroupId::DEFAULT);
-        let all: Vec<Bytes> = (0..200).filter_map(|_| damaged(&mut random, &frame)).collect();
-        assert!(all.len() > 100 && all.iter().all(|bytes| Frame::decode(bytes).is_err()));
-        assert!(all.iter().any(|bytes| bytes.len() < frame.len()));
-        assert!(all.iter().any(|bytes| bytes.len() == 2 * frame.len()));
-        assert!(all.iter().any(|bytes| bytes.len() == frame.len()));
     }
 }

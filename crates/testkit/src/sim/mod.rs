@@ -21,10 +21,10 @@
 //! | | invariants of sessions and resources | `model` `reference` `inspect` `guarded` |
 //! | 3. The world | all parts, the time and the scheduled events | `world` |
 //! | 4. What acts on the world | steps of servers and clients | `steps` `messages` `users` |
-//! | | the effects of faults | `inject` `cuts` `crashes` `server_faults` `damage` `foreign` `leases` `situations` `slips` |
+//! | | the effects of faults | `inject` `cuts` `crashes` `server_faults` `damage` `foreign` `lost_leader` `leases` `situations` `flood` `slips` |
 //! | | operators, upgrades and restores | `operator` `members` `console` `upgrades` `restored` |
-//! | | invalid messages, false identities and damaged frames | `hostile` `impostor` |
-//! | | checks and counters across nodes | `states` `fresh` `promises` `majority` `stats` |
+//! | | invalid messages, false identities and damaged frames | `hostile` `impostor` `frames` |
+//! | | checks and counters across nodes | `states` `fresh` `promises` `recoverability` `majority` `stats` |
 //! | 5. Runs | one seed and its phases: begin to read here | `run` `phases` |
 //! | | many runs: resources of other programs, and shorter plans | `program` `shrink` |
 
@@ -50,7 +50,9 @@ mod disk;
 mod fault_state;
 mod faults;
 mod file;
+mod flood;
 mod foreign;
+mod frames;
 mod fresh;
 mod guarded;
 mod hostile;
@@ -60,6 +62,7 @@ mod inspect;
 mod leases;
 mod ledger;
 mod loss;
+mod lost_leader;
 mod majority;
 mod members;
 mod membership;
@@ -77,6 +80,7 @@ mod promises;
 mod proposals;
 mod random;
 mod raw;
+mod recoverability;
 mod recoveries;
 mod reference;
 mod requests;

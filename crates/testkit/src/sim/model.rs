@@ -115,8 +115,18 @@ impl Model {
     pub(super) fn new(settings: &Settings) -> Self {
         let limits = Limits { sessions: settings.server_sessions, window: settings.server_window };
         let reference = Reference::new(limits, settings.program.as_ref());
-        let (applied, sessions, open, submitted, not_done, grants, waiting, situations) = Default::default();
-        Model { applied, limits, sessions, open, submitted, not_done, grants, waiting, reference, situations }
+        Model {
+            applied: Index::ZERO,
+            limits,
+            sessions: BTreeMap::new(),
+            open: BTreeMap::new(),
+            submitted: BTreeMap::new(),
+            not_done: BTreeSet::new(),
+            grants: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            reference,
+            situations: Vec::new(),
+        }
     }
 
     /// The sessions that were open after an entry.

@@ -76,7 +76,7 @@ struct Connection {
 }
 
 /// The network.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Network {
     pub(super) nodes: usize,
     blocked: Vec<u32>,
@@ -98,9 +98,20 @@ pub(super) struct Network {
 
 impl Network {
     pub(super) fn new(seed: u64, nodes: usize, settings: &Settings, loss: f64) -> Self {
-        let (blocked, links, slow) = (vec![0; nodes * nodes], vec![BTreeMap::new(); nodes], vec![0; nodes]);
-        let random = Random::stream(seed, Component::Network, 0);
-        Network { nodes, blocked, links, random, latency: settings.latency, loss, slow, ..Network::default() }
+        Network {
+            nodes,
+            blocked: vec![0; nodes * nodes],
+            connections: BTreeMap::new(),
+            links: vec![BTreeMap::new(); nodes],
+            next: 0,
+            random: Random::stream(seed, Component::Network, 0),
+            latency: settings.latency,
+            loss,
+            slow: vec![0; nodes],
+            later: Vec::new(),
+            delayed: 0,
+            resets: 0,
+        }
     }
 
     pub(super) fn is_blocked(&self, from: Node, to: Node) -> bool {

@@ -11,7 +11,7 @@ use super::random::{Component, Random};
 use super::settings::Settings;
 
 /// Proposals and reads of a run.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Proposals {
     pub(super) random: Random,
     /// Ids of acknowledged proposals.
@@ -24,7 +24,8 @@ pub(super) struct Proposals {
 
 impl Proposals {
     pub(super) fn new(seed: u64) -> Self {
-        Proposals { random: Random::stream(seed, Component::Workload, 0), ..Proposals::default() }
+        let (random, completed) = (Random::stream(seed, Component::Workload, 0), Index::ZERO);
+        Proposals { random, acknowledged: BTreeMap::new(), reads: BTreeMap::new(), last: 0, completed }
     }
 
     /// Begins a proposal or a read with a new number.

@@ -46,13 +46,6 @@ pub(super) fn mix(a: u64, b: u64) -> u64 {
 #[derive(Debug)]
 pub struct Random(Xoshiro256PlusPlus);
 
-/// The stream of seed zero. Constructors of components replace it with a stream of their own.
-impl Default for Random {
-    fn default() -> Self {
-        Random::of(0)
-    }
-}
-
 impl Random {
     /// The `n`-th stream of a component.
     pub(super) fn stream(seed: u64, component: Component, n: u64) -> Self {

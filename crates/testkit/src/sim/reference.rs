@@ -55,8 +55,14 @@ pub(super) struct Reference {
 impl Reference {
     pub(super) fn new(limits: Limits, program: Option<&Program>) -> Self {
         let registry = Version::NEWEST.registry(program.map(|program| program.register));
-        let (past, instances, uses, senders) = Default::default();
-        Reference { table: Table::new(limits), registry, past, instances, uses, senders }
+        Reference {
+            table: Table::new(limits),
+            registry,
+            past: BTreeMap::new(),
+            instances: BTreeMap::new(),
+            uses: BTreeSet::new(),
+            senders: BTreeMap::new(),
+        }
     }
 
     /// Applies the next committed entry.

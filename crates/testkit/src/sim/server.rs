@@ -68,7 +68,6 @@ pub(super) struct Hearing {
 }
 
 /// A server. Its process is `None` while it is down.
-#[derive(Default)]
 pub(super) struct Server {
     seed: u64,
     pub(super) number: usize,
@@ -150,7 +149,26 @@ impl Server {
             given: founder.then(|| configuration(settings.servers)),
             joins: !founder,
             boot: Random::stream(seed, Component::Boot, number as u64),
-            ..Server::default()
+            moves: 0,
+            disk: SimDisk::default(),
+            epoch: 0,
+            process: None,
+            reach: Reach::default(),
+            inbox: VecDeque::new(),
+            paused: 0,
+            asleep: None,
+            hung: 0,
+            wiped: false,
+            left_behind: None,
+            id: None,
+            receives: false,
+            armed: None,
+            rising: None,
+            faults: ServerFaults::default(),
+            hearing: Hearing::default(),
+            damage: DiskDamage::default(),
+            restored: false,
+            foreign: None,
         }
     }
 
@@ -177,8 +195,14 @@ impl Server {
         self.inbox.clear();
         self.asleep = None;
         self.hearing = Hearing::default();
-        let (timer, raft_stats, engine_stats) = Default::default();
-        self.process = Some(Process { machine, threads, timer, wake: false, raft_stats, engine_stats });
+        self.process = Some(Process {
+            machine,
+            threads,
+            timer: Timer::default(),
+            wake: false,
+            raft_stats: RaftStats::default(),
+            engine_stats: EngineStats::default(),
+        });
         Ok(())
     }
 

@@ -1,22 +1,15 @@
-//! Faults that wait for a situation: an action of a client, the expiry of a session, or the transfer of a snapshot.
-//!
-//! If a leader is lost while it expires a session, the next leader must commit or undo the expiry. A flood of commands lets the log
-//! outgrow a snapshot during its transfer, and be compacted right after it.
+//! Faults that depend on what clients are doing.
 
-use atomix_protocol::session::SessionEntry;
-use atomix_protocol::{Index, LinkId, WriteBatch};
-use atomix_raft::Role;
+use atomix_protocol::LinkId;
 
 use super::check::Check;
 use super::coverage::Situation;
-use super::faults::{Class, DiskFault, Fault, Shape, Target};
+use super::faults::{Class, Fault, Shape, Target};
 use super::loss::Loss;
-use super::model::session_entry;
 use super::network::Node;
-use super::profile::Profile;
-use super::random::{Random, mix};
-use super::settings::{MILLISECOND, Time};
-use super::world::{Ending, World};
+use super::random::Random;
+use super::settings::MILLISECOND;
+use super::world::World;
 
 /// Kinds of frames: commands and queries.
 const COMMAND: u8 = 34;
@@ -27,27 +20,6 @@ const CUT: f64 = 0.01;
 const CLIENT_FAULT: f64 = 0.02;
 /// Number of watches that count as very many.
 const MANY: usize = 48;
-
-/// Number of commands at once, number of repetitions, and the pause between them.
-const AT_ONCE: u64 = 6;
-const TIMES: u32 = 100;
-const BETWEEN: Time = MILLISECOND;
-/// Number of checks whether the log was compacted after the transfer.
-const LOOKS: u32 = 40;
-
-/// A transfer whose snapshot is to be outgrown.
-#[derive(Clone, Copy, Debug)]
-struct Flood {
-    sender: Node,
-    receiver: Node,
-    /// Last index of the sender's log at the beginning, and index up to which it could be compacted.
-    last: Index,
-    compactable: Index,
-    /// Whether the log has grown during the transfer.
-    grew: bool,
-    times: u32,
-    looks: u32,
-}
 
 impl World {
     /// A client has sent a frame. The connection may break before the next one, or the leader may be paused during a
@@ -146,97 +118,5 @@ impl World {
         self.coverage.fault(class);
         self.stop_client(number);
         self.start_client_after(down, number);
-    }
-
-    /// A server writes a batch. If it is a leader that expires a session, it may be lost now.
-    pub(super) fn may_lose_leader(&mut self, server: Node, batch: &WriteBatch) {
-        if !self.faults_on || !self.swarm.has(Class::S9) || self.leader() != Some(server) {
-            return;
-        }
-        let expiry =
-            |entry| if let SessionEntry::Expire(expire) = entry { Some(expire.session) } else { None };
-        let Some(session) = batch.entries.iter().filter_map(session_entry).find_map(expiry) else { return };
-        // Each expiry has its own random stream, so that one more does not change the others.
-        let mut random = Random::of(mix(mix(self.seed, Class::S9.key()), session.0));
-        if !random.chance(self.swarm.rate(Class::S9)) {
-            return;
-        }
-        self.coverage.fault(Class::S9);
-        self.lost_leader = Some(random.next());
-        let wait = random.exponential(2 * (self.settings.latency.0 + self.settings.latency.1));
-        let seed = random.next();
-        self.operate_after(wait, move |world| world.remove_leader(server, seed));
-        // If the client of that session is paused, it continues in the middle of this.
-        let wait = random.below(2 * self.settings.longest_election());
-        let owns = |node: &Node| self.clients[node - self.servers.len()].session.id == Some(session);
-        let pauses = |id: &u64| matches!(&self.active[id], Ending(Class::S8, node, _) if owns(node));
-        for pause in self.active.keys().copied().filter(pauses).collect::<Vec<_>>() {
-            self.end_in(wait, pause);
-        }
-    }
-
-    /// A server has become leader. After an interrupted expiry all disks hang, so for a while it can't commit its log.
-    pub(super) fn after_lost_leader(&mut self) {
-        let Some(seed) = self.lost_leader.take().filter(|_| self.faults_on) else { return };
-        let lasts = Random::of(seed).range(0, 3 * self.settings.longest_election());
-        for server in 0..self.servers.len() {
-            self.hinder_disk(Class::S9, server, DiskFault::Hang, lasts);
-        }
-    }
-
-    /// Stops the leader or cuts it off.
-    pub(super) fn remove_leader(&mut self, server: Node, seed: u64) -> Check {
-        let mut random = Random::of(seed);
-        let lasts = random.range(self.settings.longest_election(), 4 * self.settings.longest_election());
-        if random.chance(0.7) {
-            return self.strike(Class::P1, Fault::kill(server, Loss::Process, lasts), &mut random);
-        }
-        self.strike(Class::N3, Fault::isolate(server, lasts), &mut random)
-    }
-
-    /// A server receives a snapshot from the leader. All clients write now.
-    pub(super) fn begin_flood(&mut self, receiver: Node) {
-        let Some(sender) = self.leader().filter(|leader| *leader != receiver) else { return };
-        let Some((last, compactable)) = self.log_of(sender) else { return };
-        let flood = Flood { sender, receiver, last, compactable, grew: false, times: TIMES, looks: LOOKS };
-        self.operate_after(0, move |world| world.flood(flood));
-    }
-
-    /// Continues the flood during the transfer. The fault counts if the log grew and was compacted afterwards.
-    fn flood(&mut self, mut flood: Flood) -> Check {
-        let receives = self.is_installing(flood.receiver) && flood.times > 0;
-        if flood.grew || receives {
-            self.write_much(flood.sender)?;
-        }
-        let Some((last, compactable)) = self.log_of(flood.sender) else { return Ok(()) };
-        flood.grew |= self.is_installing(flood.receiver) && last > flood.last;
-        if flood.grew && compactable > flood.compactable {
-            self.coverage.fault(Class::M11);
-        } else if receives {
-            flood.times -= 1;
-            self.operate_after(BETWEEN, move |world| world.flood(flood));
-        } else if flood.grew && flood.looks > 0 {
-            flood.looks -= 1;
-            self.operate_after(self.settings.longest_election() / 4, move |world| world.flood(flood));
-        }
-        Ok(())
-    }
-
-    /// Last index of a leader's log, and index up to which it can be compacted.
-    fn log_of(&self, server: Node) -> Option<(Index, Index)> {
-        let raft = self.servers[server].raft().filter(|raft| raft.role() == Role::Leader)?;
-        Some((raft.last().index, raft.compactable_index()))
-    }
-
-    fn write_much(&mut self, leader: Node) -> Check {
-        if self.profile == Profile::Core {
-            return self.propose(leader, AT_ONCE);
-        }
-        for number in 0..self.settings.clients {
-            if self.clients[number].paused == 0 {
-                self.with_client(number, |client, shared| client.flood(AT_ONCE, shared))?;
-            }
-        }
-        Ok(())
     }
 }

@@ -136,8 +136,18 @@ impl Threads {
             found.snapshot = Some(atomix_storage::load(reader.as_mut(), meta)?);
         }
         disk.lock().current = None;
-        let (lanes, shortage) = Default::default();
-        Ok((Threads { disk: disk.clone(), storage, writer, reader, lanes, shortage }, found, job))
+        Ok((
+            Threads {
+                disk: disk.clone(),
+                storage,
+                writer,
+                reader,
+                lanes: Default::default(),
+                shortage: Shortage::default(),
+            },
+            found,
+            job,
+        ))
     }
 
     /// Adds an output to the tasks of its thread.

@@ -15,7 +15,7 @@ pub(super) const KINDS: [&str; 2] = [MapState::KIND, LockState::KIND];
 const EARLIER: f64 = 0.35;
 
 /// A version is the highest operation of each kind. Zero means that the version lacks the kind.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Version {
     pub(super) map: u16,
     pub(super) lock: u16,

@@ -7,7 +7,8 @@ use atomix::{DistributedMap, MapChange, MapStream};
 
 use crate::cluster::in_time;
 use crate::demo::stage::{Stage, WAIT, milliseconds};
-use crate::demo::tasks::{Log, Outcome, Tasks, longest_pause, record, split};
+use crate::demo::tasks::{Log, Tasks};
+use crate::demo::writer::{Outcome, longest_pause, record, split};
 use crate::exit::Result;
 use crate::session;
 

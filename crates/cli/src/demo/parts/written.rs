@@ -6,7 +6,8 @@ use atomix::{DistributedLong, DistributedMap};
 
 use crate::args::{At, Cluster};
 use crate::demo::stage::{Stage, WAIT, milliseconds};
-use crate::demo::tasks::{Kill, Log, Outcome, Tasks, longest_pause, record, split};
+use crate::demo::tasks::{Log, Tasks};
+use crate::demo::writer::{Kill, Outcome, longest_pause, record, split};
 use crate::exit::Result;
 use crate::session;
 

@@ -18,8 +18,8 @@ const STEPS: usize = 75;
 pub(super) fn histories(fresh: &mut dyn FnMut() -> Place) {
     for seed in 0..HISTORIES {
         let (mut server, random) = (Server::start(fresh()), Xoshiro256PlusPlus::seed_from_u64(seed));
-        let (sides, (model, published, compacted)) = (Sides::of(&mut server), Default::default());
-        let mut history = History { server, sides, model, published, compacted, random };
+        let (sides, model, published) = (Sides::of(&mut server), Model::default(), BTreeMap::new());
+        let mut history = History { server, sides, model, published, compacted: Index::ZERO, random };
         for step in 0..STEPS {
             eprintln!("storage: history {seed}, step {step}");
             history.step();

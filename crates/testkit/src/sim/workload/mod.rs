@@ -5,6 +5,7 @@
 //! exactly.
 
 mod bus;
+mod calls;
 mod election;
 mod group;
 mod lock;
@@ -104,7 +105,7 @@ pub(super) struct Meetings {
     arrivals: u64,
     /// For each round of the barrier, whether a client was the last party.
     rounds: BTreeMap<Index, bool>,
-    bus: bus::Network,
+    bus: calls::Network,
 }
 
 impl Meetings {
