@@ -4,7 +4,7 @@ use atomix_protocol::{ClusterTime, Entry, EntryId, WriteBatch};
 
 use crate::format::{ALIGNMENT, HEADER, Kind, RecordHeader, record_bytes};
 
-/// Longest payload that is copied next to its header. The kernel takes longer for one more part of a write than such a copy takes.
+/// Longest payload that is copied next to its header. A batch of short entries is then one part of a write, instead of two for each entry.
 const COPIED: usize = 1_024;
 
 /// Position and key that all records of a batch share.
