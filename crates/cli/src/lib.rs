@@ -13,7 +13,8 @@
 //! | `map`, `set`, `queue`, `variable`, `topic` | commands for collections, variables and topics |
 //! | `coordination`, `group` | commands for locks, semaphores, elections, barriers, latches and groups |
 //! | `job` | a command that runs while this process holds a lock or another grant |
-//! | `management` | `atomix delete`, `resume`, `exists`, `list`, `backup` and `restore` |
+//! | `management` | `atomix delete`, `resume`, `exists` and `list` |
+//! | `backup` | `atomix backup` and `atomix restore` |
 //! | `member` | `atomix member` |
 //! | `log` | `atomix log` |
 //! | [`status`] | `atomix status` |
@@ -33,6 +34,7 @@ compile_error!(
 
 mod admin;
 mod args;
+mod backup;
 mod cert;
 pub mod cluster;
 mod config;

@@ -1,9 +1,7 @@
-//! Commands for resources of any kind, backups and restores.
+//! Commands for resources of any kind.
 
-use std::path::Path;
 use std::time::Instant;
 
-use atomix::resource::Registry;
 use atomix::{Deleted, Resumed};
 
 use crate::args::{At, Cluster};
@@ -55,25 +53,6 @@ pub(crate) async fn exists(At { path, cluster }: &At) -> Result {
 pub(crate) async fn list(under: &str, cluster: &Cluster) -> Result {
     let found = session::with(cluster, async |atomix| Ok(atomix.keys(under).await?)).await?;
     found.iter().for_each(|found| say!("{}\t{}", found.path, found.kind));
-    Ok(())
-}
-
-/// Runs `atomix backup`.
-pub(crate) async fn backup(file: &Path, cluster: &Cluster) -> Result {
-    let last = session::with(cluster, async |atomix| Ok(atomix.back_up(file).await?)).await?;
-    say!("{}: the state through entry {last}", file.display());
-    Ok(())
-}
-
-/// Runs `atomix restore`.
-pub(crate) fn restore(source: &Path, data_dir: &Path, register: impl FnOnce(Registry) -> Registry) -> Result {
-    let last = atomix::restore(source, data_dir, register)?.index;
-    let directory = data_dir.display();
-    say!(
-        "{directory}: a new cluster with the state through entry {last}; what only other servers had is missing"
-    );
-    say!("start it with: atomix serve --listen HOST:PORT --bootstrap HOST:PORT --data-dir {directory}");
-    say!("restore on no other machine: start the other servers with empty directories and --join");
     Ok(())
 }
 

@@ -10,8 +10,8 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use crate::args::Command;
 use crate::exit::{Exit, Failure, Result, complain, failure};
 use crate::{
-    cert, cluster, config, coordination, demo, dev, group, job, log, management, map, member, permit, queue,
-    serve, set, status, topic, variable,
+    backup, cert, cluster, config, coordination, demo, dev, group, job, log, management, map, member, permit,
+    queue, serve, set, status, topic, variable,
 };
 
 /// Runs the binary `atomix` inside a program that adds its own resources to the servers. It has all commands of `atomix`.
@@ -100,8 +100,8 @@ async fn execute(
         Command::Exists(at) => management::exists(&at).await?,
         Command::List { under, cluster } => management::list(&under, &cluster).await?,
         Command::Log(args) => return log::run(&args),
-        Command::Backup { file, cluster } => management::backup(&file, &cluster).await?,
-        Command::Restore { source, data_dir } => management::restore(&source, &data_dir, register)?,
+        Command::Backup { file, cluster } => backup::backup(&file, &cluster).await?,
+        Command::Restore { source, data_dir } => backup::restore(&source, &data_dir, register)?,
         Command::Status(args) => status::run(&args).await?,
         Command::Member(args) => member::run(args).await?,
         Command::DemoHolder(args) => demo::holder::run(args).await?,
