@@ -180,6 +180,7 @@ impl Group {
 impl Resource for Group {
     const KIND: &'static str = "std/group";
     const IS_REMOVED_UNUSED: bool = true;
+    const CONFIRMS_DELIVERY: bool = true;
     const RIGHT: Right = Right::Own;
     const COMMANDS_OF_READERS: &'static [u16] =
         &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER, StopServing::NUMBER, Finish::NUMBER, Cancel::NUMBER];

@@ -41,6 +41,7 @@ impl Bus {
 impl Resource for Bus {
     const KIND: &'static str = "std/bus";
     const IS_REMOVED_UNUSED: bool = true;
+    const CONFIRMS_DELIVERY: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER];
     type Operations = BusOperations;
     type Configuration = ();

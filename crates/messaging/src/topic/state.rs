@@ -18,6 +18,7 @@ pub struct Topic {
 impl Resource for Topic {
     const KIND: &'static str = "std/topic";
     const IS_REMOVED_UNUSED: bool = true;
+    const CONFIRMS_DELIVERY: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] = &[Subscribe::NUMBER, Unsubscribe::NUMBER];
     type Operations = TopicOperations;
     type Configuration = ();
