@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use atomix_protocol::access::Denial;
-use atomix_protocol::{Address, ClusterId};
+use atomix_protocol::{Address, ClusterId, Effect, HasEffect};
 use thiserror::Error;
 
 /// Why a client has no session, or no answer to a request.
@@ -25,12 +25,30 @@ pub enum ClientError {
     /// The configured servers belong to different clusters.
     #[error(transparent)]
     DifferentClusters(#[from] DifferentClusters),
-    /// The session has ended.
+    /// The session has ended. Commands that were under way may have taken effect.
     #[error("the session has ended")]
     SessionEnded,
     /// The cluster does not serve this client.
     #[error(transparent)]
     Denied(Denial),
+}
+
+impl HasEffect for ClientError {
+    fn effect(&self) -> Effect {
+        match self {
+            ClientError::Settings(_)
+            | ClientError::Unreachable { .. }
+            | ClientError::DifferentClusters(_) => Effect::NotDone,
+            ClientError::SessionEnded => Effect::Unknown,
+            ClientError::Denied(denial) => denial.effect(),
+        }
+    }
+}
+
+impl HasEffect for DifferentClusters {
+    fn effect(&self) -> Effect {
+        Effect::NotDone
+    }
 }
 
 fn list(addresses: &[Address]) -> String {

@@ -39,6 +39,7 @@ pub mod change;
 pub mod client;
 pub mod codec;
 pub mod durable;
+mod effect;
 pub mod entry;
 pub mod envelope;
 pub mod handshake;
@@ -57,6 +58,7 @@ pub mod trace;
 
 pub use codec::DecodeError;
 pub use durable::{HardState, Identity, WriteBatch};
+pub use effect::{Effect, HasEffect};
 pub use entry::{Entry, EntryId, EntryKind};
 pub use ids::{
     Address, BootNonce, ClientId, ClusterId, GroupId, Incarnation, Index, InstanceId, LinkId, ResourceId,

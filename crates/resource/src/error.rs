@@ -1,17 +1,26 @@
 //! Errors that users of resources get.
 
-use atomix_protocol::limits;
+use std::fmt::Display;
+
+use atomix_protocol::{Effect, HasEffect, limits};
 use atomix_session::{NotDone, SessionError};
 use thiserror::Error;
 
 use crate::encoding::EncodingError;
-use crate::resource::kind_name;
+use crate::fencing::FenceRefusal;
+use crate::grant::{Denied, Lost, Refusal};
+use crate::permissions::PermissionRefusal;
+use crate::resource::{BadConfiguration, kind_name};
+use crate::stream::StreamEnd;
+
+/// Beginning of the text of an error whose effect is unknown.
+const UNKNOWN: &str = "unknown whether it was done: ";
 
 /// Why an operation has no reply.
 ///
-/// The error shows whether the operation was done. After *not done* or a refusal, it certainly was not
+/// [`HasEffect::effect`] tells whether the operation was done. After *not done* or a refusal, it certainly was not
 /// ([`ResourceError::is_not_done`]). After *unknown*, it may have been done, or may yet be
-/// ([`ResourceError::is_unknown`]).
+/// ([`ResourceError::is_unknown`]). After *done*, only its result is missing.
 ///
 /// A resource can also refuse an operation itself, for example because a key is too long. Such a refusal is
 /// part of the operation's reply, not an error of this type.
@@ -22,7 +31,7 @@ pub enum ResourceError {
     #[error("not done: {0}")]
     NotDone(NotDone),
     /// The operation may have been done, or may yet be.
-    #[error("unknown whether it was done: {0}")]
+    #[error("{UNKNOWN}{0}")]
     Unknown(String),
     /// The operation was done. It is unknown whether all clients concerned have received its events.
     #[error("done, but it is unknown whether all clients have heard of it: {0}")]
@@ -92,6 +101,15 @@ pub enum ResourceError {
         /// The operation's number.
         operation: u16,
     },
+    /// The call has taken effect, but has no result. The text names the reason.
+    #[error("{0}")]
+    Done(String),
+    /// A call of several steps has failed after some of them may have taken effect. Its effect is *unknown*.
+    #[error("partly done: {0}")]
+    PartlyDone(String),
+    /// The call has changed nothing. The text names the reason, for which this type has no other variant.
+    #[error("{0}")]
+    Declined(String),
 }
 
 fn bad_path(path: &str) -> String {
@@ -117,10 +135,7 @@ impl ResourceError {
     /// Returns whether the operation certainly was not done, and never will be.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
-        !matches!(
-            self,
-            ResourceError::Unknown(_) | ResourceError::Undecodable | ResourceError::Unconfirmed(_)
-        )
+        self.effect() == Effect::NotDone
     }
 
     /// Returns whether a rule or a limit of resources has refused the operation. A retry does not help until that has changed.
@@ -135,7 +150,53 @@ impl ResourceError {
     /// Returns whether it is unknown if the operation was done, or may yet be.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
-        matches!(self, ResourceError::Unknown(_))
+        self.effect() == Effect::Unknown
+    }
+
+    /// Converts any error to one with the same effect and the same reason.
+    ///
+    /// ```
+    /// use atomix_resource::ResourceError;
+    /// use atomix_resource::grant::Lost;
+    ///
+    /// assert!(ResourceError::with_effect_of(&Lost).is_unknown());
+    /// ```
+    #[must_use]
+    pub fn with_effect_of(error: &(impl HasEffect + Display)) -> Self {
+        let text = error.to_string();
+        match error.effect() {
+            Effect::NotDone => ResourceError::Declined(text),
+            Effect::Unknown => ResourceError::Unknown(text.strip_prefix(UNKNOWN).unwrap_or(&text).into()),
+            Effect::Done if text.starts_with("done") => ResourceError::Done(text),
+            Effect::Done => ResourceError::Done(format!("done, but {text}")),
+        }
+    }
+}
+
+impl HasEffect for ResourceError {
+    fn effect(&self) -> Effect {
+        match self {
+            ResourceError::NotDone(_)
+            | ResourceError::Unencodable
+            | ResourceError::Refused(_)
+            | ResourceError::Lagged
+            | ResourceError::WrongKind { .. }
+            | ResourceError::UnknownKind(_)
+            | ResourceError::BadPath(_)
+            | ResourceError::BadConfiguration(_)
+            | ResourceError::NotConfigured(_)
+            | ResourceError::OtherConfiguration { .. }
+            | ResourceError::Stopped(_)
+            | ResourceError::Deleted
+            | ResourceError::InUse(_)
+            | ResourceError::NotOpen
+            | ResourceError::NotUnderstood { .. }
+            | ResourceError::Declined(_) => Effect::NotDone,
+            ResourceError::Unknown(_) | ResourceError::PartlyDone(_) => Effect::Unknown,
+            ResourceError::Unconfirmed(_) | ResourceError::Undecodable | ResourceError::Done(_) => {
+                Effect::Done
+            }
+        }
     }
 }
 
@@ -144,8 +205,7 @@ impl From<SessionError> for ResourceError {
         match error {
             SessionError::NotDone(reason) => ResourceError::NotDone(reason),
             SessionError::Unknown(reason) => ResourceError::Unknown(reason),
-            // A later version may add variants. *Unknown* is the only safe reading of them.
-            other => ResourceError::Unknown(other.to_string()),
+            other => ResourceError::with_effect_of(&other),
         }
     }
 }
@@ -184,16 +244,89 @@ impl<E> CallError<E> {
     /// Returns whether the operation certainly was not done, and never will be. That is so after a refusal too.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
-        match self {
-            CallError::Refused(_) => true,
-            CallError::Resource(error) => error.is_not_done(),
-        }
+        self.effect() == Effect::NotDone
     }
 
     /// Returns whether it is unknown if the operation was done, or may yet be.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
-        matches!(self, CallError::Resource(error) if error.is_unknown())
+        self.effect() == Effect::Unknown
+    }
+}
+
+impl<E> HasEffect for CallError<E> {
+    fn effect(&self) -> Effect {
+        match self {
+            CallError::Refused(_) => Effect::NotDone,
+            CallError::Resource(error) => error.effect(),
+        }
+    }
+}
+
+impl HasEffect for Denied {
+    fn effect(&self) -> Effect {
+        match self {
+            Denied::Refused(refusal) => refusal.effect(),
+            Denied::Resource(error) => error.effect(),
+        }
+    }
+}
+
+impl HasEffect for Refusal {
+    fn effect(&self) -> Effect {
+        match self {
+            Refusal::Held
+            | Refusal::TimedOut
+            | Refusal::QueueFull
+            | Refusal::Deleted
+            | Refusal::TooMany
+            | Refusal::Broken => Effect::NotDone,
+        }
+    }
+}
+
+impl HasEffect for FenceRefusal {
+    fn effect(&self) -> Effect {
+        match self {
+            FenceRefusal::OutOfDate { .. }
+            | FenceRefusal::NoSuchLock
+            | FenceRefusal::NotAToken
+            | FenceRefusal::TooManyLocks => Effect::NotDone,
+        }
+    }
+}
+
+impl HasEffect for PermissionRefusal {
+    fn effect(&self) -> Effect {
+        match self {
+            PermissionRefusal::BadName
+            | PermissionRefusal::BadPrefix
+            | PermissionRefusal::NoManager
+            | PermissionRefusal::TooMany
+            | PermissionRefusal::BadToken => Effect::NotDone,
+        }
+    }
+}
+
+/// Reading a stream changes nothing.
+impl HasEffect for StreamEnd {
+    fn effect(&self) -> Effect {
+        match self {
+            StreamEnd::Lagged | StreamEnd::Ended => Effect::NotDone,
+        }
+    }
+}
+
+/// The work was dropped at any of its steps. Its earlier steps have taken effect.
+impl HasEffect for Lost {
+    fn effect(&self) -> Effect {
+        Effect::Unknown
+    }
+}
+
+impl HasEffect for BadConfiguration {
+    fn effect(&self) -> Effect {
+        Effect::NotDone
     }
 }
 

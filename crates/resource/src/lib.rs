@@ -151,7 +151,7 @@ pub use atomix_protocol::access::Right;
 pub use atomix_protocol::client::Consistency;
 pub use atomix_protocol::envelope::{OperationStatus, Sharing};
 pub use atomix_protocol::{
-    ClusterTime, Index, InstanceId, LocalTime, ResourceId, Sequence, SessionId, limits,
+    ClusterTime, Effect, HasEffect, Index, InstanceId, LocalTime, ResourceId, Sequence, SessionId, limits,
 };
 pub use atomix_session::{
     NotDone, Renewal, Renewing, RestoreError, Session, SessionEnd, SessionState, Slice, StateMachine,

@@ -1,7 +1,7 @@
 //! Results of commands and queries: done, not done, or unknown.
 
-use atomix_protocol::Index;
 use atomix_protocol::access::{Denial, Limit};
+use atomix_protocol::{Effect, HasEffect, Index};
 use bytes::Bytes;
 use thiserror::Error;
 
@@ -71,4 +71,19 @@ pub enum NotDone {
     /// The session may open no more resources: [`Limit::Handles`].
     #[error("{}", Denial::Limit(Limit::Handles))]
     TooManyHandles,
+}
+
+impl HasEffect for SessionError {
+    fn effect(&self) -> Effect {
+        match self {
+            SessionError::NotDone(_) => Effect::NotDone,
+            SessionError::Unknown(_) => Effect::Unknown,
+        }
+    }
+}
+
+impl HasEffect for NotDone {
+    fn effect(&self) -> Effect {
+        Effect::NotDone
+    }
 }
