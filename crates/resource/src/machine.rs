@@ -93,6 +93,9 @@ pub(crate) struct Kind {
     pub(crate) right: Right,
     for_readers: &'static [u16],
     pub(crate) is_removed_unused: bool,
+    /// Whether the client that creates a resource has a configuration to choose.
+    pub(crate) has_settings: bool,
+    pub(crate) confirms_delivery: bool,
     pub(crate) create: fn(&Bytes) -> Result<AnyMachine, BadConfiguration>,
     pub(crate) restore: fn(u16, &Bytes) -> Result<AnyMachine, RestoreError>,
 }
@@ -110,7 +113,19 @@ impl Kind {
         let (close, create, restore) = (R::Operations::CLOSE, create::<R>, restore::<R>);
         let (right, for_readers, is_removed_unused) =
             (R::RIGHT, R::COMMANDS_OF_READERS, R::IS_REMOVED_UNUSED);
-        Kind { name: R::KIND, level, revision, close, right, for_readers, is_removed_unused, create, restore }
+        Kind {
+            name: R::KIND,
+            level,
+            revision,
+            close,
+            right,
+            for_readers,
+            is_removed_unused,
+            has_settings: size_of::<R::Configuration>() > 0,
+            confirms_delivery: R::CONFIRMS_DELIVERY,
+            create,
+            restore,
+        }
     }
 }
 
