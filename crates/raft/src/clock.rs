@@ -1,66 +1,112 @@
-//! Cluster time: the leader stamps it on entries, the others learn it. It never decreases along the log.
+//! Cluster time: the leader stamps it on entries, and the others learn it.
+//!
+//! Along a log it never decreases, and never advances faster than a leader's clock. Otherwise deadlines would fire early. So a new leader
+//! continues only the clock that stamped the last entry of its log. The clock of another term may be far ahead: a frozen or isolated leader
+//! keeps counting, while cluster time stands still until its successor is elected.
 
-use atomix_protocol::{ClusterTime, LocalTime};
+use atomix_protocol::{ClusterTime, LocalTime, Term};
+
+use crate::log::Log;
 
 /// Cluster time on one server.
 #[derive(Debug, Default)]
 pub(crate) struct Clock {
-    /// Greatest time known from messages, from the log, or from an earlier term as leader.
-    heard: ClusterTime,
+    /// Latest known reading of one leader's clock, with that leader's term.
+    heard: (Term, ClusterTime),
     /// Local time and cluster time at the election. Set only on a leader.
     anchor: Option<(LocalTime, ClusterTime)>,
 }
 
 impl Clock {
-    /// Learns a time that another leader stamped.
-    pub(crate) fn hear(&mut self, time: ClusterTime) {
-        self.heard = self.heard.max(time);
+    /// Learns the time of the leader of `term`, if that leader stamped the last entry of the log.
+    pub(crate) fn hear(&mut self, log: &Log, term: Term, time: ClusterTime) {
+        if term == log.last().term {
+            self.heard = (term, time.max(self.stopped(log)));
+        }
     }
 
-    /// Starts the clock at `start` on a new leader.
-    pub(crate) fn lead(&mut self, now: LocalTime, start: ClusterTime) {
-        self.anchor = Some((now, start));
+    /// Starts the clock on a new leader, before that leader appends its no-op.
+    pub(crate) fn lead(&mut self, log: &Log, now: LocalTime) {
+        self.anchor = Some((now, self.stopped(log)));
     }
 
-    /// Stops the clock on a leader that steps down. It stands still until another leader is heard.
-    pub(crate) fn follow(&mut self, now: LocalTime) {
-        self.heard = self.heard.max(self.now(now));
+    /// Stops the clock on a leader that steps down. The reading counts only until an entry of another leader ends the log.
+    pub(crate) fn follow(&mut self, log: &Log, now: LocalTime) {
+        self.heard = (log.last().term, self.now(log, now));
         self.anchor = None;
     }
 
-    /// Returns the greatest time known.
-    pub(crate) fn heard(&self) -> ClusterTime {
-        self.heard
-    }
-
     /// Returns cluster time now.
-    pub(crate) fn now(&self, now: LocalTime) -> ClusterTime {
+    pub(crate) fn now(&self, log: &Log, now: LocalTime) -> ClusterTime {
         match self.anchor {
             Some((since, start)) => {
                 let passed = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX);
                 ClusterTime(start.0.saturating_add(passed))
             }
-            None => self.heard,
+            None => self.stopped(log),
         }
+    }
+
+    /// Returns the latest known reading of the clock that stamped the last entry.
+    fn stopped(&self, log: &Log) -> ClusterTime {
+        let (term, heard) = self.heard;
+        if term == log.last().term { heard.max(log.last_time()) } else { log.last_time() }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec::Vec;
+
+    use atomix_protocol::{Configuration, Entry, EntryId, EntryKind};
+    use bytes::Bytes;
+
     use super::*;
+
+    fn append(log: &mut Log, term: u64, time: u64) {
+        let id = EntryId::new(Term(term), log.last().index.next());
+        log.append(Entry { id, time: ClusterTime(time), kind: EntryKind::NoOp, payload: Bytes::new() });
+    }
+
+    fn empty() -> Log {
+        Log::new(EntryId::ZERO, ClusterTime::ZERO, Configuration::default(), Vec::new())
+    }
 
     #[test]
     fn it_runs_only_under_a_leader_and_never_back() {
-        let mut clock = Clock::default();
-        clock.hear(ClusterTime(500));
-        clock.hear(ClusterTime(400));
-        assert_eq!(clock.now(LocalTime::from_millis(9_000)), ClusterTime(500));
-        clock.lead(LocalTime::from_millis(9_000), clock.heard());
-        assert_eq!(clock.now(LocalTime::from_millis(9_250)), ClusterTime(750));
-        assert_eq!(clock.now(LocalTime::from_millis(8_000)), ClusterTime(500));
-        clock.follow(LocalTime::from_millis(9_300));
-        assert_eq!(clock.now(LocalTime::from_millis(20_000)), ClusterTime(800));
-        clock.lead(LocalTime::ZERO, ClusterTime(u64::MAX));
-        assert_eq!(clock.now(LocalTime::from_millis(5)), ClusterTime(u64::MAX));
+        let (mut clock, mut log) = (Clock::default(), empty());
+        append(&mut log, 1, 100);
+        clock.hear(&log, Term(1), ClusterTime(500));
+        clock.hear(&log, Term(1), ClusterTime(400));
+        assert_eq!(clock.now(&log, LocalTime::from_millis(9_000)), ClusterTime(500));
+        clock.lead(&log, LocalTime::from_millis(9_000));
+        append(&mut log, 2, 500);
+        assert_eq!(clock.now(&log, LocalTime::from_millis(9_250)), ClusterTime(750));
+        assert_eq!(clock.now(&log, LocalTime::from_millis(8_000)), ClusterTime(500));
+        clock.follow(&log, LocalTime::from_millis(9_300));
+        assert_eq!(clock.now(&log, LocalTime::from_millis(20_000)), ClusterTime(800));
+        append(&mut log, 3, u64::MAX);
+        clock.lead(&log, LocalTime::ZERO);
+        assert_eq!(clock.now(&log, LocalTime::from_millis(5)), ClusterTime(u64::MAX));
+    }
+
+    #[test]
+    fn a_leader_without_an_entry_in_the_log_changes_nothing() {
+        let (mut clock, mut log) = (Clock::default(), empty());
+        append(&mut log, 1, 100);
+        clock.hear(&log, Term(1), ClusterTime(500));
+        clock.hear(&log, Term(2), ClusterTime(9_000));
+        assert_eq!(clock.now(&log, LocalTime::ZERO), ClusterTime(500));
+    }
+
+    #[test]
+    fn the_last_entry_counts_after_it_has_left_memory() {
+        let mut log = empty();
+        append(&mut log, 1, 100);
+        let first = log.last().index;
+        append(&mut log, 2, 9_000);
+        log.release(first, 0);
+        log.truncate_after(first);
+        assert_eq!(Clock::default().now(&log, LocalTime::ZERO), ClusterTime(100));
     }
 }

@@ -70,9 +70,7 @@ impl Leader {
     /// Begins to lead, with a no-op of the new term (§3.4, §6.4).
     pub(crate) fn new(server: &mut Server, now: LocalTime, predecessor: Option<ServerId>) -> Self {
         let last = server.log.last().index;
-        // Cluster time must not go back behind the last entry, committed or not, nor behind a snapshot or heartbeat.
-        let start = server.clock.heard().max(server.log.last_time().unwrap_or_default());
-        server.clock.lead(now, start);
+        server.clock.lead(&server.log, now);
         let followers =
             quorum::log_holders(server.log.configuration()).into_iter().filter(|id| *id != server.id);
         let progress = followers.map(|id| (id, Progress::new(last, now))).collect();
@@ -119,7 +117,7 @@ impl Leader {
             server.outputs.push(Output::ReadsFailed { reads });
         }
         server.following.lost = true;
-        server.clock.follow(now);
+        server.clock.follow(&server.log, now);
         server.restart_election(now);
         server.log.compact(server.snapshots.tail);
     }

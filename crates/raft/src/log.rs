@@ -23,6 +23,8 @@ pub(crate) struct Log {
     last: EntryId,
     /// Total bytes of all entries appended before the first one in memory.
     start: u64,
+    /// Cluster time of the entry before the first one in memory.
+    time_before: ClusterTime,
     /// Last index that memory may drop: the entries through it are durable, committed and applied.
     released: Index,
     /// Configurations in the entries, and a committed one before them.
@@ -38,14 +40,20 @@ struct Stored {
 }
 
 impl Log {
-    /// Returns the log behind `base`, where `configuration` was in use.
-    pub(crate) fn new(base: EntryId, configuration: Configuration, entries: Vec<Entry>) -> Self {
+    /// Returns the log behind the entry `base`, which has this time and configuration.
+    pub(crate) fn new(
+        base: EntryId,
+        time: ClusterTime,
+        configuration: Configuration,
+        entries: Vec<Entry>,
+    ) -> Self {
         let mut log = Log {
             base,
             terms: Vec::new(),
             entries: VecDeque::new(),
             last: base,
             start: 0,
+            time_before: time,
             released: base.index,
             configurations: Configurations::new(configuration),
         };
@@ -133,9 +141,9 @@ impl Log {
         self.entries.range(offset..offset + count).map(|stored| stored.entry.clone()).collect()
     }
 
-    /// Returns the cluster time of the last entry, if it is in memory.
-    pub(crate) fn last_time(&self) -> Option<ClusterTime> {
-        self.entries.back().map(|stored| stored.entry.time)
+    /// Returns the cluster time of the last entry.
+    pub(crate) fn last_time(&self) -> ClusterTime {
+        self.entries.back().map_or(self.time_before, |stored| stored.entry.time)
     }
 
     pub(crate) fn append(&mut self, entry: Entry) {
@@ -168,10 +176,10 @@ impl Log {
     }
 
     /// Replaces the log by an empty one behind a snapshot.
-    pub(crate) fn reset(&mut self, base: EntryId, configuration: Configuration) {
+    pub(crate) fn reset(&mut self, base: EntryId, time: ClusterTime, configuration: Configuration) {
         // The entries conflict with the snapshot, and so may their configurations. Only the first configuration is committed.
         let configuration = later(self.configurations.first().clone(), configuration);
-        *self = Log::new(base, configuration, Vec::new());
+        *self = Log::new(base, time, configuration, Vec::new());
     }
 
     /// Allows memory to drop the entries through `through`. Drops the oldest of them while memory holds more than `bound` bytes.
@@ -182,6 +190,7 @@ impl Log {
             && self.end() - self.start > bound
         {
             self.start = oldest.end;
+            self.time_before = oldest.entry.time;
             self.entries.pop_front();
         }
     }
@@ -231,7 +240,7 @@ mod tests {
 
     fn log(base: (u64, u64), terms: &[u64]) -> Log {
         let base = EntryId::new(Term(base.0), Index(base.1));
-        let mut log = Log::new(base, Configuration::default(), Vec::new());
+        let mut log = Log::new(base, ClusterTime::ZERO, Configuration::default(), Vec::new());
         terms.iter().for_each(|term| append(&mut log, *term));
         log
     }

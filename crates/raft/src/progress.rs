@@ -278,7 +278,7 @@ mod tests {
             kind: EntryKind::NoOp,
             payload: Bytes::new(),
         });
-        Log::new(EntryId::ZERO, Configuration::default(), entries.collect())
+        Log::new(EntryId::ZERO, ClusterTime::ZERO, Configuration::default(), entries.collect())
     }
 
     fn id(term: u64, index: u64) -> EntryId {

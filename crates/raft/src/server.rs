@@ -107,11 +107,12 @@ impl Server {
     pub(crate) fn new(config: Config, id: ServerId, recovered: Recovered, seed: u64, now: LocalTime) -> Self {
         assert_eq!(config.validate(), Ok(()), "server {id}: the timeouts and limits are not valid");
         let Recovered { mut hard_state, configuration, snapshot, entries, abstention } = recovered;
-        let base = snapshot.as_ref().map_or(EntryId::ZERO, |meta| meta.last);
+        let (base, time) =
+            snapshot.as_ref().map_or((EntryId::ZERO, ClusterTime::ZERO), |meta| (meta.last, meta.time));
         let rebuilds = snapshot.is_some() && entries.is_empty();
         let before = snapshot.as_ref().map_or(&configuration, |meta| &meta.configuration);
         let committed_configuration = later(before.clone(), configuration.clone());
-        let mut log = Log::new(base, before.clone(), entries);
+        let mut log = Log::new(base, time, before.clone(), entries);
         // A log that holds the committed configuration also holds the one before it. Any other log either ends before that
         // configuration or contradicts it.
         if !log.carries(&committed_configuration) {
@@ -127,9 +128,6 @@ impl Server {
             // The log on disk may end before the snapshot or contradict it, so it restarts behind the snapshot.
             durability.reset(base);
         }
-        let mut clock = Clock::default();
-        clock.hear(snapshot.as_ref().map_or(ClusterTime::ZERO, |meta| meta.time));
-        clock.hear(log.last_time().unwrap_or_default());
         // A server that never had a term has promised nothing. Nor has the only member that the cluster ever had.
         let alone = log.configuration().members.len() == 1 && log.configuration().next_server_id <= 2;
         let promise = if hard_state.term == Term::ZERO || alone {
@@ -160,7 +158,7 @@ impl Server {
             promise,
             snapshots: Snapshots::new(snapshot),
             committed_configuration,
-            clock,
+            clock: Clock::default(),
             timers: Timers::new(now),
             outputs: Vec::new(),
             counters: Counters::default(),
@@ -249,8 +247,13 @@ impl Server {
     /// Appends an entry of this term, stamped with cluster time. Only a leader does.
     pub(crate) fn append_own(&mut self, now: LocalTime, kind: EntryKind, payload: Bytes) -> EntryId {
         let id = EntryId::new(self.hard_state.term, self.log.last().index.next());
-        self.log.append(Entry { id, time: self.clock.now(now), kind, payload });
+        self.log.append(Entry { id, time: self.cluster_time(now), kind, payload });
         id
+    }
+
+    /// Returns cluster time now.
+    pub(crate) fn cluster_time(&self, now: LocalTime) -> ClusterTime {
+        self.clock.now(&self.log, now)
     }
 
     /// Returns the memory bound for the leader's own entries, which commands must not use up.

@@ -151,12 +151,11 @@ impl Server {
             self.log.rebase_configuration(last.index, configuration);
             self.durability.covered(last);
         } else {
-            self.log.reset(last, configuration);
+            self.log.reset(last, meta.time, configuration);
             self.durability.reset(last);
         }
         self.commit_index = last.index;
         self.handed = last.index;
-        self.clock.hear(meta.time);
         self.snapshots = Snapshots { writing: self.snapshots.writing, ..Snapshots::new(Some(meta)) };
         self.release_memory(last.index);
         self.counters.snapshots_installed += 1;

@@ -71,7 +71,7 @@ impl Raft {
         following.heard = Some(now);
         following.lifted = false;
         following.round = following.round.max(round);
-        self.server.clock.hear(time);
+        self.server.clock.hear(&self.server.log, term, time);
         self.server.timers.stop_fast();
         if self.server.room {
             self.server.timers.await_leader(now, &self.server.config, &mut self.server.rng);

@@ -21,10 +21,10 @@ impl Raft {
         self.as_leader().map_or(Round::ZERO, |leader| leader.reads.round)
     }
 
-    /// Returns cluster time: what a leader stamps on an entry now, or the last time that another server received.
+    /// Returns cluster time: what a leader stamps on an entry now, or the time from which another server would go on as leader.
     #[must_use]
     pub fn cluster_time(&self, now: LocalTime) -> ClusterTime {
-        self.server.clock.now(now)
+        self.server.cluster_time(now)
     }
 
     /// Returns the id of this server.

@@ -585,8 +585,8 @@ fn r6_a_snapshot_replaces_a_log_that_does_not_hold_its_last_entry() {
         assert_eq!(install_outcomes(&replies), [InstallOutcome::Installed]);
         let raft = &machine.raft;
         assert_eq!((raft.last(), raft.commit_index(), raft.applied_index()), (id(2, 9), Index(9), Index(9)));
-        let heard = ClusterTime(80.max(terms.len() as u64 * 10));
-        assert_eq!((raft.snapshot_index(), raft.cluster_time(machine.now)), (Index(9), heard));
+        // Cluster time is that of the snapshot: the replaced entries count no more.
+        assert_eq!((raft.snapshot_index(), raft.cluster_time(machine.now)), (Index(9), ClusterTime(77)));
         assert_eq!(machine.write.as_ref().unwrap().1.truncate_after, Some(id(2, 9)));
         machine.hear(2, append(3, id(2, 9), vec![entry(3, 10)], 10));
         assert_eq!(machine.raft.commit_index(), Index(10));

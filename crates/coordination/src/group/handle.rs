@@ -90,8 +90,9 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         id: &str,
         data: &M,
     ) -> impl Future<Output = Result<GroupMember<M>, GroupError>> + Send + use<M> {
-        let forget_after_ms =
-            self.forget_after.map(|limit| u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
+        let forget_after_ms = self
+            .forget_after
+            .map(|limit| u64::try_from(limit.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX));
         self.join_how(How::Persistent { id: id.into(), forget_after_ms }, data)
     }
 

@@ -19,7 +19,7 @@ struct Rig {
 
 impl Rig {
     fn new() -> Self {
-        let log = Log::new(EntryId::ZERO, Configuration::default(), Vec::new());
+        let log = Log::new(EntryId::ZERO, ClusterTime::ZERO, Configuration::default(), Vec::new());
         let hard_state = HardState::default();
         Rig { log, durability: Durability::new(hard_state, Index(0), Index(0)), hard_state, room: true }
     }
@@ -118,7 +118,7 @@ fn a_snapshot_beyond_what_was_written_restarts_the_log() {
     rig.append(1);
     rig.write();
     let id = EntryId::new(Term(2), Index(9));
-    rig.log.reset(id, Configuration::default());
+    rig.log.reset(id, ClusterTime::ZERO, Configuration::default());
     rig.durability.reset(id);
     rig.append(2);
     assert_eq!(rig.complete(), 9);
@@ -217,7 +217,7 @@ fn a_snapshot_stands_for_what_was_refused() {
     (0..4).for_each(|_| rig.append(1));
     rig.write();
     let id = EntryId::new(Term(2), Index(9));
-    rig.log.reset(id, Configuration::default());
+    rig.log.reset(id, ClusterTime::ZERO, Configuration::default());
     rig.durability.reset(id);
     rig.refuse();
     rig.append(2);

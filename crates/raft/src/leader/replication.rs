@@ -108,7 +108,7 @@ impl Leading<'_> {
             prev,
             leader_commit: self.server.commit_index,
             last_index: self.server.log.last().index,
-            time: self.server.clock.now(self.now),
+            time: self.server.cluster_time(self.now),
             promise_ms: if self.leader.requests_promises() { promise_ms(&self.server.config) } else { 0 },
             round: self.leader.reads.round,
             entries,

@@ -118,7 +118,7 @@ impl Leading<'_> {
             let data = data.filter(|data| !data.is_empty() || transfer.meta.size == 0);
             let Some(data) = data else { return self.restart_transfer(to) };
             let done = transfer.send(data.len() as u64, retry);
-            let (meta, time) = (transfer.meta.clone(), self.server.clock.now(self.now));
+            let (meta, time) = (transfer.meta.clone(), self.server.cluster_time(self.now));
             let message = InstallSnapshot { term, meta, offset, data, done, time, round };
             self.server.send(to, PeerMessage::InstallSnapshot(message));
         }

@@ -190,7 +190,7 @@ mod tests {
         };
         let entries = || (1..=4).map(|index| carry(index, index)).collect();
         for (known, next_server_id, used) in [(2, 2, 4), (2, 7, 2), (9, 7, 9), (0, 7, 4)] {
-            let mut log = Log::new(EntryId::ZERO, configured(0), entries());
+            let mut log = Log::new(EntryId::ZERO, ClusterTime::ZERO, configured(0), entries());
             let committed = Configuration { next_server_id, ..configured(known) };
             assert_eq!(log.carries(&committed), (known, next_server_id) == (2, 2));
             log.learn_committed(committed);
@@ -200,29 +200,29 @@ mod tests {
 
     #[test]
     fn a_snapshot_does_not_bring_back_an_older_one() {
-        let mut log = Log::new(EntryId::ZERO, configured(7), Vec::new());
+        let mut log = Log::new(EntryId::ZERO, ClusterTime::ZERO, configured(7), Vec::new());
         log.rebase_configuration(Index(5), configured(4));
         assert_eq!(log.configuration().index, Index(7));
-        log.reset(EntryId::new(Term(2), Index(6)), configured(5));
+        log.reset(EntryId::new(Term(2), Index(6)), ClusterTime::ZERO, configured(5));
         assert_eq!(log.configuration().index, Index(7));
-        log.reset(EntryId::new(Term(2), Index(9)), configured(8));
+        log.reset(EntryId::new(Term(2), Index(9)), ClusterTime::ZERO, configured(8));
         assert_eq!(log.configuration().index, Index(8));
     }
 
     #[test]
     fn a_snapshot_ends_those_of_a_log_that_contradicts_it() {
-        let mut log = Log::new(EntryId::ZERO, configured(0), Vec::new());
+        let mut log = Log::new(EntryId::ZERO, ClusterTime::ZERO, configured(0), Vec::new());
         let payload = codec::to_bytes(&Configuration::default());
         let id = EntryId::new(Term(1), Index(1));
         log.append(Entry { id, time: ClusterTime(0), kind: EntryKind::Configuration, payload });
         assert_eq!(log.configuration().index, Index(1));
-        log.reset(EntryId::new(Term(2), Index(5)), configured(0));
+        log.reset(EntryId::new(Term(2), Index(5)), ClusterTime::ZERO, configured(0));
         assert_eq!(log.configuration().index, Index(0));
     }
 
     #[test]
     fn configurations_follow_the_log() {
-        let mut log = Log::new(EntryId::ZERO, Configuration::default(), Vec::new());
+        let mut log = Log::new(EntryId::ZERO, ClusterTime::ZERO, Configuration::default(), Vec::new());
         let payload = codec::to_bytes(&Configuration { next_server_id: 9, ..Configuration::default() });
         for (index, kind, payload) in [
             (1, EntryKind::NoOp, Bytes::new()),

@@ -41,7 +41,7 @@ impl Default for Settings {
 pub(crate) struct Cluster {
     settings: Settings,
     /// Real time. The clock of a server may be faster or slower.
-    now: Duration,
+    pub(crate) now: Duration,
     servers: BTreeMap<u64, Server>,
     links: BTreeMap<(u64, u64), VecDeque<PeerMessage>>,
     cut: BTreeSet<(u64, u64)>,

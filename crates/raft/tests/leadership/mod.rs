@@ -3,6 +3,7 @@
 mod lease;
 mod single;
 mod stepping_down;
+mod time;
 mod transfer;
 
 use atomix_protocol::Term;

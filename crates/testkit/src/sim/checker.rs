@@ -16,6 +16,7 @@ use super::check::{Broken, Check};
 use super::coverage::Situation;
 use super::ledger::{Chain, Committed, Known, Ledger, Shadow};
 use super::membership::{Membership, has_quorum};
+use super::pace::Pace;
 use super::recoveries::Contents;
 use super::versions::Version;
 
@@ -41,6 +42,7 @@ pub(super) struct Checker {
     pub(super) known: Known,
     pub(super) ledger: Ledger,
     pub(super) membership: Membership,
+    pub(super) pace: Pace,
     /// By data directory. Emptied directories stay in the list, because their acknowledgements counted.
     pub(super) shadows: Vec<Shadow>,
     /// The directory of each server.
@@ -297,6 +299,7 @@ impl Checker {
             self.membership.commit(&entry, raft.server(), &mut self.situations)?;
         }
         self.check_raise(&entry)?;
+        self.pace.committed(&entry)?;
         self.ledger.push(Committed { entry, chain, in_term: raft.term() });
         Ok(())
     }

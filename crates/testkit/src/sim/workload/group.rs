@@ -53,6 +53,7 @@ impl User {
             let Some(member) = self.random.pick(&all.iter().collect::<Vec<_>>()) else { continue };
             let (patience, delay) =
                 (self.patience(), Duration::from_micros(self.random.below(self.settings.demand.wait)));
+            let called = self.session.now();
             let end = async {
                 match task % 4 {
                     0 => member.schedule(delay, &Unique(task)).await?.result().await,
@@ -71,6 +72,9 @@ impl User {
                 _ => runs <= 1,
             };
             check!("I12", fits, "task {task} ran {runs} times, and its caller was told {end:?}")?;
+            if task % 4 == 0 && runs > 0 {
+                self.check_not_early("the delay of a task", delay, called)?;
+            }
         }
         Ok(())
     }

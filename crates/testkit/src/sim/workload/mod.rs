@@ -6,6 +6,7 @@
 
 mod bus;
 mod calls;
+mod deadlines;
 mod election;
 mod group;
 mod lock;

@@ -16,7 +16,7 @@ impl User {
     /// Uses one resource after the other.
     pub(super) async fn collect(&mut self) -> Pass {
         let restores = self.meetings.lock().restores;
-        let result = match self.random.below(8) {
+        let result = match self.random.below(10) {
             0 => self.use_set().await,
             1 => self.use_multimap().await,
             2 => self.use_value().await,
@@ -24,6 +24,8 @@ impl User {
             4 => self.follow_numbers().await,
             5 => self.draw_ids().await,
             6 => self.write_for_a_while().await,
+            7 => self.outlast_entry().await,
+            8 => self.outlast_value().await,
             _ => self.write_text().await,
         };
         // After a restore, the content is unknown.
@@ -69,6 +71,8 @@ impl User {
         let mut numbers = long.watch().await?;
         let mut last = numbers.next().await?;
         for _ in 0..ROUNDS {
+            // Other clients count too seldom for faults to meet these events.
+            self.check_unique(LONG, long.increment_and_get().await?.unsigned_abs())?;
             let next = self.briefly(numbers.next()).await.ok_or(Stop::Failed)??;
             check!("I11", next == last + 1, "{next} follows {last}")?;
             last = next;
