@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use atomix_client::{ClientError, Denial, DifferentClusters};
 use atomix_resource::grant::Lost;
 use atomix_resource::stream::StreamEnd;
-use atomix_resource::{CallError, ResourceError};
+use atomix_resource::{CallError, Effect, HasEffect, ResourceError};
 #[cfg(unix)]
 use atomix_server::ServerError;
 #[cfg(unix)]
@@ -16,6 +16,22 @@ use atomix_storage::StorageError;
 use thiserror::Error;
 
 /// Everything that can go wrong for an embedder.
+///
+/// The errors of all handles convert to it with `?`. The conversion keeps their [`Effect`]: *not done*, *unknown* or *done*.
+///
+/// ```
+/// use atomix::{Effect, Error, HasEffect, ResourceError};
+///
+/// fn advice(error: &Error) -> &'static str {
+///     match error.effect() {
+///         Effect::NotDone => "try again",
+///         Effect::Unknown => "check before you try again",
+///         Effect::Done => "do not repeat it",
+///     }
+/// }
+///
+/// assert_eq!(advice(&ResourceError::Undecodable.into()), "do not repeat it");
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -66,25 +82,66 @@ pub enum Error {
     /// decides whether to restart it.
     #[error("the server has stopped: {0}")]
     Stopped(String),
-    /// The session has ended.
+    /// The session has ended. Commands that were under way may have taken effect.
     #[error("the session has ended")]
     SessionEnded,
     /// A resource refused an operation. Nothing was changed.
     #[error("{0}")]
     Refused(String),
-    /// The program has lost a lock, a leadership or a permit. The work that needed it was cancelled.
+    /// The program has lost a lock, a leadership or a permit. The work that needed it was cancelled, and may be partly done.
     #[error(transparent)]
     Lost(#[from] Lost),
     /// A stream of events has ended.
     #[error(transparent)]
     StreamEnded(#[from] StreamEnd),
-    /// An operation has no reply from its resource. [`ResourceError`] distinguishes *not done* from
-    /// *unknown*.
+    /// An operation has no result. [`ResourceError`] tells *not done*, *unknown* and *done* apart.
     #[error(transparent)]
     Resource(#[from] ResourceError),
     /// The cluster does not serve this client: it lacks a right, a certificate or a token, or has reached a limit.
     #[error(transparent)]
     Denied(Denial),
+}
+
+impl Error {
+    /// Returns whether the operation certainly was not done, and never will be.
+    #[must_use]
+    pub fn is_not_done(&self) -> bool {
+        self.effect() == Effect::NotDone
+    }
+
+    /// Returns whether it is unknown if the operation was done, or may yet be.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        self.effect() == Effect::Unknown
+    }
+
+    /// Converts an error for which this type has no variant. Its effect decides: only *not done* becomes [`Error::Refused`].
+    pub(crate) fn with_effect_of(error: &(impl HasEffect + fmt::Display)) -> Self {
+        match error.effect() {
+            Effect::NotDone => Error::Refused(error.to_string()),
+            Effect::Unknown | Effect::Done => Error::Resource(ResourceError::with_effect_of(error)),
+        }
+    }
+}
+
+impl HasEffect for Error {
+    fn effect(&self) -> Effect {
+        match self {
+            Error::Settings(_)
+            | Error::DataDirectory { .. }
+            | Error::Storage(_)
+            | Error::DuplicateIdentity(_)
+            | Error::CannotListen { .. }
+            | Error::Unreachable { .. }
+            | Error::DifferentClusters(_)
+            | Error::Refused(_) => Effect::NotDone,
+            Error::DiskFailed(_) | Error::Stopped(_) | Error::SessionEnded => Effect::Unknown,
+            Error::Lost(lost) => lost.effect(),
+            Error::StreamEnded(end) => end.effect(),
+            Error::Denied(denial) => denial.effect(),
+            Error::Resource(error) => error.effect(),
+        }
+    }
 }
 
 /// What is wrong with a data directory.
@@ -197,7 +254,7 @@ impl From<ClientError> for Error {
             ClientError::DifferentClusters(different) => Error::DifferentClusters(different),
             ClientError::Denied(denial) => Error::Denied(denial),
             ClientError::SessionEnded => Error::SessionEnded,
-            other => Error::Stopped(other.to_string()),
+            other => Error::with_effect_of(&other),
         }
     }
 }
@@ -206,7 +263,7 @@ impl<E: fmt::Display> From<CallError<E>> for Error {
     fn from(error: CallError<E>) -> Self {
         match error {
             CallError::Resource(error) => Error::Resource(error),
-            refusal => Error::Refused(refusal.to_string()),
+            other => Error::with_effect_of(&other),
         }
     }
 }
@@ -216,6 +273,7 @@ mod tests {
     use atomix_collections::{MapError, WatchEnd};
     use atomix_coordination::{GroupError, LockError};
     use atomix_messaging::{BusError, MessageError};
+    use atomix_resource::grant::{Denied, Refusal};
 
     use super::*;
 
@@ -238,5 +296,45 @@ mod tests {
         assert_eq!(Error::from(LockError::Deleted), Error::Refused(LockError::Deleted.to_string()));
         let unknown = Error::from(BusError::TimedOut);
         assert!(matches!(&unknown, Error::Resource(error) if error.is_unknown()), "{unknown}");
+    }
+
+    #[track_caller]
+    fn check(error: impl HasEffect + Into<Error>, effect: Effect) {
+        assert_eq!(error.effect(), effect);
+        let error: Error = error.into();
+        assert_eq!(error.effect(), effect, "{error}");
+        assert!(effect == Effect::NotDone || !matches!(error, Error::Refused(_)), "{error}");
+        assert!(error.to_string().matches("done").count() <= 1, "{error}");
+    }
+
+    #[test]
+    fn each_conversion_keeps_the_effect() {
+        let reason = || atomix_resource::encoding::EncodingError::new("r");
+        check(GroupError::Lost { may_have_run: false }, Effect::NotDone);
+        check(GroupError::Lost { may_have_run: true }, Effect::Unknown);
+        check(GroupError::NoOutput("r".into()), Effect::Done);
+        check(BusError::Busy, Effect::NotDone);
+        check(BusError::Unanswered, Effect::Unknown);
+        check(BusError::TimedOut, Effect::Unknown);
+        check(BusError::Disconnected, Effect::Unknown);
+        check(BusError::UnreadableAnswer(reason()), Effect::Done);
+        check(MessageError::Unreadable(reason()), Effect::NotDone);
+        check(LockError::from(Denied::Refused(Refusal::Held)), Effect::NotDone);
+        check(GroupError::from(Denied::Refused(Refusal::TimedOut)), Effect::NotDone);
+        check(Lost, Effect::Unknown);
+        check(ClientError::SessionEnded, Effect::Unknown);
+        check(ClientError::Denied(Denial::Forbidden), Effect::NotDone);
+        for end in [WatchEnd::Lagged, WatchEnd::SessionEnded, WatchEnd::Deleted, WatchEnd::Undecodable] {
+            check(end.clone(), end.effect());
+        }
+        for (error, effect) in [
+            (ResourceError::NotOpen, Effect::NotDone),
+            (ResourceError::PartlyDone("r".into()), Effect::Unknown),
+            (ResourceError::Unconfirmed("r".into()), Effect::Done),
+        ] {
+            check(MapError::from(error.clone()), effect);
+            check(LockError::from(error.clone()), effect);
+            check(CallError::<String>::from(error), effect);
+        }
     }
 }

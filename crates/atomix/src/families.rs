@@ -87,8 +87,7 @@ mod collections {
             match error {
                 QueueError::Resource(error) => Error::Resource(error),
                 QueueError::Ended(end) => Error::StreamEnded(end),
-                QueueError::Unreadable { .. } => Error::Resource(ResourceError::Undecodable),
-                refusal => Error::Refused(refusal.to_string()),
+                other => Error::with_effect_of(&other),
             }
         }
     }
@@ -97,7 +96,7 @@ mod collections {
         fn from(error: MapError) -> Self {
             match error {
                 MapError::Resource(error) => Error::Resource(error),
-                refusal => Error::Refused(refusal.to_string()),
+                other => Error::with_effect_of(&other),
             }
         }
     }
@@ -108,8 +107,9 @@ mod collections {
                 WatchEnd::Lagged => Error::StreamEnded(StreamEnd::Lagged),
                 WatchEnd::SessionEnded => Error::SessionEnded,
                 WatchEnd::Deleted => Error::Resource(ResourceError::Deleted),
+                WatchEnd::Undecodable => Error::Resource(ResourceError::Undecodable),
                 WatchEnd::Unread(error) => Error::Resource(error),
-                _ => Error::Resource(ResourceError::Undecodable),
+                other => Error::with_effect_of(&other),
             }
         }
     }
@@ -193,14 +193,14 @@ mod coordination {
         fn from(error: GroupError) -> Self {
             match error {
                 GroupError::Resource(error) => Error::Resource(error),
-                refusal => Error::Refused(refusal.to_string()),
+                other => Error::with_effect_of(&other),
             }
         }
     }
 
     impl From<FenceError> for Error {
         fn from(refusal: FenceError) -> Self {
-            Error::Refused(refusal.to_string())
+            Error::with_effect_of(&refusal)
         }
     }
 
@@ -208,7 +208,7 @@ mod coordination {
         fn from(error: LockError) -> Self {
             match error {
                 LockError::Resource(error) => Error::Resource(error),
-                refusal => Error::Refused(refusal.to_string()),
+                other => Error::with_effect_of(&other),
             }
         }
     }
@@ -248,14 +248,10 @@ mod messaging {
 
     impl From<BusError> for Error {
         fn from(error: BusError) -> Self {
-            let unknown = |reason: &str| Error::Resource(ResourceError::Unknown(reason.into()));
             match error {
                 BusError::Resource(error) => Error::Resource(error),
                 BusError::UnreadableAnswer(_) => Error::Resource(ResourceError::Undecodable),
-                BusError::Unanswered => unknown("the consumer has not answered"),
-                BusError::TimedOut => unknown("no answer in time"),
-                BusError::Disconnected => unknown("the connection was lost"),
-                refusal => Error::Refused(refusal.to_string()),
+                other => Error::with_effect_of(&other),
             }
         }
     }
@@ -264,7 +260,7 @@ mod messaging {
         fn from(error: MessageError) -> Self {
             match error {
                 MessageError::Ended(end) => Error::StreamEnded(end),
-                _ => Error::Resource(ResourceError::Undecodable),
+                other => Error::with_effect_of(&other),
             }
         }
     }
@@ -272,7 +268,6 @@ mod messaging {
 
 #[cfg(feature = "variables")]
 mod variables {
-    use atomix_resource::ResourceError;
     use atomix_variables::{DistributedIdGenerator, DistributedLong, DistributedValue, ValueError};
 
     use crate::{Atomix, Error};
@@ -308,8 +303,7 @@ mod variables {
             match error {
                 ValueError::Resource(error) => Error::Resource(error),
                 ValueError::Ended(end) => Error::StreamEnded(end),
-                ValueError::Unreadable(_) => Error::Resource(ResourceError::Undecodable),
-                refusal => Error::Refused(refusal.to_string()),
+                other => Error::with_effect_of(&other),
             }
         }
     }

@@ -1,5 +1,7 @@
 //! Exit codes that scripts rely on, and error messages with cause and remedy in one line.
 
+pub(crate) mod changes;
+
 use std::fmt;
 use std::io::{self, Write};
 use std::path::Path;
@@ -9,8 +11,8 @@ use std::time::Duration;
 
 use atomix::resource::CallError;
 use atomix::{
-    BusError, DirectoryProblem, Error, GroupError, LockError, MapError, MessageError, NotDone, QueueError,
-    ResourceError, StreamEnd, ValueError, WatchEnd,
+    BusError, DirectoryProblem, Effect, Error, GroupError, HasEffect, LockError, MapError, MessageError,
+    NotDone, QueueError, ResourceError, StreamEnd, ValueError, WatchEnd,
 };
 
 /// Exit codes of all commands.
@@ -25,7 +27,7 @@ pub enum Exit {
     Usage = 2,
     /// No server that knows a leader was reached in time.
     Unreachable = 3,
-    /// The operation may have been done, or may still be done.
+    /// The operation may have been done, or may still be done. Or it was done, and its result is missing. The message tells which.
     OutcomeUnknown = 4,
     /// A lock or another grant was lost while it was held.
     LockLost = 5,
@@ -44,7 +46,7 @@ impl From<Exit> for std::process::ExitCode {
 }
 
 /// Writes a line to standard output, like `println!`. If that fails, it ends the process: quietly if the reader has closed the pipe,
-/// otherwise with [`Exit::Refused`] and the reason. The session of the command then ends by its timeout.
+/// otherwise with the reason. The session of the command then ends by its timeout.
 macro_rules! say {
     ($($line:tt)*) => {
         $crate::exit::print(format_args!($($line)*))
@@ -96,6 +98,13 @@ pub(crate) fn try_write(bytes: &[u8]) -> Result<bool> {
     match io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
+        // A command prints after it has made its change.
+        Err(error) if changes::is_expected() => {
+            bail!(
+                OutcomeUnknown,
+                "can't write to standard output: {error}; the command may have taken effect, so check before you try again"
+            )
+        }
         Err(error) => bail!("can't write to standard output: {error}; make room, or choose another target"),
     }
 }
@@ -140,7 +149,7 @@ pub(crate) fn ensure(condition: bool, message: impl Into<String>) -> Result {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        use Exit::{DataDirectory, DuplicateIdentity, LockLost, OutcomeUnknown, Refused, Unreachable, Usage};
+        use Exit::{DataDirectory, DuplicateIdentity, LockLost, Refused, Unreachable, Usage};
         let (exit, advice) = match &error {
             // A denial names its remedy.
             Error::Denied(_) => return Failure::new(Refused, error.to_string()),
@@ -167,11 +176,9 @@ impl From<Error> for Failure {
             Error::Stopped(_) | Error::Storage(_) => {
                 (DataDirectory, "remove the cause, then start the server again")
             }
-            Error::SessionEnded => (OutcomeUnknown, UNKNOWN),
             Error::Resource(error) => resource(error),
             Error::Lost(_) => (LockLost, "another client may hold it now"),
-            Error::Refused(_) => (Refused, "nothing was changed"),
-            _ => (Refused, "see the log of the server"),
+            other => by_effect(other.effect()),
         };
         Failure::new(exit, format!("{error}; {advice}"))
     }
@@ -211,12 +218,21 @@ from!(
     WatchEnd
 );
 
-const UNKNOWN: &str = "check whether it was done before you try again";
+/// Returns the exit code and the advice that follow from the effect alone.
+fn by_effect(effect: Effect) -> (Exit, &'static str) {
+    match effect {
+        Effect::NotDone => (Exit::Refused, "nothing was changed"),
+        Effect::Unknown => (Exit::OutcomeUnknown, "check whether it was done before you try again"),
+        Effect::Done => (Exit::OutcomeUnknown, "do not repeat it"),
+    }
+}
 
 fn resource(error: &ResourceError) -> (Exit, &'static str) {
     let advice = match error {
-        error if error.is_unknown() => return (Exit::OutcomeUnknown, UNKNOWN),
-        ResourceError::Unconfirmed(_) => return (Exit::OutcomeUnknown, "do not repeat it"),
+        ResourceError::Undecodable if !changes::is_expected() => {
+            "this resource holds other types than this command reads"
+        }
+        error if !error.is_not_done() => return by_effect(error.effect()),
         ResourceError::NotDone(NotDone::TimedOut) => {
             return (Exit::Unreachable, "is a majority of the servers running?");
         }
@@ -231,7 +247,6 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
         ResourceError::Unencodable => {
             "this map is of the first release and takes only text here; use a new map"
         }
-        ResourceError::Undecodable => "this resource holds other types than this command reads",
         ResourceError::NotDone(NotDone::TooLarge) => {
             "a command may have 1 MiB, including its key, value or message: send less at once"
         }
@@ -302,6 +317,10 @@ mod tests {
         check(ResourceError::BadPath("p".into()).into(), Exit::Refused);
         check(ResourceError::InUse("/p".into()).into(), Exit::Refused);
         check(LockError::QueueFull.into(), Exit::Refused);
+        check(GroupError::Lost { may_have_run: false }.into(), Exit::Refused);
+        check(GroupError::Lost { may_have_run: true }.into(), Exit::OutcomeUnknown);
+        check(GroupError::NoOutput("r".into()).into(), Exit::OutcomeUnknown);
+        check(ResourceError::PartlyDone("r".into()).into(), Exit::OutcomeUnknown);
     }
 
     /// Each remedy fits its problem, and names an empty directory at most once.

@@ -171,7 +171,8 @@ where
     /// Removes a key, and returns its values. Up to 1,000 values and 256 KiB are removed at once, more of them in steps.
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] for a value that does not decode. It was removed, and values behind it can be left. *not done*; *unknown*.
+    /// [`MapError::Unreadable`] for a value that does not decode. All values were removed then.
+    /// [`ResourceError::PartlyDone`]; *not done*; *unknown*.
     pub fn remove_all<Q>(
         &self,
         key: &Q,

@@ -1,7 +1,7 @@
 //! Errors of the resources of this crate.
 
-use atomix_resource::ResourceError;
 use atomix_resource::grant::{Denied, Refusal};
+use atomix_resource::{Effect, HasEffect, ResourceError};
 use thiserror::Error;
 
 /// Error of a lock, an election, or another resource of this crate.
@@ -29,16 +29,24 @@ impl LockError {
     /// Returns whether the operation was certainly not done, and never will be. A request for the lock is then neither granted nor queued.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
-        match self {
-            LockError::QueueFull | LockError::Deleted | LockError::TooMany | LockError::Broken => true,
-            LockError::Resource(error) => error.is_not_done(),
-        }
+        self.effect() == Effect::NotDone
     }
 
     /// Returns whether the outcome is unknown. The operation may have been done, or may still be done.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
-        matches!(self, LockError::Resource(error) if error.is_unknown())
+        self.effect() == Effect::Unknown
+    }
+}
+
+impl HasEffect for LockError {
+    fn effect(&self) -> Effect {
+        match self {
+            LockError::QueueFull | LockError::Deleted | LockError::TooMany | LockError::Broken => {
+                Effect::NotDone
+            }
+            LockError::Resource(error) => error.effect(),
+        }
     }
 }
 
@@ -59,7 +67,7 @@ impl From<Denied> for LockError {
             Denied::Refused(Refusal::TooMany) => LockError::TooMany,
             Denied::Refused(Refusal::Broken) => LockError::Broken,
             // Handles return the other refusals as `None`.
-            Denied::Refused(_) => ResourceError::Undecodable.into(),
+            Denied::Refused(_) => ResourceError::with_effect_of(&denied).into(),
             Denied::Resource(error) => error.into(),
         }
     }

@@ -5,6 +5,7 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+use atomix_resource::{Effect, HasEffect};
 use thiserror::Error;
 
 use crate::fence_file::{self, FILE_BYTES, Step};
@@ -61,6 +62,18 @@ pub enum FenceError {
         /// The error of the operating system.
         reason: String,
     },
+}
+
+/// The receiver refuses the request after each of these errors.
+impl HasEffect for FenceError {
+    fn effect(&self) -> Effect {
+        match self {
+            FenceError::Stale { .. }
+            | FenceError::InUse(_)
+            | FenceError::Damaged(_)
+            | FenceError::Unusable { .. } => Effect::NotDone,
+        }
+    }
 }
 
 #[derive(Debug)]

@@ -47,7 +47,7 @@ mod register;
 pub mod semaphore;
 mod token;
 
-pub use atomix_resource::{NotDone, ResourceError};
+pub use atomix_resource::{Effect, HasEffect, NotDone, ResourceError};
 
 pub use crate::barrier::DistributedBarrier;
 pub use crate::election::DistributedLeaderElection;

@@ -17,7 +17,7 @@ mod register;
 pub mod topic;
 
 pub use atomix_resource::stream::StreamEnd;
-pub use atomix_resource::{NotDone, ResourceError};
+pub use atomix_resource::{Effect, HasEffect, NotDone, ResourceError};
 
 pub use crate::bus::{BusError, Consumer, DistributedMessageBus, Producer, Request};
 pub use crate::register::register;

@@ -132,6 +132,17 @@ impl ResourceError {
         }
     }
 
+    /// Converts the error of a command that the client sends again by itself. After a passing refusal, it may still take effect.
+    pub(crate) fn sent_again(self) -> Self {
+        use NotDone::{Busy, Full, TooFast, TooManyBytes};
+        match self {
+            ResourceError::NotDone(reason @ (Busy | Full | TooFast | TooManyBytes)) => {
+                ResourceError::Unknown(format!("{reason}; the client sends it again"))
+            }
+            error => error,
+        }
+    }
+
     /// Returns whether the operation certainly was not done, and never will be.
     #[must_use]
     pub fn is_not_done(&self) -> bool {

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use atomix_resource::OrdMap;
+use atomix_resource::{Effect, OrdMap};
 use bytes::Bytes;
 use imbl::ordmap::DiffItem;
 use serde::Serialize;
@@ -53,7 +53,7 @@ assert_eq!(map.entries().await?, [("b".to_owned(), 2)]);
     ///
     /// # Errors
     /// [`MapError::Unreadable`] if an entry does not decode as the types of `old`; otherwise as
-    /// [`DistributedMap::put`]. Then part of the entries can be copied.
+    /// [`DistributedMap::put`]. If part of the entries may have been copied, the effect of the error is *unknown*.
     pub fn copy_from(
         &self,
         old: &DistributedMap<K, V>,
@@ -89,32 +89,36 @@ where
     pub async fn catch_up(&mut self) -> Result<usize, MapError> {
         self.view.refresh().await?;
         let held = self.view.held();
-        let mut writes: VecDeque<Submitted> = VecDeque::new();
-        let mut number = 0;
+        let (mut writes, mut number) = (Writes::default(), 0);
         self.copied.push(held.clone());
         for change in self.copied.iter().flat_map(|copied| copied.diff(&held)).collect::<Vec<_>>() {
-            writes.push_back(match change {
-                DiffItem::Add(key, entry) | DiffItem::Update { new: (key, entry), .. } => {
-                    let (key, value): (K, V) = read_pair(self.old.encoding(), key, entry)?;
-                    self.new.set(&key, &value, When::Always)?
-                }
-                DiffItem::Remove(key, entry) => {
-                    let key: K = read_key(self.old.encoding(), key, entry)?;
-                    self.new.unset(&key, When::Always)?
-                }
-            });
+            match self.submit(change) {
+                Ok(write) => writes.outstanding.push_back(write),
+                Err(error) => writes.failure = Some(error.of_call_that_is(Effect::NotDone)),
+            }
             number += 1;
-            if writes.len() >= OUTSTANDING
-                && let Some(first) = writes.pop_front()
-            {
-                first.reply.await?;
+            writes.wait_until(OUTSTANDING - 1).await;
+            if writes.failure.is_some() {
+                break;
             }
         }
-        for write in writes {
-            write.reply.await?;
-        }
+        writes.finish().await?;
         self.copied = vec![held];
         Ok(number)
+    }
+
+    /// Submits the write that copies one change.
+    fn submit(&self, change: DiffItem<'_, '_, Bytes, Entry>) -> Result<Submitted, MapError> {
+        match change {
+            DiffItem::Add(key, entry) | DiffItem::Update { new: (key, entry), .. } => {
+                let (key, value): (K, V) = read_pair(self.old.encoding(), key, entry)?;
+                Ok(self.new.set(&key, &value, When::Always)?)
+            }
+            DiffItem::Remove(key, entry) => {
+                let key: K = read_key(self.old.encoding(), key, entry)?;
+                Ok(self.new.unset(&key, When::Always)?)
+            }
+        }
     }
 
     /// Copies the last changes. All writes to the old map must have ended before. The old map stays as it is, until the program deletes it.
@@ -123,6 +127,39 @@ where
     /// As [`DistributedMap::copy_from`]. Then the program clears the new map, and begins again.
     pub async fn finish(mut self) -> Result<(), MapError> {
         self.catch_up().await.map(drop)
+    }
+}
+
+/// The writes of one [`Copying::catch_up`].
+#[derive(Default)]
+struct Writes {
+    outstanding: VecDeque<Submitted>,
+    /// Number of writes that have taken effect, or may have.
+    effective: usize,
+    /// The first error.
+    failure: Option<MapError>,
+}
+
+impl Writes {
+    /// Waits until at most this many writes are outstanding.
+    async fn wait_until(&mut self, most: usize) {
+        while self.outstanding.len() > most
+            && let Some(write) = self.outstanding.pop_front()
+        {
+            let error = write.reply.await.err();
+            self.effective += usize::from(!error.as_ref().is_some_and(MapError::is_not_done));
+            self.failure = self.failure.take().or(error);
+        }
+    }
+
+    /// Waits for all writes. After a refusal too, because the writes behind the refused one decide the effect of the whole call.
+    async fn finish(mut self) -> Result<(), MapError> {
+        self.wait_until(0).await;
+        match self.failure {
+            None => Ok(()),
+            Some(error) if self.effective == 0 || error.is_unknown() => Err(error),
+            Some(error) => Err(error.after_steps(&format!("up to {} changes were copied", self.effective))),
+        }
     }
 }
 

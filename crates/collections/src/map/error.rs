@@ -2,7 +2,7 @@
 
 use atomix_resource::encoding::EncodingError;
 use atomix_resource::fencing::FenceRefusal;
-use atomix_resource::{NotDone, ResourceError};
+use atomix_resource::{Effect, HasEffect, NotDone, ResourceError};
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
@@ -19,7 +19,8 @@ pub enum MapError {
     /// The map refused the token of a fenced write. Nothing changed.
     #[error("refused: {0}")]
     Fenced(FenceRefusal),
-    /// An entry does not decode as the types of this map. A write that returns this was done.
+    /// An entry does not decode as the types of this map. [`HasEffect::effect`] tells whether the call has written:
+    /// `remove` and `replace` have, `get` and `update` have not.
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
     /// The key has an entry, which does not decode as the types of this map. [`DistributedMap::put_if_absent`](super::DistributedMap::put_if_absent) has written nothing.
@@ -96,19 +97,62 @@ impl MapError {
     /// Returns whether the operation certainly was not done, and never will be.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
-        match self {
-            MapError::Refused(_) | MapError::Fenced(_) | MapError::Occupied(_) | MapError::EarlierMap(_) => {
-                true
-            }
-            MapError::Unreadable(_) => false,
-            MapError::Resource(error) => error.is_not_done(),
-        }
+        self.effect() == Effect::NotDone
     }
 
     /// Returns whether it is unknown if the operation was done, or may yet be.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
-        matches!(self, MapError::Resource(error) if error.is_unknown())
+        self.effect() == Effect::Unknown
+    }
+
+    /// Sets the effect of an error from decoding an entry. Only the call that decodes the entry knows whether it has written.
+    pub(super) fn of_call_that_is(self, effect: Effect) -> Self {
+        match (self, effect) {
+            (MapError::Unreadable(entry), _) => {
+                Unreadable { reason: entry.reason.with_effect(effect), ..entry }.into()
+            }
+            // Maps of the first release can't show the entry, and report this variant. It means *done*.
+            (MapError::Resource(ResourceError::Undecodable), Effect::NotDone) => ResourceError::Declined(
+                "not done: the present value does not decode as the expected type".into(),
+            )
+            .into(),
+            (error, _) => error,
+        }
+    }
+
+    /// Converts the error of a later step of a call whose earlier steps may have taken effect. `progress` describes these steps.
+    pub(super) fn after_steps(self, progress: &str) -> Self {
+        match self {
+            MapError::Unreadable(_) => self.of_call_that_is(Effect::Unknown),
+            error => ResourceError::PartlyDone(format!("{progress}; the next step: {error}")).into(),
+        }
+    }
+}
+
+impl HasEffect for MapError {
+    fn effect(&self) -> Effect {
+        match self {
+            MapError::Refused(_) | MapError::Fenced(_) | MapError::Occupied(_) | MapError::EarlierMap(_) => {
+                Effect::NotDone
+            }
+            MapError::Unreadable(entry) => entry.effect(),
+            MapError::Resource(error) => error.effect(),
+        }
+    }
+}
+
+impl HasEffect for Unreadable {
+    fn effect(&self) -> Effect {
+        self.reason.effect()
+    }
+}
+
+impl HasEffect for MapRefusal {
+    fn effect(&self) -> Effect {
+        match self {
+            MapRefusal::KeyTooLong | MapRefusal::TooManyWatches => Effect::NotDone,
+        }
     }
 }
 
@@ -139,6 +183,19 @@ pub enum WatchEnd {
     Unread(ResourceError),
 }
 
+impl HasEffect for WatchEnd {
+    fn effect(&self) -> Effect {
+        match self {
+            WatchEnd::Lagged | WatchEnd::Deleted => Effect::NotDone,
+            // As for each end of a session: commands that were under way may have taken effect.
+            WatchEnd::SessionEnded => Effect::Unknown,
+            WatchEnd::Undecodable => ResourceError::Undecodable.effect(),
+            WatchEnd::Unreadable(entry) => entry.effect(),
+            WatchEnd::Unread(error) => error.effect(),
+        }
+    }
+}
+
 impl From<MapError> for WatchEnd {
     fn from(error: MapError) -> Self {
         match error {
@@ -146,7 +203,7 @@ impl From<MapError> for WatchEnd {
             MapError::Resource(error) => error.into(),
             // Only writes and registrations are refused, and no stream is made of a range that the servers do not know.
             MapError::Refused(_) | MapError::Fenced(_) | MapError::Occupied(_) | MapError::EarlierMap(_) => {
-                WatchEnd::Undecodable
+                WatchEnd::Unread(ResourceError::with_effect_of(&error))
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::borrow::Borrow;
 
-use atomix_resource::Consistency;
+use atomix_resource::{Consistency, Effect};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -131,7 +131,8 @@ assert!(map.remove_value("a", &1).await?);
         loop {
             // If nothing is written, this read alone decides the result. So it must not be stale.
             let held = self.opened.get(key.clone(), Consistency::Linearizable).await?.1;
-            let (value, result) = match decide(&key, held.as_ref())? {
+            let next = decide(&key, held.as_ref()).map_err(|error| error.of_call_that_is(Effect::NotDone))?;
+            let (value, result) = match next {
                 Next::Write(value, result) => (value, result),
                 Next::Keep(result) => return Ok(result),
             };

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use atomix_resource::fencing::{Fencing, FencingToken};
 use atomix_resource::{
-    Consistency, Handle, Renewed, Replaced, ResourceError, ResourceHandle, Session, Sharing, limits, open,
+    Consistency, Effect, Handle, Renewed, Replaced, ResourceError, ResourceHandle, Session, Sharing, limits,
+    open,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -369,7 +370,7 @@ assert_eq!(map.remove_range(Prefix("eu/")).await?, 1);
 "#)]
     ///
     /// # Errors
-    /// [`MapError::EarlierMap`]; *not done*; *unknown*. Part of the keys can be removed.
+    /// [`MapError::EarlierMap`]; *not done*; *unknown*. [`ResourceError::PartlyDone`] if a step after the first fails.
     pub fn remove_range<R: KeyRange>(
         &self,
         keys: R,
@@ -426,14 +427,19 @@ assert!(map.is_empty().await?);
             let (mut removing, span) = first?;
             let mut all = Vec::new();
             loop {
-                let (_, page) = removing.await?;
+                let (_, page) = match removing.await {
+                    Ok(reply) => reply,
+                    Err(error) if all.is_empty() => return Err(error),
+                    Err(error) => return Err(error.after_steps(&format!("{} keys were removed", all.len()))),
+                };
                 all.extend(page.entries);
                 if !page.more {
                     break;
                 }
                 removing = opened.remove_range(fence, &span);
             }
-            all.iter().map(|(key, entry)| read(opened.encoding(), key, entry)).collect()
+            let removed = all.iter().map(|(key, entry)| read(opened.encoding(), key, entry));
+            removed.collect::<Result<_, _>>().map_err(|error| error.of_call_that_is(Effect::Done))
         }
     }
 

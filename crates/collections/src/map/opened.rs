@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use atomix_resource::fencing::{Fenceable, Fenced, FencingToken};
 use atomix_resource::{
-    Apply, Call, Consistency, Handle, Index, Renewed, Resource, ResourceError, Sequence, Subscription,
+    Apply, Call, Consistency, Effect, Handle, Index, Renewed, Resource, ResourceError, Sequence, Subscription,
 };
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -43,7 +43,9 @@ impl Submitted {
     /// Waits for the reply, and returns the previous value of the key.
     pub(super) async fn before<V: DeserializeOwned>(self) -> Result<Option<V>, MapError> {
         let (_, written) = self.reply.await?;
-        written.before.map(|entry| read_entry(self.encoding, &self.key, &entry)).transpose()
+        let effect = if written.done { Effect::Done } else { Effect::NotDone };
+        let before = written.before.map(|entry| read_entry(self.encoding, &self.key, &entry));
+        before.transpose().map_err(|error| error.of_call_that_is(effect))
     }
 }
 

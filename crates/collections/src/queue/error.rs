@@ -1,10 +1,12 @@
 //! Errors of queues.
 
-use atomix_resource::ResourceError;
 use atomix_resource::encoding::EncodingError;
 use atomix_resource::grant::{Denied, Refusal};
 use atomix_resource::stream::StreamEnd;
+use atomix_resource::{Effect, HasEffect, ResourceError};
 use thiserror::Error;
+
+use super::op::Full;
 
 /// Why an operation of a queue failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -18,7 +20,7 @@ pub enum QueueError {
     TooManyWait,
     /// An item does not decode as the type of this handle. It was removed by
     /// [`DistributedQueue::pop`](super::DistributedQueue::pop), and has returned to its place after
-    /// [`DistributedQueue::take`](super::DistributedQueue::take).
+    /// [`DistributedQueue::take`](super::DistributedQueue::take). [`HasEffect::effect`] tells these apart.
     #[error("an item can't be read: {reason}; it holds {value}")]
     Unreadable {
         /// The value, as JSON.
@@ -34,12 +36,44 @@ pub enum QueueError {
     Resource(#[from] ResourceError),
 }
 
+impl QueueError {
+    /// Returns whether the operation certainly was not done, and never will be.
+    #[must_use]
+    pub fn is_not_done(&self) -> bool {
+        self.effect() == Effect::NotDone
+    }
+
+    /// Returns whether it is unknown if the operation was done, or may yet be.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        self.effect() == Effect::Unknown
+    }
+}
+
+impl HasEffect for QueueError {
+    fn effect(&self) -> Effect {
+        match self {
+            QueueError::Full | QueueError::TooManyWait => Effect::NotDone,
+            QueueError::Unreadable { reason, .. } => reason.effect(),
+            QueueError::Ended(end) => end.effect(),
+            QueueError::Resource(error) => error.effect(),
+        }
+    }
+}
+
+impl HasEffect for Full {
+    fn effect(&self) -> Effect {
+        Effect::NotDone
+    }
+}
+
 impl From<Denied> for QueueError {
     fn from(denied: Denied) -> Self {
         match denied {
             Denied::Refused(Refusal::TooMany) => QueueError::Full,
             Denied::Refused(Refusal::Deleted) => ResourceError::Deleted.into(),
-            Denied::Refused(_) => QueueError::TooManyWait,
+            Denied::Refused(Refusal::QueueFull) => QueueError::TooManyWait,
+            Denied::Refused(_) => ResourceError::with_effect_of(&denied).into(),
             Denied::Resource(error) => error.into(),
         }
     }

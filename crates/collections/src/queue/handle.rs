@@ -9,7 +9,8 @@ use std::time::Duration;
 use atomix_resource::encoding::{Any, decode_value, encode_readable_value};
 use atomix_resource::grant::{Denied, Refusal, Requests, Wait};
 use atomix_resource::{
-    Consistency, Following, Handle, LocalTime, News, ResourceError, ResourceHandle, Session, Sharing, open,
+    Consistency, Effect, Following, Handle, LocalTime, News, ResourceError, ResourceHandle, Session, Sharing,
+    open,
 };
 use bytes::Bytes;
 use serde::Serialize;
@@ -69,7 +70,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// use [`DistributedQueue::take`] if that matters.
     pub fn pop(&self) -> impl Future<Output = Result<Option<T>, QueueError>> + Send + use<T> {
         let pop = self.queue.handle().command(&Pop {});
-        async move { pop.await?.1.map(|value| read(&value)).transpose() }
+        async move { pop.await?.1.map(|value| read_after(Effect::Done, &value)).transpose() }
     }
 
     /// Returns the first item, and leaves it there.
@@ -225,10 +226,19 @@ where
     encode_readable_value::<T, Q>(value).map_err(ResourceError::Refused)
 }
 
+/// Decodes an item that is still in the queue.
 pub(super) fn read<T: DeserializeOwned>(value: &Bytes) -> Result<T, QueueError> {
-    decode_value(value).map_err(|reason| match decode_value::<Any>(value) {
-        Ok(value) => QueueError::Unreadable { value: value.to_string(), reason },
-        Err(_) => ResourceError::Undecodable.into(),
+    read_after(Effect::NotDone, value)
+}
+
+/// Decodes an item. An error has the given effect.
+fn read_after<T: DeserializeOwned>(effect: Effect, value: &Bytes) -> Result<T, QueueError> {
+    decode_value(value).map_err(|reason| {
+        let reason = reason.with_effect(effect);
+        match decode_value::<Any>(value) {
+            Ok(value) => QueueError::Unreadable { value: value.to_string(), reason },
+            Err(_) => ResourceError::with_effect_of(&reason).into(),
+        }
     })
 }
 

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::grant::Wait;
+use atomix_resource::grant::{Denied, Refusal, Wait};
 use atomix_resource::{
     Consistency, Handle, Index, ResourceError, ResourceHandle, Session, Sharing, open, open_configured,
 };
@@ -77,6 +77,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     ///
     /// # Errors
     /// As [`DistributedQueue::push`]. If the session ends meanwhile, the outcome is *unknown*, and the task stays.
+    /// If the queue is deleted meanwhile, it is *unknown* whether a worker has done the task.
     pub fn submit_and_wait<Q>(
         &self,
         task: &Q,
@@ -87,9 +88,15 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     {
         let submit = encoded::<T, Q>(task).map(|value| self.0.queue.pass(&Submit { value }, None));
         async move {
-            match submit?.await?.1 {
-                Given::Outcome(outcome) => Ok(outcome),
-                Given::Item(_) => Err(ResourceError::Undecodable.into()),
+            match submit?.await {
+                Ok((_, Given::Outcome(outcome))) => Ok(outcome),
+                Ok((_, Given::Item(_))) => Err(ResourceError::Undecodable.into()),
+                // This verdict comes only after the task was added.
+                Err(Denied::Refused(Refusal::Deleted)) => {
+                    let reason = "the queue was deleted, and a worker may have had the task";
+                    Err(ResourceError::Unknown(reason.into()).into())
+                }
+                Err(denied) => Err(denied.into()),
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Errors of a group.
 
-use atomix_resource::ResourceError;
 use atomix_resource::grant::{Denied, Refusal};
+use atomix_resource::{Effect, HasEffect, ResourceError};
 use thiserror::Error;
 
 use super::op::{JoinRefusal, TaskEnd, TaskRefusal};
@@ -40,21 +40,49 @@ impl GroupError {
     /// Returns whether the operation was certainly not done, and never will be.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
-        match self {
-            GroupError::NoOutput(_) => false,
-            GroupError::Lost { may_have_run } => !may_have_run,
-            GroupError::Resource(error) => error.is_not_done(),
-            _ => true,
-        }
+        self.effect() == Effect::NotDone
     }
 
     /// Returns whether the outcome is unknown. The operation may have been done, or may still be done.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
+        self.effect() == Effect::Unknown
+    }
+}
+
+impl HasEffect for GroupError {
+    fn effect(&self) -> Effect {
         match self {
-            GroupError::Lost { may_have_run } => *may_have_run,
-            GroupError::Resource(error) => error.is_unknown(),
-            _ => false,
+            GroupError::NotJoined(_)
+            | GroupError::NoMember
+            | GroupError::NotRun(_)
+            | GroupError::IsServing => Effect::NotDone,
+            GroupError::Lost { may_have_run: false } => Effect::NotDone,
+            GroupError::Lost { may_have_run: true } => Effect::Unknown,
+            GroupError::NoOutput(_) => Effect::Done,
+            GroupError::Resource(error) => error.effect(),
+        }
+    }
+}
+
+impl HasEffect for JoinRefusal {
+    fn effect(&self) -> Effect {
+        match self {
+            JoinRefusal::IsMember(_) | JoinRefusal::Moved | JoinRefusal::BadId | JoinRefusal::Full => {
+                Effect::NotDone
+            }
+        }
+    }
+}
+
+impl HasEffect for TaskRefusal {
+    fn effect(&self) -> Effect {
+        match self {
+            TaskRefusal::NoMember
+            | TaskRefusal::Dead
+            | TaskRefusal::NotServed
+            | TaskRefusal::Busy
+            | TaskRefusal::Unreadable(_) => Effect::NotDone,
         }
     }
 }
@@ -70,7 +98,7 @@ impl From<Denied> for GroupError {
         match denied {
             Denied::Refused(Refusal::Deleted) => ResourceError::Deleted.into(),
             // A group has no other refusals.
-            Denied::Refused(_) => ResourceError::Undecodable.into(),
+            Denied::Refused(_) => ResourceError::with_effect_of(&denied).into(),
             Denied::Resource(error) => error.into(),
         }
     }

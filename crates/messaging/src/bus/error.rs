@@ -1,7 +1,7 @@
 //! Why a request has no answer, or a bus can't be used.
 
-use atomix_resource::ResourceError;
 use atomix_resource::encoding::EncodingError;
+use atomix_resource::{Effect, HasEffect, ResourceError};
 use thiserror::Error;
 
 /// Why a request has no answer, or a bus can't be used.
@@ -53,18 +53,30 @@ impl BusError {
     /// Returns whether the request was certainly not handled, and never will be.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
-        match self {
-            BusError::Resource(error) => error.is_not_done(),
-            error => !error.is_unknown() && !matches!(error, BusError::UnreadableAnswer(_)),
-        }
+        self.effect() == Effect::NotDone
     }
 
     /// Returns whether the request may have been handled, or may yet be.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
+        self.effect() == Effect::Unknown
+    }
+}
+
+impl HasEffect for BusError {
+    fn effect(&self) -> Effect {
         match self {
-            BusError::Resource(error) => error.is_unknown(),
-            error => matches!(error, BusError::TimedOut | BusError::Disconnected | BusError::Unanswered),
+            BusError::NotOpen
+            | BusError::IsOpen(_)
+            | BusError::CannotListen(_)
+            | BusError::NoConsumer(_)
+            | BusError::Unreachable(_)
+            | BusError::Busy
+            | BusError::TooLarge(_)
+            | BusError::Unreadable(_) => Effect::NotDone,
+            BusError::Unanswered | BusError::TimedOut | BusError::Disconnected => Effect::Unknown,
+            BusError::UnreadableAnswer(_) => Effect::Done,
+            BusError::Resource(error) => error.effect(),
         }
     }
 }

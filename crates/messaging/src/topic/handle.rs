@@ -10,7 +10,8 @@ use std::task::{Context, Poll, ready};
 use atomix_resource::encoding::{EncodingError, decode_value, encode_readable_value};
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::{
-    Bytes, Consistency, Following, Handle, News, ResourceError, ResourceHandle, Session, Sharing, open,
+    Bytes, Consistency, Effect, Following, Handle, HasEffect, News, ResourceError, ResourceHandle, Session,
+    Sharing, open,
 };
 use futures_core::Stream;
 use serde::Serialize;
@@ -143,6 +144,15 @@ pub enum MessageError {
     /// The stream has ended.
     #[error(transparent)]
     Ended(#[from] StreamEnd),
+}
+
+/// Reading a stream changes nothing.
+impl HasEffect for MessageError {
+    fn effect(&self) -> Effect {
+        match self {
+            MessageError::Unreadable(_) | MessageError::Ended(_) => Effect::NotDone,
+        }
+    }
 }
 
 /// The messages of a topic, in the order of the log. [`DistributedTopic::on_message`](super::DistributedTopic::on_message) returns it.

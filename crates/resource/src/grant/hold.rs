@@ -40,7 +40,7 @@ pub struct Hold {
     _guard: Option<Guard>,
 }
 
-/// A grant was lost. The work that relied on it has been dropped.
+/// A grant was lost. The work that relied on it has been dropped, so it is *unknown* how much of the work was done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("what was held is lost")]
 pub struct Lost;
@@ -140,7 +140,7 @@ impl Hold {
         let release = self.requests.leave(self.request);
         async move {
             let mut hold = self;
-            release.await?;
+            release.await.map_err(ResourceError::sent_again)?;
             hold.held = false;
             Ok(())
         }

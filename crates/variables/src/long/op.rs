@@ -1,6 +1,6 @@
 //! The operations and events of a number. Wire format: a released operation never changes, and a new one gets the next number.
 
-use atomix_resource::{Sequence, operations};
+use atomix_resource::{Effect, HasEffect, Sequence, operations};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -28,6 +28,12 @@ operations! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[error("the sum does not fit into 64 bits")]
 pub struct Overflow;
+
+impl HasEffect for Overflow {
+    fn effect(&self) -> Effect {
+        Effect::NotDone
+    }
+}
 
 /// The events for clients that watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

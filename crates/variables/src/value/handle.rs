@@ -11,7 +11,8 @@ use atomix_resource::encoding::{EncodingError, decode_value, encode_readable_val
 use atomix_resource::fencing::{FenceRefusal, Fenced, Fencing, FencingToken};
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::{
-    Bytes, Consistency, Following, Handle, News, ResourceError, ResourceHandle, Session, Sharing, open,
+    Bytes, Consistency, Effect, Following, Handle, HasEffect, News, ResourceError, ResourceHandle, Session,
+    Sharing, open,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -27,7 +28,8 @@ pub enum ValueError {
     /// The servers refused the token of a fenced write. Nothing changed.
     #[error("refused: {0}")]
     Fenced(FenceRefusal),
-    /// The value does not decode as the type of this handle. A write that returns this was not done.
+    /// The value does not decode as the type of this handle. [`HasEffect::effect`] tells whether the call has written:
+    /// only [`DistributedValue::get_and_set`] has.
     #[error("the value can't be read: {0}")]
     Unreadable(EncodingError),
     /// The stream of values has ended.
@@ -36,6 +38,31 @@ pub enum ValueError {
     /// The operation was not done, or its outcome is unknown.
     #[error(transparent)]
     Resource(#[from] ResourceError),
+}
+
+impl ValueError {
+    /// Returns whether the operation certainly was not done, and never will be.
+    #[must_use]
+    pub fn is_not_done(&self) -> bool {
+        self.effect() == Effect::NotDone
+    }
+
+    /// Returns whether it is unknown if the operation was done, or may yet be.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        self.effect() == Effect::Unknown
+    }
+}
+
+impl HasEffect for ValueError {
+    fn effect(&self) -> Effect {
+        match self {
+            ValueError::Fenced(_) => Effect::NotDone,
+            ValueError::Unreadable(reason) => reason.effect(),
+            ValueError::Ended(end) => end.effect(),
+            ValueError::Resource(error) => error.effect(),
+        }
+    }
 }
 
 /// A value of the type `T`. See [the module](crate::value) for what it promises.
@@ -136,7 +163,10 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         Q: Serialize + ?Sized,
     {
         let set = self.write(encoded::<T, Q>(value), When::Always, None);
-        async move { read(set.await?.before.as_ref().map(|held| &held.value)) }
+        async move {
+            let before = set.await?.before.map(|held| decode_value(&held.value)).transpose();
+            before.map_err(|reason| ValueError::Unreadable(reason.with_effect(Effect::Done)))
+        }
     }
 
     /// Removes the value.

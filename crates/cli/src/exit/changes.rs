@@ -1,0 +1,60 @@
+//! Whether the running command changes something before it prints. If it then can't print or decode its result, the exit code must not
+//! say that nothing was changed.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::args::{
+    Command, Group, Latch, Long, Map, Member, MultiMap, Permit, Queue, Set, Tasks, Topic, Value,
+};
+
+/// Whether the command of this process changes something. It is global, because each line of output needs it.
+static IS_EXPECTED: AtomicBool = AtomicBool::new(false);
+
+/// Records whether the command of this process changes something.
+pub(crate) fn expect_of(command: &Command) {
+    IS_EXPECTED.store(changes(command), Ordering::Relaxed);
+}
+
+/// Returns whether the command of this process changes something.
+pub(super) fn is_expected() -> bool {
+    IS_EXPECTED.load(Ordering::Relaxed)
+}
+
+/// The subcommands that only read are named, so that a new one counts as a change.
+fn changes(command: &Command) -> bool {
+    match command {
+        Command::Map(map) => !matches!(map, Map::Get { .. } | Map::List { .. } | Map::Watch { .. }),
+        Command::Set(set) => !matches!(set, Set::Contains(_) | Set::List(_) | Set::Watch { .. }),
+        Command::Multimap(multimap) => !matches!(multimap, MultiMap::Get(_) | MultiMap::List(_)),
+        Command::Value(value) => !matches!(value, Value::Get(_) | Value::Watch(_)),
+        Command::Long(long) => !matches!(long, Long::Get(_) | Long::Watch(_)),
+        Command::Queue(queue) => !matches!(queue, Queue::Peek(_) | Queue::Status(_) | Queue::Watch(_)),
+        Command::Tasks(tasks) => !matches!(tasks, Tasks::Dead(_)),
+        Command::Group(group) => !matches!(group, Group::List(_) | Group::Watch(_)),
+        Command::Latch(latch) => !matches!(latch, Latch::Wait { .. } | Latch::Status(_)),
+        Command::Topic(topic) => !matches!(topic, Topic::Follow(_)),
+        Command::Member(member) => !matches!(member, Member::List(_) | Member::Plan(_)),
+        Command::Permit(permit) => !matches!(permit, Permit::List(_)),
+        Command::Ids(_)
+        | Command::Barrier(_)
+        | Command::Delete { .. }
+        | Command::Resume(_)
+        | Command::Restore { .. }
+        | Command::Cert(_) => true,
+        // Of these, only `status` prints. The output of `run` is that of its job.
+        Command::Lock(_) | Command::Election(_) | Command::Semaphore(_) => false,
+        Command::Exists(_)
+        | Command::List { .. }
+        | Command::Backup { .. }
+        | Command::Status(_)
+        | Command::Log(_)
+        | Command::Config(_)
+        | Command::Serve(_)
+        | Command::Dev(_)
+        | Command::Demo
+        | Command::DemoHolder(_)
+        | Command::DemoMember(_)
+        | Command::Supervise { .. }
+        | Command::Guard { .. } => false,
+    }
+}
