@@ -51,6 +51,7 @@ type Store<'a> = Box<dyn FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>
 fn start(register: Register<'_>, store: Store<'_>) -> ExitCode {
     let line = Command::command().get_matches();
     let command = Command::from_arg_matches(&line).unwrap_or_else(|error| error.exit());
+    crate::exit::changes::expect_of(&command);
     let mut runtime = match command {
         // One thread takes a write from the socket to the log and back. Handing it to another thread would cost more than it gains.
         Command::Serve(_) | Command::Supervise { .. } => tokio::runtime::Builder::new_current_thread(),
