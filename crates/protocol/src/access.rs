@@ -156,4 +156,9 @@ pub enum Denial {
     /// The client has reached a limit.
     #[error("the client has reached the servers' limit `{0}`: use less, or have an operator raise it")]
     Limit(Limit),
+    /// The client has shown the certificate of a server that is no member. Earlier clients get [`Denial::Forbidden`].
+    #[error(
+        "the certificate names a server that is no member of the cluster: use the certificate of a client, or of a member"
+    )]
+    NotAMember,
 }

@@ -39,9 +39,11 @@ pub trait HasEffect {
 impl HasEffect for Denial {
     fn effect(&self) -> Effect {
         match self {
-            Denial::Anonymous | Denial::UnknownToken | Denial::Forbidden | Denial::Limit(_) => {
-                Effect::NotDone
-            }
+            Denial::Anonymous
+            | Denial::UnknownToken
+            | Denial::Forbidden
+            | Denial::NotAMember
+            | Denial::Limit(_) => Effect::NotDone,
         }
     }
 }
