@@ -8,6 +8,8 @@ mod errors;
 #[cfg(unix)]
 mod executions;
 #[cfg(unix)]
+mod extremes;
+#[cfg(unix)]
 mod frozen;
 mod lease;
 mod lock;

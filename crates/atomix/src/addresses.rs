@@ -1,6 +1,7 @@
 //! Parsing of server lists in configuration files and arguments.
 
 use atomix_protocol::Address;
+use atomix_protocol::text::brief;
 
 use crate::Error;
 
@@ -22,6 +23,6 @@ use crate::Error;
 pub fn parse_addresses<A: AsRef<str>>(written: impl IntoIterator<Item = A>) -> Result<Vec<Address>, Error> {
     let written: Vec<A> = written.into_iter().collect();
     let addresses = atomix_transport_tcp::addresses(&written);
-    let addresses = addresses.map_err(|error| Error::Settings(error.to_string()))?;
+    let addresses = addresses.map_err(|error| Error::Settings(brief(error)))?;
     Ok(addresses.into_iter().map(Address).collect())
 }

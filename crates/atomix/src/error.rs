@@ -6,6 +6,7 @@ use std::path::Path;
 use std::path::PathBuf;
 
 use atomix_client::{ClientError, Denial, DifferentClusters};
+use atomix_protocol::text::brief;
 use atomix_resource::grant::Lost;
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::{CallError, Effect, HasEffect, ResourceError};
@@ -55,7 +56,7 @@ pub enum Error {
     #[error("duplicate identity: {0}")]
     DuplicateIdentity(String),
     /// The server can't listen at this address.
-    #[error("can't listen at {address}: {reason}")]
+    #[error("can't listen at {}: {}", brief(address), brief(reason))]
     CannotListen {
         /// The address.
         address: String,
@@ -63,7 +64,7 @@ pub enum Error {
         reason: String,
     },
     /// No server of the cluster was reached, or none that knows a leader, in time.
-    #[error("no server reached in time (tried {}): {reason}", tried.join(", "))]
+    #[error("no server reached in time (tried {}): {}", brief(tried.join(", ")), brief(reason))]
     Unreachable {
         /// The addresses tried.
         tried: Vec<String>,
@@ -273,6 +274,7 @@ mod tests {
     use atomix_collections::{MapError, WatchEnd};
     use atomix_coordination::{GroupError, LockError};
     use atomix_messaging::{BusError, MessageError};
+    use atomix_protocol::text::brief;
     use atomix_resource::grant::{Denied, Refusal};
 
     use super::*;

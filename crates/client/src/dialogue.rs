@@ -6,6 +6,7 @@ use atomix_protocol::access::Denial;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
+use atomix_protocol::text::brief;
 use atomix_protocol::{Address, BootNonce, GroupId};
 use atomix_transport::{Connection, Transport, TransportError};
 use bytes::Bytes;
@@ -73,7 +74,7 @@ impl Dialogue {
         loop {
             let Frame::Response(response) = self.next().await? else { continue };
             if let ClientResponse::Refused { detail } = response {
-                return Err(Failure::Refused(format!("the server refused the request: {detail}")));
+                return Err(Failure::Refused(format!("the server refused the request: {}", brief(detail))));
             }
             if let Some(answer) = pick(response) {
                 return Ok(answer);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use atomix_protocol::access::Denial;
+use atomix_protocol::text::brief;
 use atomix_protocol::{Address, ClusterId, Effect, HasEffect};
 use thiserror::Error;
 
@@ -15,7 +16,7 @@ pub enum ClientError {
     #[error("{0}")]
     Settings(String),
     /// No suitable server was reached in time.
-    #[error("no server could be reached in time (tried {}): {reason}", list(tried))]
+    #[error("no server could be reached in time (tried {}): {}", brief(list(tried)), brief(reason))]
     Unreachable {
         /// The addresses tried.
         tried: Vec<Address>,

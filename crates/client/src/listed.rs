@@ -4,6 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use atomix_protocol::text::brief;
 use atomix_protocol::{Address, ClusterId, limits};
 use atomix_transport::Transport;
 use tokio::task::{JoinError, JoinSet};
@@ -22,8 +23,7 @@ const GRACE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_m
 /// [`ClientError::Settings`] if the transport can't read an address.
 pub fn read_addresses(transport: &dyn Transport, written: &[Address]) -> Result<Vec<Address>, ClientError> {
     let written: Vec<String> = written.iter().map(ToString::to_string).collect();
-    let addresses =
-        transport.addresses(&written).map_err(|error| ClientError::Settings(error.to_string()))?;
+    let addresses = transport.addresses(&written).map_err(|error| ClientError::Settings(brief(error)))?;
     Ok(addresses.into_iter().map(Address).collect())
 }
 

@@ -78,6 +78,10 @@ impl Session for SpannedSession {
         self.inner.id()
     }
 
+    fn command_bytes(&self) -> usize {
+        self.inner.command_bytes()
+    }
+
     fn submit_detached(&self, command: Bytes) {
         self.inner.submit_detached(command);
     }

@@ -24,14 +24,13 @@ use std::borrow::Borrow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::encoding::encode_key;
 use atomix_resource::fencing::Fencing;
 use atomix_resource::{Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, open};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::encoding::Encoding;
+use crate::encoding::{Encoding, selecting_key};
 use crate::map::op::Entry;
 use crate::map::{DistributedMap, Entries, MapError, read_key, table_map};
 use crate::set::SetStream;
@@ -130,7 +129,7 @@ where
         Q: Serialize + ?Sized,
         W: Serialize + ?Sized,
     {
-        self.0.contains(encode_key(&(key, value)).map_err(ResourceError::Refused))
+        self.0.contains(selecting_key(&(key, value)))
     }
 
     /// Returns whether a key has any values.
@@ -241,7 +240,7 @@ where
 
 /// The pairs of a key. A multimap is a map whose keys are pairs of key and value.
 fn pairs_of<Q: Serialize + ?Sized>(key: &Q) -> Result<Span, ResourceError> {
-    let list = encode_key(&(key,)).map_err(ResourceError::Refused)?;
+    let list = selecting_key(&(key,))?;
     // Without its end mark, a list is what all longer lists begin with. 0xff would go on with text at the end
     // of the key: no value begins with it.
     let from = list.slice(..list.len() - 1);

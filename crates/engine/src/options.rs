@@ -40,6 +40,8 @@ pub struct Options {
     pub outbox_bytes: u64,
     /// Most bytes of one command or query.
     pub command_bytes: usize,
+    /// Longest reply or answer that the transport carries.
+    pub reply_bytes: usize,
     /// Limits that an operator has set.
     pub limits: BTreeMap<Limit, u64>,
     /// Names of clients to which this server allows everything.
@@ -80,6 +82,7 @@ impl Options {
             outbox_events: limits::OUTBOX_EVENTS,
             outbox_bytes: limits::OUTBOX_BYTES,
             command_bytes: limits::COMMAND_BYTES,
+            reply_bytes: limits::REPLY_BYTES,
             snapshot_log_bytes: limits::SNAPSHOT_LOG_BYTES,
             limits: BTreeMap::new(),
             superusers: Vec::new(),

@@ -21,6 +21,8 @@
 //! | [`client`] | frames between clients and servers |
 //! | [`status`] | the status report of a server |
 //! | [`stop`] | replies of a resource that has stopped after a panic |
+//! | [`oversize`] | what replaces a reply that fits no frame |
+//! | [`text`] | text from outside in errors, logs and lists |
 //! | [`trace`] | hashes by which servers compare their copies of a resource |
 //! | [`codec`] | frame layout and encoding |
 //! | [`limits`] | default values of all limits |
@@ -47,12 +49,14 @@ pub mod ids;
 mod kinds;
 pub mod limits;
 pub mod member;
+pub mod oversize;
 mod parts;
 pub mod peer;
 pub mod question;
 pub mod session;
 pub mod status;
 pub mod stop;
+pub mod text;
 pub mod time;
 pub mod trace;
 

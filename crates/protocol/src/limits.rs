@@ -33,6 +33,12 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub const FRAME_BYTES: usize = 4 << 20;
 /// Longest body of a command or query in bytes.
 pub const COMMAND_BYTES: usize = 1 << 20;
+/// Longest reply to a command or query in bytes, unless the transport has longer frames.
+pub const REPLY_BYTES: usize = FRAME_BYTES - crate::oversize::HEADER_BYTES;
+/// Most levels of options, lists, maps and variants in postcard that a client sends or reads.
+pub const NESTING: usize = 20_000;
+/// Most items without bytes, such as `()`, in the lists and maps of postcard that a client sends or reads.
+pub const EMPTY_ITEMS: u64 = 1 << 22;
 /// Longest key in bytes.
 pub const KEY_BYTES: usize = 64 << 10;
 /// Longest path in bytes.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use atomix_protocol::client::Consistency;
 use atomix_protocol::envelope::Sharing;
+use atomix_protocol::text::brief;
 use atomix_session::Session;
 
 use crate::error::ResourceError;
@@ -47,7 +48,7 @@ where
             });
             return Ok(handle);
         }
-        let (path, wanted, found) = (handle.path().into(), wanted.to_string(), present.to_string());
+        let (path, wanted, found) = (handle.path().into(), brief(wanted), brief(present));
         Err(ResourceError::OtherConfiguration { path, wanted, found })
     }
 }

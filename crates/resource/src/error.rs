@@ -9,6 +9,7 @@ use thiserror::Error;
 use crate::encoding::EncodingError;
 use crate::fencing::FenceRefusal;
 use crate::grant::{Denied, Lost, Refusal};
+use crate::path::KEPT_PATH_BYTES;
 use crate::permissions::PermissionRefusal;
 use crate::resource::{BadConfiguration, kind_name};
 use crate::stream::StreamEnd;
@@ -42,6 +43,16 @@ pub enum ResourceError {
     /// The operation was done, but its reply does not decode as the type that this handle expects.
     #[error("done, but the reply does not decode as the expected type")]
     Undecodable,
+    /// The operation was done, but its reply is larger than a server can send.
+    #[error(
+        "done, but the reply is too large: it has {bytes} bytes, and the limit is {most}; ask for less at once"
+    )]
+    ReplyTooLarge {
+        /// Length of the reply.
+        bytes: u64,
+        /// Longest reply that the server can send.
+        most: u64,
+    },
     /// The value could not be encoded, or could not be read back from its encoding. Nothing was sent.
     #[error("not done: {0}")]
     Refused(EncodingError),
@@ -61,7 +72,7 @@ pub enum ResourceError {
     /// The cluster has no level for this kind yet: not all servers are known to support it.
     #[error("not all servers of the cluster know a kind of resource named {}", kind_name(.0))]
     UnknownKind(&'static str),
-    /// The path is invalid. A path is `/` and a name, once or more, at most 512 bytes in total.
+    /// The path is invalid. A path is `/` and a name, once or more, at most 512 bytes in total. Of a very long one, the error has the beginning.
     #[error("not a path: {}", bad_path(.0))]
     BadPath(String),
     /// The configuration is invalid.
@@ -114,6 +125,9 @@ pub enum ResourceError {
 
 fn bad_path(path: &str) -> String {
     match path.len() {
+        length if length > KEPT_PATH_BYTES => {
+            format!("it has more than {KEPT_PATH_BYTES} bytes, and {} are allowed", limits::PATH_BYTES)
+        }
         length if length > limits::PATH_BYTES => {
             format!("it has {length} bytes, and {} are allowed", limits::PATH_BYTES)
         }
@@ -204,9 +218,10 @@ impl HasEffect for ResourceError {
             | ResourceError::NotUnderstood { .. }
             | ResourceError::Declined(_) => Effect::NotDone,
             ResourceError::Unknown(_) | ResourceError::PartlyDone(_) => Effect::Unknown,
-            ResourceError::Unconfirmed(_) | ResourceError::Undecodable | ResourceError::Done(_) => {
-                Effect::Done
-            }
+            ResourceError::Unconfirmed(_)
+            | ResourceError::Undecodable
+            | ResourceError::ReplyTooLarge { .. }
+            | ResourceError::Done(_) => Effect::Done,
         }
     }
 }

@@ -14,6 +14,7 @@ use std::time::Duration;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::codec;
 use atomix_protocol::envelope::{self, Envelope, OperationStatus, Sharing};
+use atomix_protocol::oversize::ReplyTooLarge;
 use atomix_protocol::question::Delivered;
 use atomix_protocol::stop::stop_reason;
 use atomix_protocol::{Index, InstanceId, ResourceId, Sequence};
@@ -21,7 +22,7 @@ use atomix_session::{Completion, Guard, NotDone, Outcome, Session, SessionError,
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-use crate::encoding::Encoding;
+use crate::encoding::{Encoder, Encoding, EncodingError};
 use crate::error::ResourceError;
 use crate::opening::{LEVEL_PATIENCE, Opening};
 use crate::operation::{Answer, Apply, Operation};
@@ -78,6 +79,7 @@ pub struct Handle<R> {
     /// The client, if it recovers. With it, errors distinguish whether a retry can help.
     client: Option<Arc<Sessions>>,
     path: Arc<str>,
+    encoder: Encoder,
     state: PhantomData<fn() -> R>,
 }
 
@@ -102,7 +104,8 @@ impl<R: Resource> Handle<R> {
     }
 
     pub(crate) fn new(opened: Opened, client: Option<Arc<Sessions>>, path: Arc<str>) -> Self {
-        Handle { opened, client, path, state: PhantomData }
+        let encoder = Encoder::new(opened.place().session.command_bytes());
+        Handle { opened, client, path, encoder, state: PhantomData }
     }
 
     /// Returns this handle in the client's present session. It ends with that session.
@@ -233,7 +236,7 @@ impl<R: Resource> Handle<R> {
         R: Apply<O>,
     {
         let place = self.opened.place();
-        if let Some(encoded) = encode::<R, O>(place.instance, command) {
+        if let Ok(encoded) = self.encode(place.instance, command) {
             place.session.submit_detached(encoded);
         }
     }
@@ -297,6 +300,18 @@ impl<R: Resource> Handle<R> {
         &self.path
     }
 
+    /// Returns the encoder for keys and values in this handle's operations. It stops at the client's limit for a command.
+    #[must_use]
+    pub fn encoder(&self) -> Encoder {
+        self.encoder
+    }
+
+    fn encode<O: Operation>(&self, instance: InstanceId, operation: &O) -> Result<Bytes, EncodingError> {
+        let head =
+            Envelope::Operation(envelope::Operation { instance, number: O::NUMBER }, Bytes::new()).encode();
+        encoding_of::<R>().encode_request(&head, operation, self.encoder.most)
+    }
+
     fn call<O: Operation>(
         &self,
         operation: &O,
@@ -304,9 +319,9 @@ impl<R: Resource> Handle<R> {
     ) -> Call<O::Reply> {
         let place = self.opened.place();
         let completion = match place.missing {
-            Some(Missing::Deleted) => Some(Completion::ready(Ok(deleted()))),
-            Some(Missing::Denied(why)) => Some(Completion::ready(Err(SessionError::NotDone(why)))),
-            None => encode::<R, O>(place.instance, operation).map(|encoded| send(&*place.session, encoded)),
+            Some(Missing::Deleted) => Ok(Completion::ready(Ok(deleted()))),
+            Some(Missing::Denied(why)) => Ok(Completion::ready(Err(SessionError::NotDone(why)))),
+            None => self.encode(place.instance, operation).map(|encoded| send(&*place.session, encoded)),
         };
         Call {
             completion: completion.map(|completion| completion.of(self.client.clone())),
@@ -319,14 +334,6 @@ impl<R: Resource> Handle<R> {
     }
 }
 
-fn encode<R: Resource, O: Operation>(instance: InstanceId, operation: &O) -> Option<Bytes> {
-    let header = envelope::Operation { instance, number: O::NUMBER };
-    match encoding_of::<R>() {
-        Encoding::Postcard => Envelope::encode_operation(&header, operation),
-        encoding => Some(Envelope::Operation(header, encoding.encode(operation).ok()?).encode()),
-    }
-}
-
 /// What the servers answer to an operation of a resource that was deleted.
 fn deleted() -> Outcome {
     Outcome { index: Index::ZERO, body: codec::to_bytes(&OperationStatus::Deleted) }
@@ -336,8 +343,8 @@ fn deleted() -> Outcome {
 /// took effect, or the state that the query read.
 #[must_use = "the operation was submitted, but only awaiting this returns its outcome"]
 pub struct Call<T> {
-    /// `None` if the operation could not be encoded.
-    completion: Option<Completion>,
+    /// An error if the operation could not be encoded.
+    completion: Result<Completion, EncodingError>,
     kind: &'static str,
     operation: u16,
     encoding: Encoding,
@@ -360,9 +367,7 @@ impl<T: DeserializeOwned> Future for Call<T> {
     type Output = Result<(Index, T), ResourceError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Some(completion) = &mut self.completion else {
-            return Poll::Ready(Err(ResourceError::Unencodable));
-        };
+        let completion = self.completion.as_mut().map_err(|error| error.clone().of_operation())?;
         let outcome = ready!(Pin::new(completion).poll(cx))?;
         let not_understood = ResourceError::NotUnderstood { kind: self.kind, operation: self.operation };
         Poll::Ready(match codec::take_from_bytes::<OperationStatus>(&outcome.body) {
@@ -372,6 +377,9 @@ impl<T: DeserializeOwned> Future for Call<T> {
             Ok((OperationStatus::UnknownInstance, _)) => Err(ResourceError::NotOpen),
             Ok((OperationStatus::Deleted, _)) => Err(ResourceError::Deleted),
             Ok((OperationStatus::UnknownOperation | OperationStatus::Malformed, _)) => Err(not_understood),
+            Err(_) if let Some(ReplyTooLarge { bytes, most }) = ReplyTooLarge::decode(&outcome.body) => {
+                Err(ResourceError::ReplyTooLarge { bytes, most })
+            }
             Err(_) => {
                 Err(stop_reason(&outcome.body).map_or(ResourceError::Undecodable, ResourceError::Stopped))
             }

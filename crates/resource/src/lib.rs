@@ -137,6 +137,7 @@ mod renewed;
 mod replaced;
 mod resource;
 mod snapshot;
+mod stack;
 mod state;
 mod stopped;
 pub mod stream;
@@ -152,6 +153,7 @@ pub use atomix_protocol::client::Consistency;
 pub use atomix_protocol::envelope::{OperationStatus, Sharing};
 pub use atomix_protocol::{
     ClusterTime, Effect, HasEffect, Index, InstanceId, LocalTime, ResourceId, Sequence, SessionId, limits,
+    text,
 };
 pub use atomix_session::{
     NotDone, Renewal, Renewing, RestoreError, Session, SessionEnd, SessionState, Slice, StateMachine,

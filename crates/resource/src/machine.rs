@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::io::{self, Write};
+use std::ops::Deref;
 use std::sync::Arc;
 
 use atomix_protocol::access::Right;
@@ -9,14 +10,47 @@ use atomix_session::{RestoreError, Slice};
 use bytes::Bytes;
 
 use crate::context::{CommandContext, Context, QueryContext};
-use crate::encoding::Encoding;
+use crate::encoding::compact::Bounds;
+use crate::encoding::{Encoding, exceeds_limits};
 use crate::operation::{Operations, Reply};
 use crate::resource::{BadConfiguration, Deletion, Resource, encoding_of};
 use crate::snapshot;
-use crate::stopped::{Notification, is_guarded};
+use crate::stack::on_large_stack;
+use crate::stopped::{Notification, guarded, is_guarded};
 
 /// A resource of any kind. Snapshots that are still being written share it.
-pub(crate) type AnyMachine = Arc<dyn Machine>;
+#[derive(Clone)]
+pub(crate) struct AnyMachine(
+    /// `None` only during the drop.
+    Option<Arc<dyn Machine>>,
+);
+
+impl AnyMachine {
+    fn new(machine: impl Machine) -> Self {
+        AnyMachine(Some(Arc::new(machine)))
+    }
+}
+
+impl Deref for AnyMachine {
+    type Target = dyn Machine;
+
+    fn deref(&self) -> &dyn Machine {
+        self.0.as_deref().expect("only the drop takes the resource")
+    }
+}
+
+impl Drop for AnyMachine {
+    fn drop(&mut self) {
+        if let Some(machine) = self.0.take().filter(|machine| machine.may_be_deep()) {
+            on_large_stack(|| drop(machine));
+        }
+    }
+}
+
+/// Runs code of a kind. The state and the arguments of a program's own kind can be of any depth, so its code gets a large stack.
+fn run<R: Resource, T>(code: impl FnOnce() -> T) -> T {
+    if is_guarded(R::KIND) { on_large_stack(code) } else { code() }
+}
 
 /// The methods of [`Resource`] that the registry calls, without type parameters.
 pub(crate) trait Machine: Any + Send + Sync {
@@ -29,31 +63,34 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn encoding(&self) -> Encoding;
     fn write(&self, out: &mut dyn Write) -> io::Result<()>;
     fn copied(&self) -> AnyMachine;
+    fn may_be_deep(&self) -> bool;
 }
 
 impl<R: Resource> Machine for R {
     fn command(&mut self, cx: &mut CommandContext<'_>, number: u16, body: &Bytes) -> Reply {
-        R::Operations::apply(self, cx, number, body)
+        run::<R, _>(|| R::Operations::apply(self, cx, number, body))
     }
 
     fn query(&self, cx: &QueryContext, number: u16, body: &Bytes) -> Reply {
-        R::Operations::answer(self, cx, number, body)
+        run::<R, _>(|| R::Operations::answer(self, cx, number, body))
     }
 
     fn notify(&mut self, cx: &mut Context<'_>, notification: Notification) -> Slice {
-        match notification {
-            Notification::Timer(timer) => self.timer_fired(cx, timer),
-            Notification::End(session) => return self.session_ended(cx, session),
-        }
-        Slice::Done
+        run::<R, _>(|| match notification {
+            Notification::Timer(timer) => {
+                self.timer_fired(cx, timer);
+                Slice::Done
+            }
+            Notification::End(session) => self.session_ended(cx, session),
+        })
     }
 
     fn delete(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion {
-        self.deletion_asked(cx, force)
+        run::<R, _>(|| self.deletion_asked(cx, force))
     }
 
     fn is_idle(&self) -> bool {
-        Resource::is_idle(self)
+        run::<R, _>(|| Resource::is_idle(self))
     }
 
     fn version(&self) -> u16 {
@@ -65,20 +102,24 @@ impl<R: Resource> Machine for R {
     }
 
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        snapshot::write_state(encoding_of::<R>(), self, out)
+        run::<R, _>(|| snapshot::write_state(encoding_of::<R>(), self, out))
     }
 
     fn copied(&self) -> AnyMachine {
-        Arc::new(self.clone())
+        run::<R, _>(|| AnyMachine::new(self.clone()))
+    }
+
+    fn may_be_deep(&self) -> bool {
+        is_guarded(R::KIND)
     }
 }
 
 /// Returns the resource for a change. If a snapshot still shares the resource, this makes a copy first.
 pub(crate) fn unshared(machine: &mut AnyMachine) -> &mut dyn Machine {
-    if Arc::get_mut(machine).is_none() {
+    if machine.0.as_mut().and_then(Arc::get_mut).is_none() {
         *machine = machine.copied();
     }
-    Arc::get_mut(machine).expect("a copy that was just made is not shared")
+    machine.0.as_mut().and_then(Arc::get_mut).expect("a copy that was just made is not shared")
 }
 
 /// A registered kind of resource.
@@ -96,6 +137,8 @@ pub(crate) struct Kind {
     /// Whether the client that creates a resource has a configuration to choose.
     pub(crate) has_settings: bool,
     pub(crate) confirms_delivery: bool,
+    /// Returns whether a leader may log a command with this number, or without one a configuration.
+    pub(crate) admits: fn(Option<u16>, &Bytes) -> bool,
     pub(crate) create: fn(&Bytes) -> Result<AnyMachine, BadConfiguration>,
     pub(crate) restore: fn(u16, &Bytes) -> Result<AnyMachine, RestoreError>,
 }
@@ -123,21 +166,37 @@ impl Kind {
             is_removed_unused,
             has_settings: size_of::<R::Configuration>() > 0,
             confirms_delivery: R::CONFIRMS_DELIVERY,
+            admits: admits::<R>,
             create,
             restore,
         }
     }
 }
 
-fn create<R: Resource>(configuration: &Bytes) -> Result<AnyMachine, BadConfiguration> {
-    let configuration = if configuration.is_empty() {
-        R::Configuration::default()
-    } else {
-        encoding_of::<R>().decode_from_client(configuration).map_err(|_| BadConfiguration)?
+fn admits<R: Resource>(number: Option<u16>, body: &Bytes) -> bool {
+    // Atomix's own kinds have flat operations, and the self-describing form has limits that hold for logged entries too.
+    if !is_guarded(R::KIND) || encoding_of::<R>() != Encoding::Postcard {
+        return true;
+    }
+    let exceeds = || match number {
+        Some(number) => R::Operations::exceeds_limits(number, body),
+        None => exceeds_limits::<R::Configuration>(body),
     };
-    Ok(Arc::new(R::create(configuration)?))
+    // Code that panics does so again when the entry is applied. All servers handle that alike.
+    guarded(|| on_large_stack(exceeds)) != Ok(true)
+}
+
+fn create<R: Resource>(configuration: &Bytes) -> Result<AnyMachine, BadConfiguration> {
+    run::<R, _>(|| {
+        let configuration = if configuration.is_empty() {
+            R::Configuration::default()
+        } else {
+            encoding_of::<R>().decode_request(configuration, Bounds::STORED).map_err(|_| BadConfiguration)?
+        };
+        R::create(configuration).map(AnyMachine::new)
+    })
 }
 
 fn restore<R: Resource>(version: u16, state: &Bytes) -> Result<AnyMachine, RestoreError> {
-    Ok(Arc::new(R::restore(version, state)?))
+    run::<R, _>(|| R::restore(version, state).map(AnyMachine::new))
 }

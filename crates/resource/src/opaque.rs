@@ -7,8 +7,11 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::encoding::{EncodingError, decode_value, encode_readable_value};
+use crate::encoding::{Encoder, EncodingError, decode_value};
 use crate::error::ResourceError;
+
+/// No client is known yet whose limit would apply. None can queue a longer command for a connection.
+const ENCODER: Encoder = Encoder::new(32 << 20);
 
 /// A value that the state of a resource keeps, and never reads. Clients encode and decode it.
 ///
@@ -43,11 +46,12 @@ impl<T> Opaque<T> {
     ///
     /// # Errors
     /// [`ResourceError::Refused`] if the value can't be encoded, or can't be read back.
+    /// [`NotDone::TooLarge`](crate::NotDone::TooLarge) above 32 MiB.
     pub fn new(value: &T) -> Result<Self, ResourceError>
     where
         T: Serialize + DeserializeOwned,
     {
-        let encoded = encode_readable_value::<T, T>(value).map_err(ResourceError::Refused)?;
+        let encoded = ENCODER.readable_value::<T, T>(value).map_err(EncodingError::not_sent)?;
         Ok(Opaque { encoded, value: PhantomData })
     }
 

@@ -10,6 +10,7 @@ use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
 use atomix_protocol::{InstanceId, ResourceId, codec};
 use atomix_session::{NotDone, Session, SessionError};
 
+use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 use crate::handle::Handle;
 use crate::operation::Operations;
@@ -41,15 +42,17 @@ impl<R: Resource> Opening<R> {
     ) -> Self {
         let (client, path) = (session.client(), Arc::<str>::from(full_path(path)));
         let session = client.as_ref().map_or_else(|| session.clone(), |client| client.present());
-        let submitted = encoding_of::<R>().encode(configuration).map(|configuration| {
-            let (path, kind) = (path.to_string(), R::KIND.into());
-            let open = Envelope::Open(OpenResource { path, kind, configuration, sharing }).encode();
-            (session.submit(open.clone(), &mut |_| ()), open)
-        });
+        let submitted = encoding_of::<R>().encode_request(&[], configuration, session.command_bytes()).map(
+            |configuration| {
+                let (path, kind) = (path.to_string(), R::KIND.into());
+                let open = Envelope::Open(OpenResource { path, kind, configuration, sharing }).encode();
+                (session.submit(open.clone(), &mut |_| ()), open)
+            },
+        );
         let give_up = session.now() + patience;
         let shown = path.clone();
         let handle = Box::pin(async move {
-            let (mut reply, open) = submitted.map_err(|_| ResourceError::Unencodable)?;
+            let (mut reply, open) = submitted.map_err(EncodingError::of_operation)?;
             let outcome = loop {
                 let again = match reply.of(client.clone()).await {
                     Err(SessionError::NotDone(NotDone::UnknownKind)) => session.now() + LEVEL_PAUSE,

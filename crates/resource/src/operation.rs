@@ -18,7 +18,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::context::{CommandContext, QueryContext};
-use crate::encoding::Encoding;
+use crate::encoding::compact::Bounds;
+use crate::encoding::{self, Encoding};
 
 /// A command or a query. [`operations!`](crate::operations) implements this trait.
 ///
@@ -59,6 +60,12 @@ pub trait Operations<S> {
 
     /// Decodes a command, applies it to the state and encodes the reply.
     fn apply(state: &mut S, cx: &mut CommandContext<'_>, number: u16, body: &Bytes) -> Reply;
+
+    /// Returns whether a command is so deep, or has so many empty items, that a leader must not log it.
+    #[doc(hidden)]
+    fn exceeds_limits(_number: u16, _body: &Bytes) -> bool {
+        false
+    }
 
     /// Decodes a query, answers it from the state and encodes the answer.
     fn answer(state: &S, cx: &QueryContext, number: u16, body: &Bytes) -> Reply;
@@ -123,7 +130,7 @@ impl fmt::Debug for Reply {
 #[doc(hidden)]
 pub fn apply<S: Apply<O>, O: Operation>(state: &mut S, cx: &mut CommandContext<'_>, body: &Bytes) -> Reply {
     let encoding = cx.encoding;
-    match encoding.decode_from_client(body) {
+    match encoding.decode_request(body, Bounds::STORED) {
         Ok(command) => Reply::encoded(encoding, &state.apply(cx, command)),
         Err(_) => Reply::refused(OperationStatus::Malformed),
     }
@@ -138,10 +145,17 @@ pub fn answer<S: Answer<O>, O: Operation>(
     cx: &QueryContext,
     body: &Bytes,
 ) -> Reply {
-    match encoding.decode_from_client(body) {
+    match encoding.decode_request(body, Bounds::REQUEST) {
         Ok(query) => Reply::encoded(encoding, &state.answer(cx, query)),
         Err(_) => Reply::refused(OperationStatus::Malformed),
     }
+}
+
+/// See [`Operations::exceeds_limits`]. The code that [`operations!`](crate::operations) generates calls this.
+#[doc(hidden)]
+#[must_use]
+pub fn exceeds_limits<O: Operation>(body: &Bytes) -> bool {
+    encoding::exceeds_limits::<O>(body)
 }
 
 /// Returns the highest of a list of operation numbers. This runs at compile time, where zero or a number that
@@ -296,6 +310,15 @@ macro_rules! operations {
                         $crate::operation::apply::<S, $crate::fencing::Fenced<$fenced>>(state, cx, body)
                     })*)?
                     _ => $crate::Reply::refused($crate::OperationStatus::UnknownOperation),
+                }
+            }
+
+            #[allow(unused_variables, reason = "a resource may have no commands")]
+            fn exceeds_limits(number: u16, body: &$crate::Bytes) -> bool {
+                match number {
+                    $($command_number => $crate::operation::exceeds_limits::<$command>(body),)*
+                    $($($fenced_number => $crate::operation::exceeds_limits::<$crate::fencing::Fenced<$fenced>>(body),)*)?
+                    _ => false,
                 }
             }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use atomix_protocol::envelope::{
     self, DeleteReply, DeleteResource, Envelope, OpenReply, OpenResource, OperationStatus, Sharing,
 };
+use atomix_protocol::oversize::LARGE_EVENTS;
 use atomix_protocol::question::List;
 use atomix_protocol::stop::{Resume, ResumeReply, revision_of};
 use atomix_protocol::trace::AGREEMENT;
@@ -269,6 +270,19 @@ impl StateMachine for Registry {
         }
     }
 
+    fn admits(&self, session: SessionId, command: &Bytes) -> bool {
+        let (kind, number, body) = match Envelope::decode(command) {
+            Ok(Envelope::Open(open)) => (self.kinds.get(open.kind.as_str()), None, open.configuration),
+            Ok(Envelope::Operation(operation, body)) => {
+                let resource = self.state.instance_of(session, operation.instance);
+                let slot = resource.and_then(|resource| self.state.resources.get(&resource));
+                (slot.and_then(|slot| self.kinds.get(slot.kind)), Some(operation.number), body)
+            }
+            _ => return true,
+        };
+        kind.is_none_or(|kind| (kind.admits)(number, &body))
+    }
+
     fn serves_readers(&self, command: &Bytes) -> bool {
         match Envelope::decode(command) {
             Ok(Envelope::Open(_)) => true,
@@ -319,7 +333,8 @@ impl StateMachine for Registry {
         let revision = |kind: &Kind| Some(KindLevel { kind: revision_of(kind.name), level: kind.revision? });
         let revisions: Vec<_> = self.kinds.values().filter_map(revision).collect();
         let agreement = (!revisions.is_empty()).then(|| KindLevel { kind: AGREEMENT.into(), level: 1 });
-        revisions.into_iter().chain(agreement).collect()
+        let events = (!revisions.is_empty()).then(|| KindLevel { kind: LARGE_EVENTS.into(), level: 1 });
+        revisions.into_iter().chain(agreement).chain(events).collect()
     }
 
     fn access(&self) -> Option<&dyn Access> {

@@ -12,7 +12,9 @@ use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::encoding::compact::{self, Bounds};
 use crate::encoding::{self, Encoding, EncodingError};
+use crate::stack;
 
 /// Writes a part: its length, its name and version, and its body. `body` is called twice, and must write the
 /// same bytes both times.
@@ -53,7 +55,7 @@ pub(crate) fn write_value<T: Serialize + ?Sized>(value: &T, out: &mut dyn Write)
 /// Reads a value that takes up all of `bytes`. The value must encode to exactly these bytes again, so bytes
 /// that no replica writes are refused.
 pub(crate) fn read_exact<T: Serialize + DeserializeOwned>(bytes: &Bytes) -> Result<T, &'static str> {
-    let value: T = codec::from_bytes(bytes).map_err(|_| "does not decode")?;
+    let value: T = compact::decode(bytes, Bounds::STORED).map_err(|_| "does not decode")?;
     let mut rest = Expected(bytes);
     match write_value(&value, &mut rest) {
         Ok(()) if rest.0.is_empty() => Ok(value),
@@ -69,7 +71,7 @@ pub(crate) fn write_state<T: Serialize>(
 ) -> io::Result<()> {
     match encoding {
         Encoding::Postcard => write_value(state, out),
-        Encoding::SelfDescribing => out.write_all(&encoding.encode(state).map_err(io::Error::other)?),
+        Encoding::SelfDescribing => out.write_all(&encoding::encode_state(state).map_err(io::Error::other)?),
     }
 }
 
@@ -128,7 +130,13 @@ impl Flavor for &mut Sink<'_> {
     }
 
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.out.write_all(bytes).map_err(|error| {
+        // Each level of a value writes a byte.
+        let written = if stack::is_nearly_full() {
+            Err(io::Error::other("it is nested too deep for the stack"))
+        } else {
+            self.out.write_all(bytes)
+        };
+        written.map_err(|error| {
             self.failed = Some(error);
             postcard::Error::SerializeBufferFull
         })

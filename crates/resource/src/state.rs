@@ -7,6 +7,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use atomix_protocol::envelope::Sharing;
+use atomix_protocol::oversize::LARGE_EVENTS;
 use atomix_protocol::question::{List, Listed};
 use atomix_protocol::stop::{ResumeReply, revision_of};
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
@@ -215,6 +216,9 @@ impl State {
             None => call(),
             Some((machine, timers, savepoint)) => match guarded(call) {
                 Ok(result) => {
+                    if entry.level(LARGE_EVENTS) > 0 {
+                        entry.empty_oversized_events(&savepoint);
+                    }
                     if traced {
                         self.tracer.note_effects(index, resource, &entry.done_since(&savepoint));
                     }

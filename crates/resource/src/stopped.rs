@@ -13,7 +13,7 @@ use atomix_session::TimerId;
 use serde::{Deserialize, Serialize};
 
 /// Longest reason, in characters.
-const REASON: usize = 1_000;
+pub(crate) const REASON: usize = 1_000;
 
 /// A resource that has stopped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,6 +7,7 @@ use atomix_engine::{Notice, Role};
 use atomix_protocol::LocalTime;
 use atomix_protocol::durable::REACH_UNKNOWN;
 use atomix_protocol::status::Status;
+use atomix_protocol::text::brief;
 use tracing::{debug, error, info, warn};
 
 /// Most lines about refused clients in one period. A client without rights must not fill the disk with them.
@@ -77,7 +78,7 @@ fn log(server: u64, term: u64, notice: &Notice) {
                 );
             }
         }
-        Notice::Stopped { path, reason } => warn!(server, term, path, "{reason}"),
+        Notice::Stopped { path, reason } => warn!(server, term, path, "{}", brief(reason)),
         Notice::Odd => {
             warn!(
                 server,
@@ -87,7 +88,7 @@ fn log(server: u64, term: u64, notice: &Notice) {
         }
         Notice::Refused { link, detail } => debug!(server, term, %link, detail, "a connection was refused"),
         Notice::Rejected { address, detail } => {
-            warn!(server, term, %address, detail, "another server refuses this one")
+            warn!(server, term, address = %brief(address), detail, "another server refuses this one")
         }
         Notice::Expired(session) => info!(server, term, session = session.0, "session expired"),
         Notice::SnapshotInstalled(index) => info!(server, term, index = index.0, "snapshot installed"),
@@ -119,10 +120,10 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
             info!(server, term, index = index.0, members, joint, "configuration committed");
         }
         Notice::Moved { server: member, address } => {
-            info!(server, term, member = member.0, %address, "a member has a new address; the leader adds it to the configuration")
+            info!(server, term, member = member.0, address = %brief(address), "a member has a new address; the leader adds it to the configuration")
         }
         Notice::Joining { address, index } => {
-            info!(server, term, %address, index = index.0, "a server is joining the cluster")
+            info!(server, term, address = %brief(address), index = index.0, "a server is joining the cluster")
         }
         Notice::Removed { configuration } => {
             warn!(
@@ -170,7 +171,7 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
                 server,
                 term,
                 follower = follower.0,
-                %address,
+                address = %brief(address),
                 "a member lacks entries that it had acknowledged, although no file is damaged there; if its data directory was replaced by an older copy, start it with an empty directory and `--join`"
             );
         }

@@ -25,6 +25,11 @@ pub enum SessionError {
     /// The command may have taken effect, or may still do so.
     #[error("unknown whether it was done: {0}")]
     Unknown(String),
+    /// The command has taken effect, but the server closes the connection each time that it sends the reply.
+    #[error(
+        "done, but the server closes the connection at its reply, which may be too large: ask for less at once"
+    )]
+    ReplyLost,
 }
 
 /// Why a command did not take effect.
@@ -44,7 +49,9 @@ pub enum NotDone {
     #[error("{}", Denial::Forbidden)]
     Forbidden,
     /// The server could not decode the command.
-    #[error("the server could not decode the command")]
+    #[error(
+        "the server could not decode the command: it is malformed, nested too deep, or has too many empty items"
+    )]
     Malformed,
     /// The command would create a resource of a kind that not all servers are known to support yet.
     #[error("not all servers know that kind of resource")]
@@ -71,6 +78,9 @@ pub enum NotDone {
     /// The session may open no more resources: [`Limit::Handles`].
     #[error("{}", Denial::Limit(Limit::Handles))]
     TooManyHandles,
+    /// The server closes the connection each time that it sends the answer to this query.
+    #[error("the server closes the connection at the answer, which may be too large: ask for less at once")]
+    AnswerLost,
 }
 
 impl HasEffect for SessionError {
@@ -78,6 +88,7 @@ impl HasEffect for SessionError {
         match self {
             SessionError::NotDone(_) => Effect::NotDone,
             SessionError::Unknown(_) => Effect::Unknown,
+            SessionError::ReplyLost => Effect::Done,
         }
     }
 }

@@ -77,6 +77,11 @@ pub trait Session: Send + Sync + 'static {
     /// Waits until the session's clock reaches `deadline`.
     async fn sleep_until(&self, deadline: LocalTime);
 
+    /// Returns the most bytes of a command or query, so that encoders can stop there. By default they don't stop.
+    fn command_bytes(&self) -> usize {
+        usize::MAX
+    }
+
     /// Returns the client if this object stands for its successive sessions. `None` if it is a single session.
     fn client(&self) -> Option<Arc<Sessions>> {
         None

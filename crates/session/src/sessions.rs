@@ -209,6 +209,10 @@ impl Session for Sessions {
         self.present().submit(command, numbered).of(self.client())
     }
 
+    fn command_bytes(&self) -> usize {
+        self.present().command_bytes()
+    }
+
     fn submit_detached(&self, command: Bytes) {
         self.present().submit_detached(command);
     }

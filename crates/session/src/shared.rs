@@ -41,6 +41,7 @@ pub struct SharedCore {
     opened: watch::Sender<Option<SessionId>>,
     clock: Arc<dyn Clock>,
     operation_timeout: Option<Duration>,
+    command_bytes: usize,
 }
 
 /// Invariant: the completers are those of the commands and queries that the core has accepted and not ended.
@@ -70,6 +71,7 @@ impl SharedCore {
     /// Wraps a new core. Commands and queries of its handles end after `operation_timeout`.
     pub fn new(core: Core, clock: Arc<dyn Clock>, operation_timeout: Option<Duration>) -> Arc<Self> {
         let states = watch::Sender::new(core.state());
+        let command_bytes = core.command_bytes();
         let inner = Inner {
             core,
             commands: BTreeMap::new(),
@@ -86,6 +88,7 @@ impl SharedCore {
             opened: watch::Sender::new(None),
             clock,
             operation_timeout,
+            command_bytes,
         })
     }
 
@@ -312,6 +315,10 @@ impl Session for CoreSession {
             inner.commands.insert(sequence, completer);
             Ok(())
         })
+    }
+
+    fn command_bytes(&self) -> usize {
+        self.shared.command_bytes
     }
 
     fn submit_detached(&self, command: Bytes) {

@@ -19,6 +19,10 @@ use crate::traced::Traced;
 /// Bytes that an event counts for beside its body, when the room for optional events is measured.
 const EVENT_CHARGE: u64 = 32;
 
+/// Bytes of a session's events in one entry from which [`Context::empty_oversized_events`] leaves events out. The rest of the frame is
+/// for the empty ones. All replicas must decide alike, so the value never changes.
+const FULL_FRAME: u64 = limits::EVENT_BYTES as u64 - (64 << 10);
+
 /// A deterministic state machine. Every replica makes the same calls in the same order, and must end in the same state.
 ///
 /// One thread makes all calls. Every method must accept any input. A malformed command gets a reply that reports it,
@@ -26,6 +30,8 @@ const EVENT_CHARGE: u64 = 32;
 ///
 /// An implementation must not use clocks, randomness other than [`Context::random`], the iteration order of hash maps,
 /// or I/O. A panic stops the replica.
+///
+/// In place of a reply or an answer that fits no frame, the client gets a [`ReplyTooLarge`](atomix_protocol::oversize::ReplyTooLarge).
 pub trait StateMachine: Send {
     /// Applies a command of a session and returns its reply. Called exactly once per command, in log order.
     fn apply(&mut self, cx: &mut Context<'_>, command: &Bytes) -> Bytes;
@@ -67,6 +73,13 @@ pub trait StateMachine: Send {
     /// meanwhile.
     fn fresh(&self) -> Option<Box<dyn StateMachine>> {
         None
+    }
+
+    /// Returns whether a leader may log a command. The client of a refused one gets
+    /// [`NotDone::Malformed`](crate::NotDone::Malformed). [`StateMachine::apply`] must accept such a command all the same, because
+    /// another leader may have logged it.
+    fn admits(&self, _session: SessionId, _command: &Bytes) -> bool {
+        true
     }
 
     /// Returns whether a command only opens or closes something that a client reads. A server whose disk is full still
@@ -211,6 +224,35 @@ impl<'a> Context<'a> {
         self.published.events.truncate(savepoint.events);
         self.published.atomic = savepoint.atomic;
         self.published.holds_reply = savepoint.holds_reply;
+    }
+
+    /// Replaces each event since a savepoint by an empty one, for each session whose frame has no room left for it. The client then
+    /// learns that an event is missing. Otherwise it would lose its session.
+    pub fn empty_oversized_events(&mut self, savepoint: &Savepoint) {
+        let charge = |event: &Publication| event.body.len() as u64 + EVENT_CHARGE;
+        let events = &mut self.published.events;
+        if events.iter().map(charge).sum::<u64>() <= FULL_FRAME {
+            return;
+        }
+        let mut used: BTreeMap<SessionId, u64> = BTreeMap::new();
+        for (place, event) in std::mem::take(events).into_iter().enumerate() {
+            let (bytes, may_be_missed) = (charge(&event), place >= savepoint.events);
+            // The instances of a session share one body.
+            let mut has_room = BTreeMap::new();
+            let (told, left_out): (Vec<_>, Vec<_>) = event.to.into_iter().partition(|(session, _)| {
+                *has_room.entry(*session).or_insert_with(|| {
+                    let used = used.entry(*session).or_default();
+                    let fits = !may_be_missed || *used + bytes <= FULL_FRAME;
+                    *used += if fits { bytes } else { EVENT_CHARGE };
+                    fits
+                })
+            });
+            let parts = [
+                Publication { to: told, body: event.body },
+                Publication { to: left_out, body: Bytes::new() },
+            ];
+            events.extend(parts.into_iter().filter(|part| !part.to.is_empty()));
+        }
     }
 
     /// Encodes the events and timer changes since a savepoint. All replicas get the same bytes, which are hashed to compare

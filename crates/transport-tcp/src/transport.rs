@@ -72,6 +72,10 @@ impl TcpTransport {
 
 #[async_trait]
 impl Transport for TcpTransport {
+    fn frame_bytes(&self) -> usize {
+        self.options.frame_bytes
+    }
+
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
         let unreachable = |reason: String| TransportError::Unreachable { address: address.into(), reason };
         let stream = match address.parse::<SocketAddr>() {

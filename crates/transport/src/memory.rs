@@ -30,6 +30,10 @@ impl MemoryNetwork {
 
 #[async_trait]
 impl Transport for MemoryNetwork {
+    fn frame_bytes(&self) -> usize {
+        usize::MAX
+    }
+
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
         let unreachable =
             |reason: &str| TransportError::Unreachable { address: address.into(), reason: reason.into() };

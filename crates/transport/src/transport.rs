@@ -31,6 +31,11 @@ pub trait Transport: Send + Sync + 'static {
         Ok(written.to_vec())
     }
 
+    /// Returns the length of the longest frame that the connections carry; 4 MiB by default. A server sends no longer reply.
+    fn frame_bytes(&self) -> usize {
+        4 << 20
+    }
+
     /// Returns the transport for direct connections between clients (the message bus), if it differs from this one.
     fn between_clients(&self) -> Option<Arc<dyn Transport>> {
         None

@@ -1,7 +1,10 @@
 //! Errors of maps and of single entries.
 
+use std::fmt;
+
 use atomix_resource::encoding::EncodingError;
 use atomix_resource::fencing::FenceRefusal;
+use atomix_resource::text::brief;
 use atomix_resource::{Effect, HasEffect, NotDone, ResourceError};
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -40,14 +43,25 @@ pub enum MapError {
 
 /// An entry that does not decode as the types of this map. No other entry is affected.
 ///
-/// Another release of the program may have written it.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("the entry {key} of version {version} can't be read: {reason}; it holds {value}")]
+/// Another release of the program may have written it. The text of the error shortens a long key or value.
+#[derive(Clone, PartialEq, Eq, Error)]
+#[error("the entry {} of version {version} can't be read: {reason}; it holds {}", brief(key), brief(value))]
 pub struct Unreadable {
     key: String,
     value: String,
     version: Version,
     reason: EncodingError,
+}
+
+impl fmt::Debug for Unreadable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Unreadable")
+            .field("key", &brief(&self.key))
+            .field("value", &brief(&self.value))
+            .field("version", &self.version)
+            .field("reason", &self.reason)
+            .finish()
+    }
 }
 
 impl Unreadable {

@@ -52,8 +52,8 @@ impl Submitted {
 impl Opened {
     pub(super) fn encoding(&self) -> Encoding {
         match self {
-            Opened::Table(_) => Encoding::SelfDescribing,
-            Opened::Earlier(_) => Encoding::Postcard,
+            Opened::Table(table) => Encoding::SelfDescribing(table.encoder()),
+            Opened::Earlier(map) => Encoding::Postcard(map.encoder()),
         }
     }
 

@@ -9,7 +9,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::vec;
 
-use atomix_resource::encoding::encode_key;
 use atomix_resource::{Call, Consistency, ResourceError};
 use bytes::Bytes;
 use futures_core::Stream;
@@ -18,7 +17,7 @@ use serde::Serialize;
 use super::error::MapError;
 use super::op::{Entry, Page};
 use super::opened::Opened;
-use crate::encoding::Encoding;
+use crate::encoding::{Encoding, selecting_key};
 use crate::table::Span;
 use crate::table::op::Range;
 
@@ -40,7 +39,7 @@ pub struct Prefix<'a>(pub &'a str);
 
 impl KeyRange for Prefix<'_> {
     fn span(&self) -> Result<Span, ResourceError> {
-        let prefix = encoded(self.0)?;
+        let prefix = selecting_key(self.0)?;
         // Without its end mark, text is what all longer texts begin with.
         Ok(Span::starting_with(prefix.slice(..prefix.len() - 1)))
     }
@@ -68,14 +67,10 @@ ranges! {
 
 fn bound<Q: Serialize>(bound: Bound<&Q>) -> Result<Bound<Bytes>, ResourceError> {
     Ok(match bound {
-        Bound::Included(key) => Bound::Included(encoded(key)?),
-        Bound::Excluded(key) => Bound::Excluded(encoded(key)?),
+        Bound::Included(key) => Bound::Included(selecting_key(key)?),
+        Bound::Excluded(key) => Bound::Excluded(selecting_key(key)?),
         Bound::Unbounded => Bound::Unbounded,
     })
-}
-
-fn encoded<Q: Serialize + ?Sized>(key: &Q) -> Result<Bytes, ResourceError> {
-    encode_key(key).map_err(ResourceError::Refused)
 }
 
 /// Decodes an entry.

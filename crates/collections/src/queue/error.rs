@@ -1,15 +1,18 @@
 //! Errors of queues.
 
+use std::fmt;
+
 use atomix_resource::encoding::EncodingError;
 use atomix_resource::grant::{Denied, Refusal};
 use atomix_resource::stream::StreamEnd;
+use atomix_resource::text::brief;
 use atomix_resource::{Effect, HasEffect, ResourceError};
 use thiserror::Error;
 
 use super::op::Full;
 
 /// Why an operation of a queue failed.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum QueueError {
     /// The queue has as many items as it may have. Nothing was added.
@@ -21,7 +24,7 @@ pub enum QueueError {
     /// An item does not decode as the type of this handle. It was removed by
     /// [`DistributedQueue::pop`](super::DistributedQueue::pop), and has returned to its place after
     /// [`DistributedQueue::take`](super::DistributedQueue::take). [`HasEffect::effect`] tells these apart.
-    #[error("an item can't be read: {reason}; it holds {value}")]
+    #[error("an item can't be read: {reason}; it holds {}", brief(value))]
     Unreadable {
         /// The value, as JSON.
         value: String,
@@ -57,6 +60,21 @@ impl HasEffect for QueueError {
             QueueError::Unreadable { reason, .. } => reason.effect(),
             QueueError::Ended(end) => end.effect(),
             QueueError::Resource(error) => error.effect(),
+        }
+    }
+}
+
+/// As derived, but a long value is shortened.
+impl fmt::Debug for QueueError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            QueueError::Full => f.write_str("Full"),
+            QueueError::TooManyWait => f.write_str("TooManyWait"),
+            QueueError::Unreadable { value, reason } => {
+                f.debug_struct("Unreadable").field("value", &brief(value)).field("reason", reason).finish()
+            }
+            QueueError::Ended(end) => f.debug_tuple("Ended").field(end).finish(),
+            QueueError::Resource(error) => f.debug_tuple("Resource").field(error).finish(),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::encoding::{Any, decode_value, encode_readable_value};
+use atomix_resource::encoding::{Any, EncodingError, decode_value};
 use atomix_resource::grant::{Denied, Refusal, Requests, Wait};
 use atomix_resource::{
     Consistency, Effect, Following, Handle, LocalTime, News, ResourceError, ResourceHandle, Session, Sharing,
@@ -59,7 +59,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let push = encoded::<T, Q>(item).map(|value| self.queue.handle().command(&Push { value }));
+        let push = encoded::<T, Q>(self.queue.handle(), item)
+            .map(|value| self.queue.handle().command(&Push { value }));
         async move { push?.await?.1.map_err(|_| QueueError::Full) }
     }
 
@@ -124,7 +125,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let contains = encoded::<T, Q>(item)
+        let contains = encoded::<T, Q>(self.queue.handle(), item)
             .map(|value| self.queue.handle().query(&Contains { value }, Consistency::Linearizable));
         async move { Ok(contains?.await?.1) }
     }
@@ -138,7 +139,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let remove = encoded::<T, Q>(item).map(|value| self.queue.handle().command(&Remove { value }));
+        let remove = encoded::<T, Q>(self.queue.handle(), item)
+            .map(|value| self.queue.handle().command(&Remove { value }));
         async move { Ok(remove?.await?.1) }
     }
 
@@ -218,12 +220,12 @@ async fn taken<T: DeserializeOwned>(lease: Lease, item: Bytes) -> Result<Taken<T
     Err(unreadable)
 }
 
-pub(super) fn encoded<T, Q>(value: &Q) -> Result<Bytes, ResourceError>
+pub(super) fn encoded<T, Q>(queue: &Handle<Queue>, value: &Q) -> Result<Bytes, ResourceError>
 where
     T: Serialize + DeserializeOwned,
     Q: Serialize + ?Sized,
 {
-    encode_readable_value::<T, Q>(value).map_err(ResourceError::Refused)
+    queue.encoder().readable_value::<T, Q>(value).map_err(EncodingError::not_sent)
 }
 
 /// Decodes an item that is still in the queue.

@@ -86,7 +86,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let submit = encoded::<T, Q>(task).map(|value| self.0.queue.pass(&Submit { value }, None));
+        let submit = encoded::<T, Q>(self.0.queue.handle(), task)
+            .map(|value| self.0.queue.pass(&Submit { value }, None));
         async move {
             match submit?.await {
                 Ok((_, Given::Outcome(outcome))) => Ok(outcome),

@@ -1,6 +1,7 @@
 //! Errors of a group.
 
 use atomix_resource::grant::{Denied, Refusal};
+use atomix_resource::text::brief;
 use atomix_resource::{Effect, HasEffect, ResourceError};
 use thiserror::Error;
 
@@ -110,6 +111,6 @@ pub(super) fn output(end: TaskEnd) -> Result<atomix_resource::Bytes, GroupError>
         TaskEnd::Done(output) => Ok(output),
         TaskEnd::Refused(refusal) => Err(GroupError::NotRun(refusal)),
         TaskEnd::Lost { may_have_run } => Err(GroupError::Lost { may_have_run }),
-        TaskEnd::NoOutput(reason) => Err(GroupError::NoOutput(reason)),
+        TaskEnd::NoOutput(reason) => Err(GroupError::NoOutput(brief(reason))),
     }
 }

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::encoding::encode_readable_value;
+use atomix_resource::encoding::Encoder;
 use atomix_resource::grant::Requests;
 use atomix_resource::{Bytes, Handle, ResourceError, ResourceHandle, Session, Sharing, open};
 use serde::Serialize;
@@ -102,7 +102,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         data: &M,
     ) -> impl Future<Output = Result<GroupMember<M>, GroupError>> + Send + use<M> {
         let group = self.group.clone();
-        let joining = encoded(data).map(|data| group.join(how, data));
+        let joining = encoded(group.requests.handle().encoder(), data).map(|data| group.join(how, data));
         async move {
             let Joined { id, data, .. } = joining?.await?;
             Ok(GroupMember::new(group, id, Listed { data, status: Status::Alive }))
@@ -115,7 +115,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// [`GroupError::NoMember`] if this client has not joined, or the group has no room for the data; *not done* or *unknown*.
     pub fn set_data(&self, data: &M) -> impl Future<Output = Result<(), GroupError>> + Send + use<M> {
         let group = self.group.clone();
-        let changing = encoded(data).map(|data| {
+        let changing = encoded(group.requests.handle().encoder(), data).map(|data| {
             let call = group.requests.handle().command_delivered(&SetData { data: data.clone() });
             (call, data)
         });
@@ -248,8 +248,8 @@ assert_eq!(joined.next().await?.id(), member.id());
     }
 }
 
-fn encoded<M: Serialize + DeserializeOwned>(data: &M) -> Result<Bytes, GroupError> {
-    encode_readable_value::<M, M>(data).map_err(|error| ResourceError::Refused(error).into())
+fn encoded<M: Serialize + DeserializeOwned>(encoder: Encoder, data: &M) -> Result<Bytes, GroupError> {
+    encoder.readable_value::<M, M>(data).map_err(|error| error.not_sent().into())
 }
 
 impl<M: Serialize + DeserializeOwned> ResourceHandle for DistributedMembershipGroup<M> {

@@ -5,9 +5,9 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::encoding::{EncodingError, decode_value, encode_readable_value};
+use atomix_resource::Handle;
+use atomix_resource::encoding::{EncodingError, decode_value};
 use atomix_resource::grant::Queued;
-use atomix_resource::{Handle, ResourceError};
 use serde::de::DeserializeOwned;
 
 use super::error::{GroupError, output};
@@ -90,7 +90,8 @@ impl<M> GroupMember<M> {
     }
 
     fn request<T: Task>(&self, task: &T, after_ms: u64) -> Result<Execute, GroupError> {
-        let body = encode_readable_value::<T, T>(task).map_err(ResourceError::Refused)?;
+        let encoder = self.group.requests.handle().encoder();
+        let body = encoder.readable_value::<T, T>(task).map_err(EncodingError::not_sent)?;
         Ok(Execute { to: self.id.clone(), name: T::NAME.into(), body, after_ms })
     }
 }

@@ -143,7 +143,7 @@ pub enum TaskRefusal {
     #[error("too many tasks wait for the member")]
     Busy,
     /// The member can't decode the task, for the given reason.
-    #[error("the member can't read the task: {0}")]
+    #[error("the member can't read the task: {}", atomix_resource::text::brief(.0))]
     Unreadable(String),
 }
 

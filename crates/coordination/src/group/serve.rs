@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 
-use atomix_resource::encoding::{decode_value, encode_readable_value};
+use atomix_resource::encoding::{Encoder, decode_value};
 use atomix_resource::stream::{EventStream, stream};
 use atomix_resource::{Bytes, Call, Handle, Index, ResourceError, Sequence, Subscription, limits};
 use serde::Serialize;
@@ -33,7 +33,7 @@ pub trait Task: Serialize + DeserializeOwned + Send + 'static {
 }
 
 type Work<T> = Pin<Box<dyn Future<Output = T> + Send>>;
-type Run = Arc<dyn Fn(&Bytes) -> Work<TaskEnd> + Send + Sync>;
+type Run = Arc<dyn Fn(&Bytes, Encoder) -> Work<TaskEnd> + Send + Sync>;
 
 /// The tasks that a member runs, and how.
 #[derive(Clone, Default)]
@@ -52,12 +52,12 @@ impl Tasks {
     where
         F: Future<Output = T::Output> + Send + 'static,
     {
-        let run = move |body: &Bytes| -> Work<TaskEnd> {
+        let run = move |body: &Bytes, encoder: Encoder| -> Work<TaskEnd> {
             match decode_value::<T>(body) {
                 Ok(task) => {
                     let output = run(task);
                     Box::pin(async move {
-                        let output = encode_readable_value::<T::Output, T::Output>(&output.await);
+                        let output = encoder.readable_value::<T::Output, T::Output>(&output.await);
                         output.map_or_else(|error| TaskEnd::NoOutput(error.to_string()), TaskEnd::Done)
                     })
                 }
@@ -153,7 +153,7 @@ impl Server {
     fn start(&self, Assignment { task, name, body }: &Assignment) -> Work<()> {
         let (handle, task) = (self.handle.clone(), *task);
         let work = match self.tasks.0.get(name.as_str()) {
-            Some(run) => run(body),
+            Some(run) => run(body, handle.encoder()),
             None => Box::pin(ready(TaskEnd::Refused(TaskRefusal::NotServed))),
         };
         Box::pin(async move {

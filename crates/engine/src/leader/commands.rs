@@ -156,6 +156,9 @@ fn admit_command(
         }
         access::authorize(node, id, Action::Command(header.session, body))
             .map_err(|_| NotLogged::Forbidden)?;
+        if !node.machine.admits(header.session, body) {
+            return Err(NotLogged::Malformed);
+        }
         lacks_level(node, body).map_or(Ok(()), Err)?;
         if !has_room_for(node, body) {
             node.stats.full_refused += 1;

@@ -1,6 +1,7 @@
 //! Events of resources, as a leader delivers them: when they leave, when acknowledgements are logged, which replies wait for them.
 
 use atomix_protocol::client::{ClientResponse, ReplyHeader};
+use atomix_protocol::oversize::ReplyTooLarge;
 use atomix_protocol::session::{Overflow, SessionEntry};
 use atomix_protocol::{Index, Sequence, SessionId};
 use atomix_raft::Refused;
@@ -42,6 +43,7 @@ impl Leader {
     fn reply(&mut self, node: &mut Node, session: SessionId, header: ReplyHeader, body: Bytes) {
         self.push_events(node, session, header.event_index);
         if let Some(id) = self.link_of(session) {
+            let body = ReplyTooLarge::limit(body, node.options.reply_bytes);
             node.respond(id, ClientResponse::Reply(header, body));
         }
     }

@@ -9,6 +9,7 @@ use atomix_protocol::client::{
     AnswerHeader, Attach, ClientResponse, Consistency, EndReason, Leadership, NotAnswered,
 };
 use atomix_protocol::codec::Frame;
+use atomix_protocol::oversize::ReplyTooLarge;
 use atomix_protocol::question::Delivered;
 use atomix_protocol::{GroupId, Index, LinkId, LocalTime};
 use atomix_session::{Action, QueryContext};
@@ -198,7 +199,7 @@ impl Reads {
             }
             None => {
                 let cx = QueryContext { index, time, session, levels: node.table.levels() };
-                node.machine.query(&cx, &query)
+                ReplyTooLarge::limit(node.machine.query(&cx, &query), node.options.reply_bytes)
             }
         };
         let answer = AnswerHeader { ticket: header.ticket, index, event_index: info.needed_event };

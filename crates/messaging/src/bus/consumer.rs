@@ -6,18 +6,18 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use atomix_resource::Bytes;
-use atomix_resource::encoding::{decode_value, encode_value};
+use atomix_resource::encoding::decode_value;
 use atomix_resource::stream::StreamEnd;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-use super::MESSAGE_BYTES;
 use super::core::Asker;
 use super::driver::Order;
 use super::error::BusError;
 use super::frame::End;
+use super::message::encode;
 use super::opened::Opened;
 
 /// Requests that wait for a consumer. With more, it is busy.
@@ -188,10 +188,7 @@ impl<Q, A: Serialize> Request<Q, A> {
     /// # Errors
     /// [`BusError::Unreadable`] or [`BusError::TooLarge`] if this can't be sent. The caller gets [`BusError::Unanswered`].
     pub fn reply(self, answer: &A) -> Result<(), BusError> {
-        let answer = encode_value(answer).map_err(|error| BusError::Unreadable(error.to_string()))?;
-        if answer.len() > MESSAGE_BYTES {
-            return Err(BusError::TooLarge(answer.len()));
-        }
+        let answer = encode(answer)?;
         self.answering.end(End::Answered(answer));
         Ok(())
     }

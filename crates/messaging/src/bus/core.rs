@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_resource::Bytes;
+use atomix_resource::text::brief;
 
 use super::error::BusError;
 use super::frame::{Body, End, Frame, VERSION};
@@ -262,7 +263,7 @@ impl Core {
             match limit {
                 Limit::Request(number) => {
                     if let Some(request) = self.requests.get(&number) {
-                        let unreachable = BusError::Unreachable(request.name.to_string());
+                        let unreachable = BusError::Unreachable(brief(&request.name));
                         let (link, sent_at) = (request.link, request.sent_at);
                         self.end(number, Err(if request.is_sent { BusError::TimedOut } else { unreachable }));
                         // The connection may be dead, and only a new one shows that.
@@ -301,7 +302,7 @@ impl Core {
         let chosen = served
             .and_then(|served| served.next(is_good).or_else(|| served.next(|place| !tried.contains(place))));
         let Some((place, address)) = chosen else {
-            let name = request.name.to_string();
+            let name = brief(&request.name);
             let is_served = !request.tried.is_empty();
             let error = if is_served { BusError::Unreachable(name) } else { BusError::NoConsumer(name) };
             return self.end(number, Err(error));
@@ -338,7 +339,7 @@ impl Core {
             End::Answered(answer) => Ok(answer),
             End::Unanswered => Err(BusError::Unanswered),
             End::Busy => Err(BusError::Busy),
-            End::Unreadable(why) => Err(BusError::Unreadable(why)),
+            End::Unreadable(why) => Err(BusError::Unreadable(brief(why))),
             // Its last consumer has gone meanwhile: it was not handled there.
             End::NoConsumer => {
                 request.is_sent = false;

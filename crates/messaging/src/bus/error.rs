@@ -26,8 +26,8 @@ pub enum BusError {
     /// The consumer has more requests than it takes.
     #[error("not done: the consumer is busy")]
     Busy,
-    /// The message is above 2 MiB.
-    #[error("not done: the message has {0} bytes; the limit is 2 MiB")]
+    /// The message is above 2 MiB. Its encoding has stopped at this length.
+    #[error("not done: the message has at least {0} bytes; the limit is 2 MiB")]
     TooLarge(usize),
     /// The message can't be encoded, or the consumer takes messages of another type.
     #[error("not done: the message can't be read: {0}")]

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::encoding::{decode_value, encode_value};
+use atomix_resource::encoding::decode_value;
 use atomix_resource::{Handle, ResourceError, Session, Sharing, View};
 use atomix_transport::{LinkLimits, Links, Transport};
 use imbl::OrdMap;
@@ -17,11 +17,11 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::MESSAGE_BYTES;
 use super::consumer::{Consumer, Consumers};
 use super::core::Core;
 use super::driver::{Driver, Order};
 use super::error::BusError;
+use super::message::encode;
 use super::opened::Opened;
 use super::state::Bus;
 
@@ -191,10 +191,7 @@ impl Producer {
     }
 
     fn ask(&self, message: &(impl Serialize + ?Sized)) -> Result<Answer, BusError> {
-        let message = encode_value(message).map_err(|error| BusError::Unreadable(error.to_string()))?;
-        if message.len() > MESSAGE_BYTES {
-            return Err(BusError::TooLarge(message.len()));
-        }
+        let message = encode(message)?;
         let (sender, answer) = oneshot::channel();
         let order = Order::Ask(self.name.clone(), message, self.patience, sender);
         self.bus.opened()?.orders.send(order).map_err(|_| BusError::NotOpen)?;

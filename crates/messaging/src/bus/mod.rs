@@ -24,6 +24,7 @@ mod driver;
 mod error;
 mod frame;
 mod handle;
+mod message;
 pub mod op;
 mod opened;
 mod state;
@@ -41,6 +42,3 @@ pub mod decisions {
     pub use super::core::{Asker, Core, Output};
     pub use super::frame::End;
 }
-
-/// Most bytes of a message or an answer.
-const MESSAGE_BYTES: usize = 2 << 20;

@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use atomix_resource::encoding::{EncodingError, decode_value, encode_readable_value};
+use atomix_resource::encoding::{EncodingError, decode_value};
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::{
     Bytes, Consistency, Effect, Following, Handle, HasEffect, News, ResourceError, ResourceHandle, Session,
@@ -92,14 +92,18 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
         Q: Serialize + ?Sized,
     {
         let is_atomic = self.delivery == Delivery::Atomic;
-        let publish = encode_readable_value::<T, Q>(message).map(|message| Publish { message, is_atomic });
+        let publish = self
+            .handle
+            .encoder()
+            .readable_value::<T, Q>(message)
+            .map(|message| Publish { message, is_atomic });
         let sent = publish.map(|publish| -> Pin<Box<dyn Future<Output = _> + Send>> {
             match self.delivery {
                 Delivery::Sequential => Box::pin(self.handle.command(&publish)),
                 Delivery::Atomic => Box::pin(self.handle.command_delivered(&publish)),
             }
         });
-        async move { Ok(sent.map_err(ResourceError::Refused)?.await?.1) }
+        async move { Ok(sent.map_err(EncodingError::not_sent)?.await?.1) }
     }
 
     /// Returns the number of subscriptions. Linearizable.

@@ -184,10 +184,21 @@ impl<'de> Visitor<'de> for AnyVisitor {
     }
 }
 
+/// Levels of keys inside keys that are quoted. Each doubles the backslashes of all that it contains.
+const QUOTED_KEYS: u8 = 3;
+
 /// JSON. What JSON lacks is written as text or `null`: keys that are no text as their JSON, numbers that are not finite as
-/// `null`, bytes as a list of numbers.
+/// `null`, bytes as a list of numbers. Inside three levels of such keys, further ones have no quotes. So the text grows only with
+/// the length of the value.
 impl fmt::Display for Any {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write_json(f, QUOTED_KEYS)
+    }
+}
+
+impl Any {
+    fn write_json(&self, f: &mut fmt::Formatter<'_>, quoted_keys: u8) -> fmt::Result {
+        use fmt::Display as _;
         match self {
             Any::Null | Any::Some(_) => f.write_str("null"),
             Any::Bool(value) => value.fmt(f),
@@ -198,13 +209,16 @@ impl fmt::Display for Any {
             Any::F32(_) | Any::F64(_) => f.write_str("null"),
             Any::Text(text) => quoted(f, text),
             Any::Bytes(bytes) => listed(f, ['[', ']'], bytes, |f, byte| byte.fmt(f)),
-            Any::List(elements) => listed(f, ['[', ']'], elements, |f, element| element.fmt(f)),
+            Any::List(elements) => {
+                listed(f, ['[', ']'], elements, |f, element| element.write_json(f, quoted_keys))
+            }
             Any::Map(entries) => listed(f, ['{', '}'], entries, |f, (key, value)| {
-                match key {
-                    Any::Text(key) => quoted(f, key)?,
-                    key => quoted(f, &key.to_string())?,
+                match (key, quoted_keys.checked_sub(1)) {
+                    (Any::Text(_), _) | (_, None) => key.write_json(f, 0)?,
+                    (key, Some(inner)) => quoted(f, &fmt::from_fn(|f| key.write_json(f, inner)).to_string())?,
                 }
-                write!(f, ":{value}")
+                f.write_char(':')?;
+                value.write_json(f, quoted_keys)
             }),
         }
     }

@@ -1,15 +1,15 @@
 //! The encoding of a kind of resource.
 
-use atomix_protocol::codec;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::compact::{self, Bounds};
 use super::error::EncodingError;
-use super::{decode_value, deserializer, encode_value, token, value};
+use super::{decode_value, deserializer, encode_value, serializer, token, value};
 
-/// Most levels of lists and maps in what a client sends. A state that keeps it stays below the limit of snapshots.
-const CLIENT_DEPTH: u8 = token::DEPTH / 2;
+/// Most levels of lists and maps in what a client sends. A reply that contains it stays below the limit of values.
+const CLIENT_DEPTH: u32 = token::DEPTH / 2;
 
 /// How a kind of resource encodes its operations, replies, events, configuration and snapshots.
 ///
@@ -17,15 +17,17 @@ const CLIENT_DEPTH: u8 = token::DEPTH / 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Encoding {
-    /// [Postcard](https://docs.rs/postcard): short and fast. The bytes hold neither names nor types, so no type can change.
+    /// [Postcard](https://docs.rs/postcard): short and fast. The bytes hold neither names nor types, so no type can change. What a
+    /// client sends or reads can be [`NESTING`](crate::limits::NESTING) levels deep.
     Postcard,
     /// The form of [`encode_value`]. The bytes hold names and types, so serde's attributes work as they do for JSON. A
-    /// snapshot needs memory for a copy of the state while it is written. Lists and maps can be 128 levels deep, and in what
-    /// a client sends 64.
+    /// snapshot needs memory for a copy of the state while it is written. Lists and maps can be 128 levels deep in replies and
+    /// events, and 64 in what a client sends.
     SelfDescribing,
 }
 
 impl Encoding {
+    /// Encodes a reply or an event.
     pub(crate) fn encode<T: Serialize + ?Sized>(self, value: &T) -> Result<Bytes, EncodingError> {
         match self {
             Encoding::Postcard => postcard::to_allocvec(value)
@@ -35,20 +37,44 @@ impl Encoding {
         }
     }
 
+    /// Decodes a reply or an event.
     pub(crate) fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, EncodingError> {
         match self {
-            Encoding::Postcard => {
-                codec::from_bytes(bytes).map_err(|error| EncodingError::new(error.to_string()))
-            }
+            Encoding::Postcard => compact::decode(bytes, Bounds::REPLY),
             Encoding::SelfDescribing => decode_value(bytes),
         }
     }
 
-    /// Decodes what a client has sent.
-    pub(crate) fn decode_from_client<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, EncodingError> {
+    /// Encodes what a client sends, behind `head`. Stops at `most` bytes.
+    pub(crate) fn encode_request<T: Serialize>(
+        self,
+        head: &[u8],
+        value: &T,
+        most: usize,
+    ) -> Result<Bytes, EncodingError> {
+        let bytes = match self {
+            Encoding::Postcard => compact::encode(head, value, most, Bounds::REQUEST)?,
+            Encoding::SelfDescribing => {
+                [head, &serializer::encode::<value::Value, T>(value, CLIENT_DEPTH, most)?].concat()
+            }
+        };
+        Ok(bytes.into())
+    }
+
+    /// Decodes what a client has sent. `bounds` are those of postcard.
+    pub(crate) fn decode_request<T: DeserializeOwned>(
+        self,
+        bytes: &[u8],
+        bounds: Bounds,
+    ) -> Result<T, EncodingError> {
         match self {
-            Encoding::Postcard => self.decode(bytes),
+            Encoding::Postcard => compact::decode(bytes, bounds),
             Encoding::SelfDescribing => deserializer::decode::<value::Value, T>(bytes, CLIENT_DEPTH),
         }
     }
+}
+
+/// Returns whether postcard from a client exceeds a limit, so that a leader must not log it. Other malformed bytes do no harm.
+pub(crate) fn exceeds_limits<T: DeserializeOwned>(bytes: &[u8]) -> bool {
+    compact::decode::<T>(bytes, Bounds::REQUEST).is_err_and(|error| error.is_beyond_limit())
 }

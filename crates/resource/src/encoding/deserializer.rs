@@ -13,23 +13,32 @@ use serde::forward_to_deserialize_any;
 use super::any::AS_WRITTEN;
 use super::error::{EncodingError, Result};
 use super::token::{Input, Integer, Read, Token};
+use crate::stack::{self, MOST_ROOM, Room};
+
+/// Most options and newtypes around one token. A type such as `struct Chain(Option<Box<Chain>>)` would otherwise wrap a token that is
+/// not `None` without end. The bytes can hold 255 options, each with some newtypes.
+const WRAPPERS: u16 = 4_096;
 
 /// Decodes a value from exactly these bytes. Lists and maps may be `limit` levels deep.
-pub(super) fn decode<F: Read, T: DeserializeOwned>(bytes: &[u8], limit: u8) -> Result<T> {
-    let mut decoder = Decoder::<F> {
-        input: Input(bytes),
-        peeked: None,
-        depth: limit,
-        limit,
-        is_key: false,
-        as_written: false,
-        form: PhantomData,
-    };
-    let value = T::deserialize(&mut decoder)?;
-    match decoder.input.0 {
-        [] => Ok(value),
-        rest => Err(EncodingError::new(format!("{} bytes are left over", rest.len()))),
-    }
+pub(super) fn decode<F: Read, T: DeserializeOwned>(bytes: &[u8], limit: u32) -> Result<T> {
+    stack::with_room(MOST_ROOM, |room| {
+        let mut decoder = Decoder::<F> {
+            input: Input(bytes),
+            peeked: None,
+            depth: limit,
+            limit,
+            wrappers: 0,
+            room,
+            is_key: false,
+            as_written: false,
+            form: PhantomData,
+        };
+        let value = T::deserialize(&mut decoder)?;
+        match decoder.input.0 {
+            [] => Ok(value),
+            rest => Err(EncodingError::new(format!("{} bytes are left over", rest.len()))),
+        }
+    })
 }
 
 /// Reads one value after the other.
@@ -38,8 +47,11 @@ struct Decoder<'d, F> {
     /// A token that was read and not used yet.
     peeked: Option<Token<'d>>,
     /// How many more levels of lists and maps may follow.
-    depth: u8,
-    limit: u8,
+    depth: u32,
+    limit: u32,
+    /// Options and newtypes that were begun since a token was read.
+    wrappers: u16,
+    room: &'d Room,
     /// Whether the value is the key of a map. JSON has only text there, so text is read as a number or bool.
     is_key: bool,
     /// Whether bytes are given as bytes, and not as the list that most types expect.
@@ -49,7 +61,26 @@ struct Decoder<'d, F> {
 
 impl<'d, F: Read> Decoder<'d, F> {
     fn token(&mut self) -> Result<Token<'d>> {
-        self.peeked.take().map_or_else(|| F::token(&mut self.input), Ok)
+        if let Some(token) = self.peeked.take() {
+            return Ok(token);
+        }
+        self.wrappers = 0;
+        F::token(&mut self.input)
+    }
+
+    /// Begins an option or a newtype. Neither reads bytes.
+    fn wrap(&mut self) -> Result<()> {
+        if self.wrappers == WRAPPERS {
+            return Err(EncodingError::new(
+                "the type contains itself, and the bytes hold no `None` to end it",
+            ));
+        }
+        self.wrappers += 1;
+        self.check_stack()
+    }
+
+    fn check_stack(&self) -> Result<()> {
+        if self.room.is_used_up() { Err(EncodingError::too_deep_for_stack()) } else { Ok(()) }
     }
 
     fn visit<V: Visitor<'d>>(&mut self, token: Token<'d>, visitor: V) -> Result<V::Value> {
@@ -58,6 +89,7 @@ impl<'d, F: Read> Decoder<'d, F> {
             Token::Null(0) => visitor.visit_unit(),
             Token::Null(somes) => {
                 self.peeked = Some(Token::Null(somes - 1));
+                self.wrap()?;
                 visitor.visit_some(self)
             }
             Token::Bool(value) => visitor.visit_bool(value),
@@ -91,9 +123,8 @@ impl<'d, F: Read> Decoder<'d, F> {
         length: Option<usize>,
         read: impl FnOnce(&mut Elements<'_, 'd, F>) -> Result<T>,
     ) -> Result<T> {
-        let limit = self.limit;
-        let too_deep = || EncodingError::new(format!("lists and maps are more than {limit} levels deep"));
-        self.depth = self.depth.checked_sub(1).ok_or_else(too_deep)?;
+        self.depth = self.depth.checked_sub(1).ok_or_else(|| EncodingError::too_deep(self.limit))?;
+        self.check_stack()?;
         self.is_key = false;
         let mut elements = Elements { decoder: self, left: length };
         let value = read(&mut elements)?;
@@ -242,11 +273,13 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
             Token::Null(somes) => Token::Null(somes - 1),
             token => token,
         });
+        self.wrap()?;
         visitor.visit_some(self)
     }
 
     fn deserialize_newtype_struct<V: Visitor<'d>>(self, name: &'static str, visitor: V) -> Result<V::Value> {
         self.as_written = name == AS_WRITTEN;
+        self.wrap()?;
         visitor.visit_newtype_struct(self)
     }
 

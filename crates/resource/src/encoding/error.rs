@@ -1,50 +1,110 @@
 //! Why a value has no bytes, or bytes have no value.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 
+use atomix_protocol::text::brief;
 use atomix_protocol::{Effect, HasEffect};
 use serde::{de, ser};
 use thiserror::Error;
 
-/// The reason in words, such as "missing field `age`".
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{0}")]
-pub struct EncodingError(String, Effect);
+use crate::stopped::REASON;
+
+/// The reason in words, such as "missing field `age`". A long reason is [shortened](crate::text::brief).
+#[derive(Clone, PartialEq, Eq, Error)]
+#[error("{reason}")]
+pub struct EncodingError {
+    reason: Box<str>,
+    cause: Cause,
+    effect: Effect,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    /// The type, or the bytes.
+    Content,
+    /// A limit of levels or items.
+    Shape,
+    /// The limit of bytes. The value has at least this many.
+    Length(u32),
+}
 
 pub(super) type Result<T> = std::result::Result<T, EncodingError>;
 
 impl EncodingError {
     /// The reason.
     pub fn new(reason: impl Into<String>) -> Self {
-        EncodingError(reason.into(), Effect::NotDone)
+        Self::caused(Cause::Content, reason.into())
     }
 
     /// Sets the effect of the call that met this error. The default is *not done*. A write whose reply does not decode is *done*.
     #[must_use]
     pub fn with_effect(self, effect: Effect) -> Self {
-        EncodingError(self.0, effect)
+        EncodingError { effect, ..self }
+    }
+
+    /// If an [`Encoder`](super::Encoder) has stopped at its limit, returns how many bytes the value has at least.
+    #[must_use]
+    pub fn exceeding_length(&self) -> Option<usize> {
+        match self.cause {
+            Cause::Length(length) => Some(length as usize),
+            Cause::Content | Cause::Shape => None,
+        }
+    }
+
+    fn caused(cause: Cause, reason: impl Display) -> Self {
+        EncodingError { reason: brief(reason).into(), cause, effect: Effect::NotDone }
+    }
+
+    pub(super) fn beyond_limit(reason: impl Display) -> Self {
+        Self::caused(Cause::Shape, reason)
+    }
+
+    pub(super) fn too_deep(levels: u32) -> Self {
+        Self::beyond_limit(format_args!("lists and maps are more than {levels} levels deep"))
+    }
+
+    pub(super) fn too_deep_for_stack() -> Self {
+        Self::beyond_limit("it is nested too deep for the stack")
+    }
+
+    pub(super) fn too_large(length: usize, most: usize) -> Self {
+        let cause = Cause::Length(u32::try_from(length).unwrap_or(u32::MAX));
+        Self::caused(cause, format_args!("it is too large: the limit is {most} bytes"))
+    }
+
+    /// Returns whether a limit has refused the value, and not its type.
+    pub(crate) fn is_beyond_limit(&self) -> bool {
+        self.cause != Cause::Content
     }
 
     /// The reason why a value is refused that could be written.
     pub(super) fn on_reading_back(self) -> Self {
-        EncodingError::new(format!("it could not be read back: {self}"))
+        Self::caused(self.cause, format_args!("it could not be read back: {self}"))
     }
 }
 
 impl HasEffect for EncodingError {
     fn effect(&self) -> Effect {
-        self.1
+        self.effect
+    }
+}
+
+impl fmt::Debug for EncodingError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("EncodingError").field(&self.reason).finish()
     }
 }
 
 impl ser::Error for EncodingError {
+    /// The reason can become part of a stopped resource's state. So its beginning stays as it is, on servers of all versions.
     fn custom<T: Display>(reason: T) -> Self {
-        EncodingError::new(reason.to_string())
+        let reason: String = reason.to_string().chars().take(REASON).collect();
+        EncodingError { reason: reason.into(), cause: Cause::Content, effect: Effect::NotDone }
     }
 }
 
 impl de::Error for EncodingError {
     fn custom<T: Display>(reason: T) -> Self {
-        EncodingError::new(reason.to_string())
+        Self::caused(Cause::Content, reason)
     }
 }

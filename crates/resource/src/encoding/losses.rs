@@ -8,17 +8,27 @@ use serde::de::DeserializeOwned;
 
 use super::any::Any;
 use super::error::EncodingError;
-use super::{decode_value, encode_value};
+use super::value::Value;
+use super::{deserializer, serializer};
+
+/// Encodes the state of a resource. It may have any depth, because shallow commands can build a deep state.
+pub(crate) fn encode_state<T: Serialize>(state: &T) -> Result<Vec<u8>, EncodingError> {
+    serializer::encode::<Value, T>(state, u32::MAX, usize::MAX)
+}
+
+fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
+    deserializer::decode::<Value, T>(bytes, u32::MAX)
+}
 
 /// Decodes a value that holds everything that the bytes hold. Fields that have a default may be missing in the bytes.
 ///
 /// # Errors
 /// If the bytes hold no `T`, or if a part of them would get lost. The reason names that part.
 pub(crate) fn decode_all<T: Serialize + DeserializeOwned>(bytes: &Bytes) -> Result<T, EncodingError> {
-    let value: T = decode_value(bytes)?;
-    let again = encode_value(&value)?;
-    if again != bytes
-        && let Some(lost) = lost(&decode_value(bytes)?, &decode_value(&again)?)
+    let value: T = decode_state(bytes)?;
+    let again = encode_state(&value)?;
+    if again != *bytes
+        && let Some(lost) = lost(&decode_state(bytes)?, &decode_state(&again)?)
     {
         return Err(EncodingError::new(match lost.as_str() {
             "" => "it would be read as another value".into(),
@@ -83,6 +93,7 @@ mod tests {
     use serde::{Deserialize, Serialize};
 
     use super::*;
+    use crate::encoding::encode_value;
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Old {

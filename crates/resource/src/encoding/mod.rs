@@ -34,7 +34,9 @@
 
 mod any;
 mod choice;
+pub(crate) mod compact;
 mod deserializer;
+mod encoder;
 mod error;
 mod key;
 mod losses;
@@ -44,23 +46,23 @@ mod tests;
 mod token;
 mod value;
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use self::any::Any;
 pub use self::choice::Encoding;
+pub(crate) use self::choice::exceeds_limits;
+pub use self::encoder::Encoder;
 pub use self::error::EncodingError;
-pub(crate) use self::losses::decode_all;
+pub(crate) use self::losses::{decode_all, encode_state};
 
 /// Encodes a value.
 ///
 /// # Errors
 /// If the value is too deep, or its type refuses.
 pub fn encode_value<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, EncodingError> {
-    serializer::encode::<value::Value, T>(value).map(Bytes::from)
+    Encoder::UNLIMITED.value(value)
 }
 
 /// Encodes a value that programs will read as a `T`.
@@ -80,39 +82,7 @@ where
     T: Serialize + DeserializeOwned,
     Q: Serialize + ?Sized,
 {
-    let bytes = encode_value(value)?;
-    let read: T = decode_value(&bytes).map_err(EncodingError::on_reading_back)?;
-    let again = encode_value(&read)?;
-    // Less is what the type itself gives up, such as a field that it skips.
-    if again != bytes
-        && (again.len() > bytes.len() || has_more(&decode_value(&again)?, &decode_value(&bytes)?))
-    {
-        return Err(EncodingError::new("something else would be read back than was written"));
-    }
-    Ok(bytes)
-}
-
-/// Whether the value that was read back has an entry or an element that the written one lacks. Entries of a
-/// flattened hash map come in another order each time.
-fn has_more(read: &Any, written: &Any) -> bool {
-    match (read, written) {
-        (Any::Some(read), Any::Some(written)) => has_more(read, written),
-        (Any::List(read), Any::List(written)) => {
-            read.len() > written.len()
-                || read.iter().zip(written).any(|(read, written)| has_more(read, written))
-        }
-        (Any::Map(read), Any::Map(entries)) => {
-            let written: BTreeMap<_, _> =
-                entries.iter().map(|(key, value)| (encode_value(key).ok(), value)).collect();
-            // Two flattened maps can have one key with two values. Only one of these can be read.
-            let is_repeated = written.len() < entries.len();
-            is_repeated
-                || read.iter().any(|(key, value)| {
-                    written.get(&encode_value(key).ok()).is_none_or(|written| has_more(value, written))
-                })
-        }
-        _ => false,
-    }
+    Encoder::UNLIMITED.readable_value::<T, Q>(value)
 }
 
 /// Decodes a value. All bytes must be used.
@@ -128,7 +98,7 @@ pub fn decode_value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingErro
 /// # Errors
 /// If the key contains NaN or is too deep, or its type refuses.
 pub fn encode_key<T: Serialize + ?Sized>(key: &T) -> Result<Bytes, EncodingError> {
-    serializer::encode::<key::Key, T>(key).map(Bytes::from)
+    Encoder::UNLIMITED.key(key)
 }
 
 /// Encodes a key that programs will read as a `T`, and that they find again.
@@ -140,12 +110,7 @@ where
     T: Serialize + DeserializeOwned,
     Q: Serialize + ?Sized,
 {
-    let bytes = encode_key(key)?;
-    let read: T = decode_key(&bytes).map_err(EncodingError::on_reading_back)?;
-    if encode_key(&read)? != bytes {
-        return Err(EncodingError::new("the same key would be written differently the next time"));
-    }
-    Ok(bytes)
+    Encoder::UNLIMITED.readable_key::<T, Q>(key)
 }
 
 /// Decodes a key. All bytes must be used.
@@ -154,4 +119,12 @@ where
 /// If the bytes hold no `T`.
 pub fn decode_key<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     deserializer::decode::<key::Key, T>(bytes, token::DEPTH)
+}
+
+/// Decodes [postcard](https://docs.rs/postcard) that another program may have written. All bytes must be used.
+///
+/// # Errors
+/// If the bytes hold no `T`, or exceed [`NESTING`](crate::limits::NESTING) or [`EMPTY_ITEMS`](crate::limits::EMPTY_ITEMS).
+pub fn decode_postcard<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
+    compact::decode(bytes, compact::Bounds::REPLY)
 }

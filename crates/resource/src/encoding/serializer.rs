@@ -8,13 +8,43 @@ use serde::ser::{self, Serialize, Serializer};
 
 use super::any::AS_WRITTEN;
 use super::error::{EncodingError, Result};
-use super::token::{DEPTH, Group, Integer, Token, Write};
+use super::token::{Group, Integer, Token, Write};
+use crate::stack::{self, MOST_ROOM, Room};
 
-/// Encodes a value.
-pub(super) fn encode<F: Write, T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>> {
-    let mut out = Vec::with_capacity(128);
-    value.serialize(Encoder::<F>::new(&mut out, DEPTH))?;
-    Ok(out)
+/// Encodes a value with at most this many levels of lists and maps, and this many bytes.
+pub(super) fn encode<F: Write, T: Serialize + ?Sized>(
+    value: &T,
+    levels: u32,
+    bytes: usize,
+) -> Result<Vec<u8>> {
+    stack::with_room(MOST_ROOM, |room| {
+        let (mut out, limits) = (Vec::with_capacity(128), Limits { levels, bytes, room });
+        value.serialize(Encoder::<F>::new(&mut out, levels, &limits))?;
+        limits.check_length(out.len())?;
+        Ok(out)
+    })
+}
+
+/// Limits of the whole value.
+struct Limits<'a> {
+    levels: u32,
+    bytes: usize,
+    room: &'a Room,
+}
+
+impl Limits<'_> {
+    #[inline]
+    fn check_length(&self, length: usize) -> Result<()> {
+        if length > self.bytes { Err(EncodingError::too_large(length, self.bytes)) } else { Ok(()) }
+    }
+
+    /// Returns the levels that are left inside one more list or map.
+    fn deeper(&self, depth: u32) -> Result<u32> {
+        if self.room.is_used_up() {
+            return Err(EncodingError::too_deep_for_stack());
+        }
+        depth.checked_sub(1).ok_or_else(|| EncodingError::too_deep(self.levels))
+    }
 }
 
 /// Writes one value.
@@ -23,7 +53,8 @@ pub(super) struct Encoder<'a, F> {
     /// How many `Some` are around the value.
     somes: u8,
     /// How many more levels of lists and maps may follow.
-    depth: u8,
+    depth: u32,
+    limits: &'a Limits<'a>,
     /// Whether a map keeps the order in which its entries come, also in a key.
     as_written: bool,
     form: PhantomData<F>,
@@ -34,7 +65,8 @@ pub(super) struct Elements<'a, F> {
     out: &'a mut Vec<u8>,
     group: Group,
     length: usize,
-    depth: u8,
+    depth: u32,
+    limits: &'a Limits<'a>,
     /// Where each element or entry begins, if they are to be sorted.
     starts: Option<Vec<usize>>,
     /// The map around the content of an enum's variant.
@@ -43,33 +75,44 @@ pub(super) struct Elements<'a, F> {
 }
 
 impl<'a, F: Write> Encoder<'a, F> {
-    fn new(out: &'a mut Vec<u8>, depth: u8) -> Self {
-        Encoder { out, somes: 0, depth, as_written: false, form: PhantomData }
+    fn new(out: &'a mut Vec<u8>, depth: u32, limits: &'a Limits<'a>) -> Self {
+        Encoder { out, somes: 0, depth, limits, as_written: false, form: PhantomData }
     }
 
     fn scalar(self, token: Token<'_>) -> Result<()> {
+        let content = match &token {
+            Token::Text(text) => text.len(),
+            Token::Bytes(bytes) => bytes.len(),
+            _ => 0,
+        };
+        self.limits.check_length(self.out.len() + content)?;
         F::scalar(self.out, token)
     }
 
     fn elements(self, is_map: bool, announced: Option<usize>, is_sorted: bool) -> Result<Elements<'a, F>> {
-        let depth = deeper(self.depth)?;
+        let depth = self.limits.deeper(self.depth)?;
+        self.limits.check_length(self.out.len())?;
         let group = F::begin(self.out, is_map, announced);
         let starts = is_sorted.then(Vec::new);
-        Ok(Elements { out: self.out, group, length: 0, depth, starts, variant: None, form: PhantomData })
+        Ok(Elements {
+            out: self.out,
+            group,
+            length: 0,
+            depth,
+            limits: self.limits,
+            starts,
+            variant: None,
+            form: PhantomData,
+        })
     }
 
     /// Begins a variant with content: a map with one entry, from its name to the content.
     fn variant(&mut self, name: &'static str) -> Result<Group> {
-        self.depth = deeper(self.depth)?;
+        self.depth = self.limits.deeper(self.depth)?;
         let variant = F::begin(self.out, true, Some(1));
         F::scalar(self.out, Token::Text(Cow::Borrowed(name)))?;
         Ok(variant)
     }
-}
-
-fn deeper(depth: u8) -> Result<u8> {
-    let too_deep = || EncodingError::new(format!("lists and maps are more than {DEPTH} levels deep"));
-    depth.checked_sub(1).ok_or_else(too_deep)
 }
 
 impl<F: Write> Elements<'_, F> {
@@ -83,7 +126,7 @@ impl<F: Write> Elements<'_, F> {
     }
 
     fn part<T: Serialize + ?Sized>(&mut self, part: &T) -> Result<()> {
-        part.serialize(Encoder::<F>::new(self.out, self.depth))
+        part.serialize(Encoder::<F>::new(self.out, self.depth, self.limits))
     }
 
     fn finish(self) -> Result<()> {
@@ -210,7 +253,7 @@ impl<'a, F: Write> Serializer for Encoder<'a, F> {
         value: &T,
     ) -> Result<()> {
         let variant = self.variant(name)?;
-        value.serialize(Encoder::<F>::new(self.out, self.depth))?;
+        value.serialize(Encoder::<F>::new(self.out, self.depth, self.limits))?;
         F::end(self.out, variant, 1);
         Ok(())
     }
@@ -267,9 +310,10 @@ impl<'a, F: Write> Serializer for Encoder<'a, F> {
         let is_sorted = type_name == "HashSet" || F::IS_KEY && type_name == "IndexSet";
         let elements = elements.into_iter();
         if !F::IS_KEY && name_of::<I::Item>() == "u8" {
+            self.limits.check_length(elements.size_hint().0)?;
             let mut bytes = Vec::with_capacity(elements.size_hint().0);
             for byte in elements {
-                byte.serialize(Encoder::<Octets>::new(&mut bytes, 0))?;
+                byte.serialize(Encoder::<Octets>::new(&mut bytes, 0, self.limits))?;
             }
             if is_sorted {
                 bytes.sort_unstable();

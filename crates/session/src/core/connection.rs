@@ -105,9 +105,14 @@ impl Core {
         match self.role_of(link) {
             Some(LinkRole::Main) => {
                 let next = self.router.failed(now);
+                self.count_closing();
+                self.count_closing_of_queries(link);
                 self.main_link_gone(now, next);
             }
-            Some(LinkRole::Reader) => self.read_link_gone(now),
+            Some(LinkRole::Reader) => {
+                self.count_closing_of_queries(link);
+                self.read_link_gone(now);
+            }
             None => {}
         }
     }
@@ -217,6 +222,7 @@ impl Core {
             return;
         };
         let link = link.id;
+        let through = self.sole_command().map_or(through, |sole| sole.min(through));
         let entries = self.window.send(from, through, session, self.events.acknowledged());
         if !entries.is_empty() {
             self.events.acknowledging();

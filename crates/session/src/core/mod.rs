@@ -5,6 +5,7 @@
 //! The main link leads to the leader. It carries commands, keep-alives, linearizable queries and events. An optional
 //! read link leads to a server of the user's choice and carries only queries.
 
+mod closings;
 mod connection;
 mod events;
 mod handshake;
@@ -28,6 +29,7 @@ use atomix_protocol::{
 };
 use bytes::Bytes;
 
+use self::closings::Closings;
 use self::events::Sequencer;
 use self::keep_alive::Contacts;
 use self::link::Link;
@@ -145,6 +147,7 @@ pub struct Core {
     cluster: Option<ClusterId>,
     window: Window,
     resend: Resend,
+    closings: Closings,
     queries: Queries,
     events: Sequencer,
     contacts: Contacts,
@@ -214,6 +217,7 @@ impl Core {
             cluster: options.cluster,
             window: Window::new(),
             resend: Resend::default(),
+            closings: Closings::default(),
             queries: Queries::default(),
             events: Sequencer::default(),
             contacts: Contacts::new(options.clock_drift),
@@ -434,6 +438,10 @@ impl Core {
     #[must_use]
     pub fn events_deduplicated(&self) -> u64 {
         self.events.deduplicated()
+    }
+
+    pub(crate) fn command_bytes(&self) -> usize {
+        self.options.command_bytes
     }
 
     fn admit(&self, body: &Bytes, room: bool) -> Result<(), NotDone> {

@@ -7,6 +7,7 @@ use atomix_protocol::client::{Consistency, QueryHeader};
 use atomix_protocol::{Index, LinkId, LocalTime, Sequence};
 use bytes::Bytes;
 
+use super::closings::{GIVE_UP, ONE_BY_ONE};
 use crate::outcome::Outcome;
 
 /// Pause before a query is sent for the third time. The first retry has no pause. Later pauses double up to the
@@ -27,6 +28,8 @@ pub(super) struct Queries {
     /// Answers that wait for an event, by that event and the query's number.
     held: BTreeMap<(Index, u64), Outcome>,
     deadlines: BTreeSet<(LocalTime, u64)>,
+    /// Ticket of the last query that was sent one by one.
+    sole_ticket: u64,
 }
 
 /// One query.
@@ -41,6 +44,8 @@ struct Query {
     leader_only: bool,
     /// Number of failed attempts.
     tries: u32,
+    /// Number of links that a server has closed while the query was in flight.
+    closings: u8,
     progress: Progress,
 }
 
@@ -71,7 +76,16 @@ impl Queries {
         self.pending.insert((now, number));
         let leader_only = consistency == Consistency::Linearizable;
         let progress = Progress::Pending(now);
-        let query = Query { body, consistency, after_sequence, deadline, leader_only, tries: 0, progress };
+        let query = Query {
+            body,
+            consistency,
+            after_sequence,
+            deadline,
+            leader_only,
+            tries: 0,
+            closings: 0,
+            progress,
+        };
         self.waiting.insert(number, query);
         number
     }
@@ -89,8 +103,10 @@ impl Queries {
         after_index: Index,
         accepts: impl Fn(bool) -> bool,
     ) -> Vec<(QueryHeader, Bytes)> {
+        let mut has_sole = self.has_sole();
         let is_accepted = |(_, number): &(LocalTime, u64)| {
-            self.waiting.get(number).is_some_and(|query| accepts(query.leader_only))
+            let query = self.waiting.get(number).filter(|query| accepts(query.leader_only));
+            query.is_some_and(|query| query.closings < ONE_BY_ONE || !std::mem::replace(&mut has_sole, true))
         };
         let mut ready: Vec<u64> =
             self.pending.extract_if(..=(now, u64::MAX), is_accepted).map(|(_, number)| number).collect();
@@ -103,6 +119,9 @@ impl Queries {
             };
             query.progress = Progress::Sent(ticket);
             self.tickets.insert(ticket, (link, number));
+            if query.closings >= ONE_BY_ONE {
+                self.sole_ticket = ticket;
+            }
             let (consistency, after_sequence) = (query.consistency, query.after_sequence);
             frames
                 .push((QueryHeader { ticket, consistency, after_index, after_sequence }, query.body.clone()));
@@ -162,6 +181,23 @@ impl Queries {
         }
     }
 
+    /// Notes that the server has closed a link. Ends the query that was sent one by one, if that has happened too often, and returns
+    /// its number. Unless `is_only_cause`, the closing does not count against that query.
+    pub(super) fn count_closing(&mut self, link: LinkId, is_only_cause: bool) -> Option<u64> {
+        let mut given_up = None;
+        for number in self.sent_over(link).collect::<Vec<_>>() {
+            let Some(query) = self.waiting.get_mut(&number) else { continue };
+            query.closings += u8::from(query.closings < ONE_BY_ONE || is_only_cause);
+            given_up = given_up.or((query.closings >= GIVE_UP).then_some(number));
+        }
+        given_up.inspect(|number| self.remove(*number))
+    }
+
+    /// Returns whether a query is in flight that was sent one by one.
+    fn has_sole(&self) -> bool {
+        self.tickets.contains_key(&self.sole_ticket)
+    }
+
     /// Returns whether a query was sent on `link` and has no answer yet.
     pub(super) fn awaits_answer(&self, link: LinkId) -> bool {
         self.sent_over(link).next().is_some()
@@ -190,7 +226,9 @@ impl Queries {
 
     /// Returns when the next query is due among those that `accepts` admits.
     pub(super) fn next_send(&self, accepts: impl Fn(bool) -> bool) -> Option<LocalTime> {
-        let accepted = |number| self.waiting.get(number).is_some_and(|query| accepts(query.leader_only));
+        let may_go =
+            |query: &Query| accepts(query.leader_only) && (query.closings < ONE_BY_ONE || !self.has_sole());
+        let accepted = |number| self.waiting.get(number).is_some_and(may_go);
         self.pending.iter().find(|(_, number)| accepted(number)).map(|(at, _)| *at)
     }
 

@@ -7,6 +7,7 @@ use atomix_protocol::client::{
     AnswerHeader, ClientResponse, EndReason, History, NotAnswered, NotLogged, Opened, ReplyHeader,
     ReplyOutcome,
 };
+use atomix_protocol::text::brief;
 use atomix_protocol::{Index, LinkId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 
@@ -46,6 +47,7 @@ impl Core {
             (response, LinkRole::Reader, _) => self.on_reader_response(now, response),
             (ClientResponse::Opened(opened), _, false) => self.on_opened(now, &opened),
             (ClientResponse::Attached(attached), _, false) if self.session == Some(attached.session) => {
+                self.give_up_reply(now, attached.last_sequence);
                 self.on_main_link_bound(now, attached.timeout_ms);
             }
             (ClientResponse::Reply(header, body), _, true) => self.on_reply(now, header, body),
@@ -65,7 +67,7 @@ impl Core {
                 self.outputs.push(Output::Status(*status));
             }
             (ClientResponse::Refused { detail }, _, _) => {
-                self.outputs.push(Output::Refused(detail));
+                self.outputs.push(Output::Refused(brief(detail)));
                 self.leave(now, role);
             }
             (ClientResponse::Denied(denial), _, _) => {
@@ -144,7 +146,7 @@ impl Core {
         self.end_command(now, header.sequence, result, header.event_index);
     }
 
-    fn end_command(
+    pub(super) fn end_command(
         &mut self,
         now: LocalTime,
         sequence: Sequence,
@@ -152,8 +154,12 @@ impl Core {
         event: Index,
     ) {
         let lowest = self.window.lowest_unanswered();
+        let was_sole = self.sole_command() == Some(sequence);
         let endings = self.window.answer(sequence, result, event);
         self.conclude_from(now, lowest, endings);
+        if was_sole {
+            self.send_commands(now, sequence.next(), self.window.last_submitted());
+        }
     }
 
     /// Reports results. `lowest` is the lowest unanswered sequence before them. A pending close waits longer if it has

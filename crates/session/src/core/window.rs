@@ -118,6 +118,17 @@ impl Window {
         self.unanswered > 0
     }
 
+    /// Returns the first command that has no answer.
+    pub(super) fn first_without_answer(&self) -> Option<Sequence> {
+        let place = self.commands.iter().position(|command| command.answer.is_none())?;
+        Some(Sequence(self.lowest.0 + place as u64))
+    }
+
+    /// Returns whether the client sends a skip in place of a command.
+    pub(super) fn is_skipped(&mut self, sequence: Sequence) -> bool {
+        self.command_mut(sequence).is_some_and(|command| command.refused.is_some())
+    }
+
     pub(super) fn retries(&self) -> u64 {
         self.retries
     }

@@ -129,7 +129,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let set = self.write(encoded::<T, Q>(value), When::Always, None);
+        let set = self.write(encoded::<T, Q>(&self.handle, value), When::Always, None);
         async move { set.await.map(drop) }
     }
 
@@ -146,7 +146,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let set = self.write(encoded::<T, Q>(value), When::Always, Some(ttl));
+        let set = self.write(encoded::<T, Q>(&self.handle, value), When::Always, Some(ttl));
         async move { set.await.map(drop) }
     }
 
@@ -162,7 +162,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let set = self.write(encoded::<T, Q>(value), When::Always, None);
+        let set = self.write(encoded::<T, Q>(&self.handle, value), When::Always, None);
         async move {
             let before = set.await?.before.map(|held| decode_value(&held.value)).transpose();
             before.map_err(|reason| ValueError::Unreadable(reason.with_effect(Effect::Done)))
@@ -185,8 +185,8 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// # Errors
     /// As [`DistributedValue::update`].
     pub async fn compare_and_set(&self, old: Option<&T>, new: Option<&T>) -> Result<bool, ValueError> {
-        let old = old.map_or(Ok(None), encoded::<T, T>)?;
-        let new = new.map_or(Ok(None), encoded::<T, T>)?;
+        let old = old.map_or(Ok(None), |old| encoded::<T, T>(&self.handle, old))?;
+        let new = new.map_or(Ok(None), |new| encoded::<T, T>(&self.handle, new))?;
         self.exchange(|held| {
             let is_equal = match (held, &old) {
                 (None, None) => true,
@@ -214,7 +214,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     ) -> Result<Option<T>, ValueError> {
         self.exchange(|held| {
             let new = change(read(held)?);
-            let value = new.as_ref().map_or(Ok(None), encoded::<T, T>)?;
+            let value = new.as_ref().map_or(Ok(None), |new| encoded::<T, T>(&self.handle, new))?;
             Ok((Some(value), new))
         })
         .await
@@ -273,12 +273,12 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     }
 }
 
-fn encoded<T, Q>(value: &Q) -> Result<Option<Bytes>, ResourceError>
+fn encoded<T, Q>(handle: &Handle<Value>, value: &Q) -> Result<Option<Bytes>, ResourceError>
 where
     T: Serialize + DeserializeOwned,
     Q: Serialize + ?Sized,
 {
-    encode_readable_value::<T, Q>(value).map(Some).map_err(ResourceError::Refused)
+    handle.encoder().readable_value::<T, Q>(value).map(Some).map_err(EncodingError::not_sent)
 }
 
 fn read<T: DeserializeOwned>(value: Option<&Bytes>) -> Result<Option<T>, ValueError> {

@@ -5,6 +5,7 @@
 mod bytes;
 mod changes;
 mod keys;
+mod limits;
 mod values;
 
 use std::fmt::Debug;

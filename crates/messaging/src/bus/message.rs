@@ -1,0 +1,18 @@
+//! Encoding of requests and answers.
+
+use atomix_resource::Bytes;
+use atomix_resource::encoding::Encoder;
+use serde::Serialize;
+
+use super::error::BusError;
+
+/// Longest request or answer in bytes.
+const MESSAGE_BYTES: usize = 2 << 20;
+
+/// Encodes a request or an answer, and stops at the limit.
+pub(super) fn encode(message: &(impl Serialize + ?Sized)) -> Result<Bytes, BusError> {
+    Encoder::new(MESSAGE_BYTES).value(message).map_err(|error| match error.exceeding_length() {
+        Some(length) => BusError::TooLarge(length),
+        None => BusError::Unreadable(error.to_string()),
+    })
+}

@@ -1,0 +1,104 @@
+//! Text from outside, as errors, logs and lists show it.
+
+use alloc::collections::VecDeque;
+use alloc::string::String;
+use core::fmt::{self, Display, Write};
+
+/// Characters that [`brief`] keeps of the beginning of a long text.
+const HEAD: usize = 500;
+/// Characters that [`brief`] keeps of its end. Many messages state the reason there.
+const TAIL: usize = 200;
+
+/// Returns a text for an error or a log: one line without control characters. The middle of a long text is left out, and is
+/// never held in memory.
+///
+/// ```
+/// use atomix_protocol::text::brief;
+///
+/// assert_eq!(brief("two\nlines"), r"two\nlines");
+/// assert!(brief("x".repeat(1 << 20)).len() < 1_000);
+/// ```
+pub fn brief(text: impl Display) -> String {
+    shortened(text, HEAD, TAIL)
+}
+
+/// As [`brief`], with these numbers of characters from the beginning and the end.
+pub fn shortened(text: impl Display, head: usize, tail: usize) -> String {
+    let mut ends =
+        Ends { head: String::new(), head_left: head, tail: VecDeque::new(), most_tail: tail, left_out: 0 };
+    // `Ends` never fails. If `Display` does, the text so far is the best there is.
+    let _ = write!(ends, "{text}");
+    let Ends { mut head, tail, left_out, .. } = ends;
+    if left_out > 0 {
+        let _ = write!(head, "[... {left_out} characters ...]");
+    }
+    head.extend(tail);
+    escape_controls(&head, &[])
+}
+
+/// Escapes control characters (C0, DEL and C1) but those in `kept`: as `\t`, `\n` and `\r`, and others as in JSON, such as `\u001b`.
+///
+/// ```
+/// assert_eq!(atomix_protocol::text::escape_controls("a\tb\n\x1b", &['\n']), "a\\tb\n\\u001b");
+/// ```
+#[must_use]
+pub fn escape_controls(text: &str, kept: &[char]) -> String {
+    let mut out = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            _ if !character.is_control() || kept.contains(&character) => out.push(character),
+            '\t' => out.push_str(r"\t"),
+            '\n' => out.push_str(r"\n"),
+            '\r' => out.push_str(r"\r"),
+            _ => _ = write!(out, r"\u{:04x}", u32::from(character)),
+        }
+    }
+    out
+}
+
+/// Keeps the beginning and the end of what is written.
+struct Ends {
+    head: String,
+    head_left: usize,
+    tail: VecDeque<char>,
+    most_tail: usize,
+    left_out: usize,
+}
+
+impl Write for Ends {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        let mut characters = text.chars();
+        for character in characters.by_ref().take(self.head_left) {
+            self.head.push(character);
+            self.head_left -= 1;
+        }
+        let rest = characters.as_str();
+        let last = rest.char_indices().rev().take(self.most_tail).last();
+        let (middle, end) = rest.split_at(last.map_or(rest.len(), |(place, _)| place));
+        self.tail.extend(end.chars());
+        let surplus = self.tail.len().saturating_sub(self.most_tail);
+        self.tail.drain(..surplus);
+        self.left_out += middle.chars().count() + surplus;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_text_keeps_its_ends_however_it_is_written() {
+        assert_eq!(shortened("äbcdé", 3, 2), "äbcdé");
+        assert_eq!(shortened("äbc-+dé", 3, 2), "äbc[... 2 characters ...]dé");
+        let parts = ["ä", "bc-", "+d", "é"];
+        let in_parts = fmt::from_fn(|f| parts.iter().try_for_each(|part| f.write_str(part)));
+        assert_eq!(shortened(in_parts, 3, 2), "äbc[... 2 characters ...]dé");
+        assert_eq!(shortened("abc", 1, 0), "a[... 2 characters ...]");
+    }
+
+    #[test]
+    fn all_control_characters_are_escaped() {
+        assert_eq!(brief("\0\t\r\n\x1b\x7f\u{85}\u{9b}\\ü"), r"\u0000\t\r\n\u001b\u007f\u0085\u009b\ü");
+    }
+}

@@ -1,0 +1,136 @@
+//! Postcard with limits.
+//!
+//! Postcard itself follows any depth until the stack overflows, and counts through any claimed number of items without bytes.
+//! The writer and the reader here leave scalars to postcard, and handle all that nests. The bytes are the same.
+
+mod reader;
+mod writer;
+
+use atomix_protocol::limits;
+use postcard::Error;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use self::reader::Reader;
+use self::writer::Writer;
+use super::error::{EncodingError, Result};
+use crate::stack::{self, MOST_ROOM, Room};
+
+/// Limits of one value.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bounds {
+    /// Most levels of options, lists, maps and variants with content.
+    levels: usize,
+    /// Most items of lists and maps that have no bytes, such as `()`.
+    empty_items: u64,
+    /// Most bytes of stack.
+    stack: usize,
+}
+
+impl Bounds {
+    /// For what a client sends, and a leader logs.
+    pub(crate) const REQUEST: Bounds =
+        Bounds { levels: limits::NESTING, empty_items: limits::EMPTY_ITEMS, stack: MOST_ROOM };
+
+    /// For what a client reads. The program drops the value on the stack of its own thread. That takes a small part of the
+    /// stack that decoding takes.
+    pub(crate) const REPLY: Bounds = Bounds { stack: 8 << 20, ..Bounds::REQUEST };
+
+    /// For what is in the log or in a snapshot. Earlier releases had no limits, and an entry keeps its result. So only a number of
+    /// empty items is refused at which those servers stood still.
+    pub(crate) const STORED: Bounds = Bounds { levels: usize::MAX, empty_items: 1 << 32, stack: MOST_ROOM };
+}
+
+/// What one attempt has left of its [`Bounds`].
+struct Budget<'a> {
+    left: Bounds,
+    room: &'a Room,
+    /// The limit that was exceeded. Postcard's error type can't hold it.
+    exceeded: Option<Limit>,
+}
+
+#[derive(Clone, Copy)]
+enum Limit {
+    Levels,
+    EmptyItems,
+    Stack,
+}
+
+impl<'a> Budget<'a> {
+    fn new(left: Bounds, room: &'a Room) -> Self {
+        Budget { left, room, exceeded: None }
+    }
+
+    fn exceed(&mut self, limit: Limit) -> postcard::Result<()> {
+        self.exceeded = Some(limit);
+        Err(Error::WontImplement)
+    }
+
+    /// Begins a struct or tuple. It is no level, because the bytes don't decide how deep it goes.
+    #[inline]
+    fn check_stack(&mut self) -> postcard::Result<()> {
+        if self.room.is_used_up() { self.exceed(Limit::Stack) } else { Ok(()) }
+    }
+
+    #[inline]
+    fn enter(&mut self) -> postcard::Result<()> {
+        let Some(left) = self.left.levels.checked_sub(1) else { return self.exceed(Limit::Levels) };
+        self.left.levels = left;
+        self.check_stack()
+    }
+
+    #[inline]
+    fn leave(&mut self) {
+        self.left.levels += 1;
+    }
+
+    /// Counts an item without bytes. `following` more are announced, and all of them must fit.
+    fn count_empty(&mut self, following: usize) -> postcard::Result<()> {
+        if following as u64 >= self.left.empty_items {
+            return self.exceed(Limit::EmptyItems);
+        }
+        self.left.empty_items -= 1;
+        Ok(())
+    }
+
+    fn failure(&self, bounds: Bounds) -> Option<EncodingError> {
+        let Bounds { levels, empty_items, .. } = bounds;
+        Some(match self.exceeded? {
+            Limit::Levels => EncodingError::beyond_limit(format!("it is more than {levels} levels deep")),
+            Limit::EmptyItems => {
+                EncodingError::beyond_limit(format!("it has more than {empty_items} items without content"))
+            }
+            Limit::Stack => EncodingError::too_deep_for_stack(),
+        })
+    }
+}
+
+/// Appends a value to `head`. Stops as soon as both together exceed `most` bytes.
+pub(crate) fn encode<T: Serialize + ?Sized>(
+    head: &[u8],
+    value: &T,
+    most: usize,
+    bounds: Bounds,
+) -> Result<Vec<u8>> {
+    stack::with_room(bounds.stack, |room| {
+        let mut writer = Writer::new(head, most, Budget::new(bounds, room));
+        let written = value.serialize(&mut writer);
+        if let Some(failure) = writer.budget.failure(bounds) {
+            return Err(failure);
+        }
+        let bytes = writer.finish()?;
+        written.map(|()| bytes).map_err(|error| EncodingError::new(error.to_string()))
+    })
+}
+
+/// Decodes a value from exactly these bytes.
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], bounds: Bounds) -> Result<T> {
+    stack::with_room(bounds.stack, |room| {
+        let mut reader = Reader { rest: bytes, budget: Budget::new(bounds, room) };
+        match (T::deserialize(&mut reader), reader.budget.failure(bounds)) {
+            (_, Some(failure)) => Err(failure),
+            (Ok(value), None) if reader.rest.is_empty() => Ok(value),
+            _ => Err(EncodingError::new("the input is malformed")),
+        }
+    })
+}

@@ -1,0 +1,272 @@
+//! Writes postcard within a budget.
+
+use std::fmt::Display;
+
+use postcard::ser_flavors::Flavor;
+use postcard::{Error, Result};
+use serde::ser::{self, Serialize, Serializer};
+
+use super::Budget;
+use crate::encoding::EncodingError;
+
+pub(super) struct Writer<'a> {
+    postcard: postcard::Serializer<Buffer>,
+    pub(super) budget: Budget<'a>,
+}
+
+/// Bytes with a limit.
+struct Buffer {
+    bytes: Vec<u8>,
+    most: usize,
+    /// The length that the first refused write would have reached.
+    refused: Option<usize>,
+}
+
+impl Flavor for Buffer {
+    type Output = ();
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> Result<()> {
+        self.try_extend(&[byte])
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<()> {
+        let length = self.bytes.len() + bytes.len();
+        if length > self.most {
+            self.refused.get_or_insert(length);
+            return Err(Error::SerializeBufferFull);
+        }
+        self.bytes.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> Result<()> {
+        Ok(())
+    }
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(head: &[u8], most: usize, budget: Budget<'a>) -> Self {
+        let mut bytes = Vec::with_capacity(128);
+        bytes.extend_from_slice(head);
+        Writer { postcard: postcard::Serializer { output: Buffer { bytes, most, refused: None } }, budget }
+    }
+
+    pub(super) fn finish(self) -> std::result::Result<Vec<u8>, EncodingError> {
+        let Buffer { bytes, most, refused } = self.postcard.output;
+        refused.map_or(Ok(bytes), |length| Err(EncodingError::too_large(length, most)))
+    }
+
+    fn length(&self) -> usize {
+        self.postcard.output.bytes.len()
+    }
+
+    /// Writes the number that begins a level, and the one value in it.
+    fn wrapped<T: Serialize + ?Sized>(&mut self, number: u32, value: &T) -> Result<()> {
+        self.postcard.serialize_u32(number)?;
+        self.budget.enter()?;
+        let written = value.serialize(&mut *self);
+        self.budget.leave();
+        written
+    }
+
+    fn fields(&mut self) -> Result<Items<'_, 'a>> {
+        self.budget.check_stack()?;
+        Ok(Items { writer: self, is_level: false, before: 0 })
+    }
+
+    /// Begins a level with the number of its variant, or of its items.
+    fn level(&mut self, number: Option<usize>) -> Result<Items<'_, 'a>> {
+        self.postcard.serialize_u64(number.ok_or(Error::SerializeSeqLengthUnknown)? as u64)?;
+        self.budget.enter()?;
+        Ok(Items { writer: self, is_level: true, before: 0 })
+    }
+}
+
+macro_rules! scalars {
+    ($($method:ident($type:ty))*) => {
+        $(#[inline]
+        fn $method(self, value: $type) -> Result<()> {
+            self.postcard.$method(value)
+        })*
+    };
+}
+
+impl<'w, 'a> Serializer for &'w mut Writer<'a> {
+    type Ok = ();
+    type Error = Error;
+    type SerializeSeq = Items<'w, 'a>;
+    type SerializeTuple = Items<'w, 'a>;
+    type SerializeTupleStruct = Items<'w, 'a>;
+    type SerializeTupleVariant = Items<'w, 'a>;
+    type SerializeMap = Items<'w, 'a>;
+    type SerializeStruct = Items<'w, 'a>;
+    type SerializeStructVariant = Items<'w, 'a>;
+
+    scalars! {
+        serialize_bool(bool) serialize_char(char) serialize_str(&str) serialize_bytes(&[u8])
+        serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64) serialize_i128(i128)
+        serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64) serialize_u128(u128)
+        serialize_f32(f32) serialize_f64(f64) serialize_unit_struct(&'static str)
+    }
+
+    fn collect_str<T: Display + ?Sized>(self, value: &T) -> Result<()> {
+        self.postcard.collect_str(value)
+    }
+
+    fn serialize_unit(self) -> Result<()> {
+        Ok(())
+    }
+
+    fn serialize_none(self) -> Result<()> {
+        self.postcard.serialize_none()
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<()> {
+        self.wrapped(1, value)
+    }
+
+    fn serialize_unit_variant(self, _: &'static str, number: u32, _: &'static str) -> Result<()> {
+        self.postcard.serialize_u32(number)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<()> {
+        self.budget.check_stack()?;
+        value.serialize(self)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        number: u32,
+        _: &'static str,
+        value: &T,
+    ) -> Result<()> {
+        self.wrapped(number, value)
+    }
+
+    fn serialize_seq(self, length: Option<usize>) -> Result<Items<'w, 'a>> {
+        self.level(length)
+    }
+
+    fn serialize_map(self, length: Option<usize>) -> Result<Items<'w, 'a>> {
+        self.level(length)
+    }
+
+    fn serialize_tuple(self, _: usize) -> Result<Items<'w, 'a>> {
+        self.fields()
+    }
+
+    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Items<'w, 'a>> {
+        self.fields()
+    }
+
+    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Items<'w, 'a>> {
+        self.fields()
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        _: &'static str,
+        number: u32,
+        _: &'static str,
+        _: usize,
+    ) -> Result<Items<'w, 'a>> {
+        self.level(Some(number as usize))
+    }
+
+    fn serialize_struct_variant(
+        self,
+        _: &'static str,
+        number: u32,
+        _: &'static str,
+        _: usize,
+    ) -> Result<Items<'w, 'a>> {
+        self.level(Some(number as usize))
+    }
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+}
+
+/// Writes fields, elements or entries.
+pub(super) struct Items<'w, 'a> {
+    writer: &'w mut Writer<'a>,
+    is_level: bool,
+    /// Number of bytes before the present element or entry.
+    before: usize,
+}
+
+impl Items<'_, '_> {
+    #[inline]
+    fn end_item(&mut self) -> Result<()> {
+        if self.writer.length() == self.before { self.writer.budget.count_empty(0) } else { Ok(()) }
+    }
+
+    fn finish(self) -> Result<()> {
+        if self.is_level {
+            self.writer.budget.leave();
+        }
+        Ok(())
+    }
+}
+
+impl ser::SerializeSeq for Items<'_, '_> {
+    type Ok = ();
+    type Error = Error;
+
+    #[inline]
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<()> {
+        self.before = self.writer.length();
+        element.serialize(&mut *self.writer)?;
+        self.end_item()
+    }
+
+    fn end(self) -> Result<()> {
+        self.finish()
+    }
+}
+
+impl ser::SerializeMap for Items<'_, '_> {
+    type Ok = ();
+    type Error = Error;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<()> {
+        self.before = self.writer.length();
+        key.serialize(&mut *self.writer)
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+        value.serialize(&mut *self.writer)?;
+        self.end_item()
+    }
+
+    fn end(self) -> Result<()> {
+        self.finish()
+    }
+}
+
+macro_rules! fields {
+    ($($trait:ident::$method:ident($($name:ty)?))*) => {
+        $(impl ser::$trait for Items<'_, '_> {
+            type Ok = ();
+            type Error = Error;
+
+            #[inline]
+            fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? field: &T) -> Result<()> {
+                field.serialize(&mut *self.writer)
+            }
+
+            fn end(self) -> Result<()> {
+                self.finish()
+            }
+        })*
+    };
+}
+
+fields! {
+    SerializeTuple::serialize_element() SerializeTupleStruct::serialize_field() SerializeTupleVariant::serialize_field()
+    SerializeStruct::serialize_field(&'static str) SerializeStructVariant::serialize_field(&'static str)
+}

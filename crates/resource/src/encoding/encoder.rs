@@ -1,0 +1,146 @@
+//! Encoding of what a handle sends.
+
+use std::collections::BTreeMap;
+
+use atomix_session::NotDone;
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::compact::{self, Bounds};
+use super::error::{EncodingError, Result};
+use super::token::DEPTH;
+use super::{Any, decode_key, decode_value, key, serializer, value};
+use crate::error::ResourceError;
+
+/// Encodes keys and values, and stops at a limit of bytes. So a huge value is refused before it is copied.
+///
+/// [`Handle::encoder`](crate::Handle::encoder) returns the one for the commands of a client.
+///
+/// ```
+/// use atomix_resource::encoding::Encoder;
+///
+/// let encoder = Encoder::new(100);
+/// assert_eq!(encoder.value("short")?.len(), 6);
+/// assert!(encoder.value(&"long".repeat(100)).unwrap_err().exceeding_length().is_some());
+/// # Ok::<(), atomix_resource::encoding::EncodingError>(())
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Encoder {
+    pub(crate) most: usize,
+}
+
+impl Encoder {
+    pub(crate) const UNLIMITED: Encoder = Encoder::new(usize::MAX);
+
+    /// Creates an encoder for at most this many bytes.
+    #[must_use]
+    pub const fn new(most: usize) -> Self {
+        Encoder { most }
+    }
+
+    /// As [`encode_value`](super::encode_value).
+    ///
+    /// # Errors
+    /// Also if the value is too large.
+    pub fn value<T: Serialize + ?Sized>(self, value: &T) -> Result<Bytes> {
+        serializer::encode::<value::Value, T>(value, DEPTH, self.most).map(Bytes::from)
+    }
+
+    /// As [`encode_readable_value`](super::encode_readable_value).
+    ///
+    /// # Errors
+    /// Also if the value is too large.
+    pub fn readable_value<T, Q>(self, value: &Q) -> Result<Bytes>
+    where
+        T: Serialize + DeserializeOwned,
+        Q: Serialize + ?Sized,
+    {
+        let bytes = self.value(value)?;
+        let read: T = decode_value(&bytes).map_err(EncodingError::on_reading_back)?;
+        let again = Self::UNLIMITED.value(&read)?;
+        // Less is what the type itself gives up, such as a field that it skips.
+        if again != bytes
+            && (again.len() > bytes.len() || has_more(&decode_value(&again)?, &decode_value(&bytes)?))
+        {
+            return Err(EncodingError::new("something else would be read back than was written"));
+        }
+        Ok(bytes)
+    }
+
+    /// As [`encode_key`](super::encode_key).
+    ///
+    /// # Errors
+    /// Also if the key is too large.
+    pub fn key<T: Serialize + ?Sized>(self, key: &T) -> Result<Bytes> {
+        serializer::encode::<key::Key, T>(key, DEPTH, self.most).map(Bytes::from)
+    }
+
+    /// As [`encode_readable_key`](super::encode_readable_key).
+    ///
+    /// # Errors
+    /// Also if the key is too large.
+    pub fn readable_key<T, Q>(self, key: &Q) -> Result<Bytes>
+    where
+        T: Serialize + DeserializeOwned,
+        Q: Serialize + ?Sized,
+    {
+        let bytes = self.key(key)?;
+        let read: T = decode_key(&bytes).map_err(EncodingError::on_reading_back)?;
+        if Self::UNLIMITED.key(&read)? != bytes {
+            return Err(EncodingError::new("the same key would be written differently the next time"));
+        }
+        Ok(bytes)
+    }
+
+    /// Encodes a value as [postcard](https://docs.rs/postcard). [`decode_postcard`](super::decode_postcard) reads it.
+    ///
+    /// # Errors
+    /// If the value is too large or too deep, or its type refuses.
+    pub fn postcard<T: Serialize + ?Sized>(self, value: &T) -> std::result::Result<Bytes, ResourceError> {
+        compact::encode(&[], value, self.most, Bounds::REQUEST)
+            .map(Bytes::from)
+            .map_err(EncodingError::of_operation)
+    }
+}
+
+impl EncodingError {
+    /// Returns the error of a call whose key or value could not be encoded. Nothing was sent.
+    #[must_use]
+    pub fn not_sent(self) -> ResourceError {
+        match self.exceeding_length() {
+            Some(_) => ResourceError::NotDone(NotDone::TooLarge),
+            None => ResourceError::Refused(self),
+        }
+    }
+
+    /// As [`EncodingError::not_sent`], for a whole operation.
+    pub(crate) fn of_operation(self) -> ResourceError {
+        if self.is_beyond_limit() { self.not_sent() } else { ResourceError::Unencodable }
+    }
+}
+
+/// Whether the value that was read back has an entry or an element that the written one lacks. Entries of a
+/// flattened hash map come in another order each time.
+fn has_more(read: &Any, written: &Any) -> bool {
+    match (read, written) {
+        (Any::Some(read), Any::Some(written)) => has_more(read, written),
+        (Any::List(read), Any::List(written)) => {
+            read.len() > written.len()
+                || read.iter().zip(written).any(|(read, written)| has_more(read, written))
+        }
+        (Any::Map(read), Any::Map(entries)) => {
+            let written: BTreeMap<_, _> =
+                entries.iter().map(|(key, value)| (Encoder::UNLIMITED.value(key).ok(), value)).collect();
+            // Two flattened maps can have one key with two values. Only one of these can be read.
+            let is_repeated = written.len() < entries.len();
+            is_repeated
+                || read.iter().any(|(key, value)| {
+                    written
+                        .get(&Encoder::UNLIMITED.value(key).ok())
+                        .is_none_or(|written| has_more(value, written))
+                })
+        }
+        _ => false,
+    }
+}
