@@ -29,7 +29,7 @@ spec:
   replicas: 3
   # A new cluster needs all servers at once.
   podManagementPolicy: Parallel
-  # Time for a restarted server to catch up before the next one stops.
+  # A ready server has caught up and votes. This time lets clients settle before the next one stops.
   minReadySeconds: 10
   selector:
     matchLabels: { app.kubernetes.io/name: atomix }

@@ -14,6 +14,7 @@
 //! | `members` | changes of the configuration, of the leader, and of members' addresses |
 //! | `leader` | sessions, commands and events; it exists for one term, and only while this server leads |
 //! | `reads` | queries, and links that only read |
+//! | `readiness` | whether this member has caught up, and has its vote |
 //! | `snapshots` | own and received snapshots, and backups for clients |
 //! | `agreement` | hashes that show whether servers have equal copies of a program's own resources |
 //!
@@ -46,6 +47,7 @@ mod node;
 mod options;
 mod origin;
 mod output;
+mod readiness;
 mod reads;
 mod restore;
 mod sessions;

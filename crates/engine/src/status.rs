@@ -7,7 +7,9 @@ use atomix_protocol::{Address, Configuration, Index, LocalTime, Member, MemberKi
 use crate::forming::{Forming, bootstrap, joining};
 use crate::node::Node;
 use crate::node::membership::Membership;
-use crate::{access, disk};
+use crate::{access, disk, readiness};
+
+const NO_VOTE_YET: &str = Status::NO_VOTE_YET;
 
 /// Returns the status that clients can request.
 pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
@@ -116,21 +118,30 @@ fn notice_in_words(node: &Node, forming: &Forming) -> String {
         (Membership::NonMember(non_member), _) => non_member.notice.clone(),
         (Membership::Failed(failed), _) => failed.status.notice.clone(),
         (Membership::Member { .. }, _) => {
-            let notices = [disk::notice(node).unwrap_or_default(), notice_of_member(node, forming)];
-            notices.into_iter().filter(|notice| !notice.is_empty()).collect::<Vec<_>>().join("; ")
+            let notices = [
+                disk::notice(node),
+                notice_of_address(node),
+                notice_of_role(node, forming),
+                readiness::behind(node),
+            ];
+            notices.into_iter().flatten().collect::<Vec<_>>().join("; ")
         }
     }
 }
 
-fn notice_of_member(node: &Node, forming: &Forming) -> String {
-    let own = node.server().and_then(|own| node.configuration()?.member(own));
-    let here = &node.options.address;
-    if let Some(own) = own.filter(|own| own.peer_address != *here) {
-        let there = &own.peer_address;
-        return format!(
-            "this server has moved from {there} to {here}: the leader updates the configuration once it reaches the new address"
-        );
-    }
+fn own_record(node: &Node) -> Option<&Member> {
+    node.configuration()?.member(node.server()?)
+}
+
+fn notice_of_address(node: &Node) -> Option<String> {
+    let (there, here) = (&own_record(node)?.peer_address, &node.options.address);
+    (there != here).then(|| {
+        format!("this server has moved from {there} to {here}: the leader updates the configuration once it reaches the new address")
+    })
+}
+
+fn notice_of_role(node: &Node, forming: &Forming) -> Option<String> {
+    let own = own_record(node);
     let reserve = own.is_some_and(|own| own.kind == MemberKind::Reserve);
     let heard = match &node.raft {
         // A reserve member does not know the leader.
@@ -139,9 +150,12 @@ fn notice_of_member(node: &Node, forming: &Forming) -> String {
         None => true,
     };
     match own {
-        _ if !heard => why_no_leader(node, reserve),
-        Some(own) if joining::lacks_wanted_role(node) => why_lower_role(node, forming, own),
-        _ => String::new(),
+        _ if !heard => Some(why_no_leader(node, reserve)),
+        _ if readiness::is_being_promoted(node) => {
+            Some(format!("{NO_VOTE_YET}: the change that promotes this server has not ended"))
+        }
+        Some(own) if joining::lacks_wanted_role(node) => Some(why_lower_role(node, forming, own)),
+        _ => None,
     }
 }
 
@@ -180,6 +194,11 @@ fn why_not_elected(node: &Node) -> String {
 
 /// Returns why a member that joined has a lower role than it wants.
 fn why_lower_role(node: &Node, forming: &Forming, own: &Member) -> String {
+    if !forming.is_joining() && node.options.kind == MemberKind::Voter && readiness::replaces_voter(node) {
+        return format!(
+            "{NO_VOTE_YET}: a lost data directory at this address still has the vote; an operator may promote this server, and remove that one"
+        );
+    }
     if !forming.is_joining() {
         return "no vote: an operator may have taken it, so this server does not ask for it again; an operator may promote it".into();
     }
@@ -187,9 +206,12 @@ fn why_lower_role(node: &Node, forming: &Forming, own: &Member) -> String {
     let others = node.configuration().into_iter().flat_map(|configuration| &configuration.members);
     let others = others.filter(|m| m.kind == MemberKind::Voter && m.peer_address != own.peer_address);
     if node.options.kind == MemberKind::Voter && others.count() >= limits::VOTERS {
-        return format!("no vote: the cluster has {} voters already, and may not have more", limits::VOTERS);
+        return format!(
+            "{NO_VOTE_YET}: the cluster has {} voters already, and may not have more",
+            limits::VOTERS
+        );
     }
-    "no vote yet: this server has joined, and still copies the log".into()
+    format!("{NO_VOTE_YET}: this server has joined, and still copies the log")
 }
 
 fn what_forming_waits_for(node: &Node) -> String {

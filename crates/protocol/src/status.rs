@@ -68,10 +68,27 @@ pub struct Status {
 }
 
 impl Status {
-    /// Returns whether the server is fit to serve: it knows a leader, and its disk has room.
+    /// First words of the part of [`Status::notice`] that reports a server that is behind the leader.
+    pub const CATCHING_UP: &str = "catching up";
+    /// First words of the part of [`Status::notice`] that reports a server that waits for its vote.
+    pub const NO_VOTE_YET: &str = "no vote yet";
+
+    /// Returns whether the server is fit to serve, so that another one may be stopped. It is a member, knows a leader, has caught up
+    /// with it, and has room on its disk. If it is to vote, it votes.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.leader.is_some() && !self.full
+        self.is_serving() && self.abstains_until.is_none() && !self.reports(Self::NO_VOTE_YET)
+    }
+
+    /// Returns whether the server is [ready](Status::is_ready), apart from its vote.
+    #[must_use]
+    pub fn is_serving(&self) -> bool {
+        self.leader.is_some() && !self.full && self.role != "removed" && !self.reports(Self::CATCHING_UP)
+    }
+
+    /// The notice carries these facts, because earlier programs would refuse a status with a new field.
+    fn reports(&self, words: &str) -> bool {
+        self.notice.split("; ").any(|part| part.starts_with(words))
     }
 }
 

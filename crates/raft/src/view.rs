@@ -86,6 +86,12 @@ impl Raft {
         self.server.commit_index
     }
 
+    /// Returns the commit index in the last AppendEntries of this term's leader. This log may not reach it yet.
+    #[must_use]
+    pub fn leaders_commit(&self) -> Option<Index> {
+        self.server.following.fresh.map(|(_, commit)| commit)
+    }
+
     /// Returns the last index applied.
     #[must_use]
     pub fn applied_index(&self) -> Index {

@@ -139,6 +139,7 @@ impl Engine {
             self.node.now = self.node.now.max(now);
             self.on_time();
             self.settle();
+            self.node.lag.observe(self.node.now, self.node.raft.as_ref());
         }
         core::mem::take(&mut self.node.outputs)
     }

@@ -27,6 +27,7 @@ use self::membership::{Failed, Membership, Roster};
 use self::peers::Peers;
 use crate::options::Options;
 use crate::output::{Notice, Output, StopReason};
+use crate::readiness::Lag;
 use crate::stats::Stats;
 use crate::storage::{Disk, Recovered};
 
@@ -48,6 +49,7 @@ pub(crate) struct Node {
     pub(crate) machine: Box<dyn StateMachine>,
     pub(crate) levels: Levels,
     pub(crate) disk: Disk,
+    pub(crate) lag: Lag,
     pub(crate) links: Links,
     pub(crate) accounts: Accounts,
     pub(crate) peers: Peers,
@@ -75,6 +77,7 @@ impl Node {
             levels: Levels::new(machine.kinds(), machine.further_levels()),
             machine,
             disk: Disk::new(recovered, now),
+            lag: Lag::default(),
             links: Links::default(),
             accounts: Accounts::default(),
             peers: Peers::new(options.seed),

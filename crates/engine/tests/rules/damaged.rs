@@ -47,8 +47,9 @@ fn d4_a_server_with_a_damaged_log_says_so_and_votes_when_it_is_whole_again() {
         let told = Notice::Damaged { damage: vec![DAMAGE.into()], repair_until: Some(until) };
         assert!(world.servers[server].notices.contains(&told));
         assert_eq!(world.write(client, "g"), "7");
-        world.until("its vote", |world| world.status(server).votes);
+        world.until("its readiness", |world| world.status(server).is_ready());
         let status = world.status(server);
+        assert!(status.votes);
         assert_eq!((status.abstains_until, status.notice.as_str()), (None, ""));
         assert_eq!(status.damage, [DAMAGE], "what was found stays to be seen");
         assert!(world.servers[server].notices.contains(&Notice::Repaired(until)));

@@ -30,6 +30,7 @@ mod moved;
 mod operator;
 mod place;
 mod reads;
+mod ready;
 mod revocation;
 mod sessions;
 mod snapshots;

@@ -35,6 +35,7 @@ fn r7_a_server_is_added_promoted_and_removed_by_an_operator() {
     assert_eq!((record.kind, record.incarnation), (MemberKind::Learner, newcomer.incarnation));
     world.until("the state", |world| world.lines(3) == "a");
     assert_eq!((world.status(3).server, world.status(3).votes), (Some(ServerId(4)), false));
+    world.until("a ready learner", |world| world.status(3).is_ready());
     assert_eq!(world.status(3).notice, "");
 
     let configuration = world.changed(|change| change.set_kind = vec![(ServerId(4), MemberKind::Voter)]);

@@ -1,0 +1,172 @@
+//! Whether this member has caught up with the leader, and has the vote that it joined for.
+//!
+//! A busy follower is always some entries behind. So the measure is time: how long the follower needs to reach a commit index that the
+//! leader has announced. Two limits keep the result from flapping.
+
+use core::time::Duration;
+
+use atomix_protocol::status::Status;
+use atomix_protocol::{Index, LocalTime, MemberKind};
+use atomix_raft::Raft;
+
+use crate::node::Node;
+
+/// A follower has caught up when it reaches an announced commit index within this time.
+const CLOSE: Duration = Duration::from_secs(1);
+/// A follower has fallen behind when it does not reach an announced commit index within this time.
+const FAR: Duration = Duration::from_secs(3);
+
+/// How this member keeps up with the leader.
+#[derive(Debug, Default)]
+pub(crate) struct Lag {
+    is_caught_up: bool,
+    /// A commit index that this member has not reached yet, and when the leader announced it.
+    goal: Option<(Index, LocalTime)>,
+}
+
+/// The place of a follower in the leader's log.
+#[derive(Clone, Copy)]
+struct Place {
+    /// Last index that is both applied and durable.
+    own: Index,
+    leaders_commit: Index,
+    /// Whether an entry of the leader's term is applied. Before that, the leader's commit index may be far too low.
+    is_in_term: bool,
+}
+
+impl Lag {
+    /// Notes the present state of consensus.
+    pub(crate) fn observe(&mut self, now: LocalTime, raft: Option<&Raft>) {
+        if raft.is_some_and(Raft::is_established) {
+            *self = Lag { is_caught_up: true, goal: None };
+            return;
+        }
+        match raft.and_then(place) {
+            Some(place) => self.follow(now, place),
+            None => *self = Lag::default(),
+        }
+    }
+
+    fn follow(&mut self, now: LocalTime, place: Place) {
+        let (goal, since) = self.goal.unwrap_or((place.leaders_commit, now));
+        let lag = now.since(since);
+        if lag > FAR {
+            self.is_caught_up = false;
+        }
+        if place.own < goal {
+            self.goal = Some((goal, since));
+            return;
+        }
+        let is_level = place.own >= place.leaders_commit;
+        if place.is_in_term && (is_level || lag <= CLOSE) {
+            self.is_caught_up = true;
+        }
+        self.goal = (!is_level).then_some((place.leaders_commit, now));
+    }
+}
+
+/// Returns `None` if the server follows no leader's log, or needs the leader's snapshot.
+fn place(raft: &Raft) -> Option<Place> {
+    if raft.leader().is_none() || raft.is_installing() || raft.awaits_state() {
+        return None;
+    }
+    Some(Place {
+        own: raft.applied_index().min(raft.durable_index()),
+        leaders_commit: raft.leaders_commit()?,
+        is_in_term: raft.entry_term(raft.applied_index()) == Some(raft.term()),
+    })
+}
+
+/// Returns a notice if this member knows a leader, but has not caught up with it.
+pub(crate) fn behind(node: &Node) -> Option<String> {
+    let raft = node.raft.as_ref().filter(|raft| raft.leader().is_some() && !node.lag.is_caught_up)?;
+    let what = match place(raft) {
+        Some(Place { own, leaders_commit, .. }) if own < leaders_commit => {
+            format!("this server has entry {own} of {leaders_commit}")
+        }
+        None if raft.is_installing() || raft.awaits_state() => {
+            "this server copies the leader's snapshot".into()
+        }
+        _ => "this server waits for the first commit of the leader's term".into(),
+    };
+    Some(format!("{}: {what}", Status::CATCHING_UP))
+}
+
+/// Returns whether the change that gives this server its vote has not ended. Until then, a majority of the former voters is needed too.
+pub(crate) fn is_being_promoted(node: &Node) -> bool {
+    let (Some(own), Some(used), Some(committed)) =
+        (node.server(), node.configuration(), &node.roster.committed)
+    else {
+        return false;
+    };
+    let has_voted = match &committed.outgoing_voters {
+        Some(outgoing) => outgoing.contains(&own),
+        None => committed.is_voter(own),
+    };
+    used.is_voter(own) && !has_voted
+}
+
+/// Returns whether another voter has this server's address. That is the lost data directory whose vote this server has to take over.
+pub(crate) fn replaces_voter(node: &Node) -> bool {
+    let mut members = node.configuration().into_iter().flat_map(|configuration| &configuration.members);
+    members.any(|member| {
+        member.kind == MemberKind::Voter
+            && member.peer_address == node.options.address
+            && Some(member.id) != node.server()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each step has the time in milliseconds, the own index, the leader's commit index, and whether the follower has caught up.
+    #[track_caller]
+    fn check(steps: &[(u64, u64, u64, bool)]) {
+        let mut lag = Lag::default();
+        for &(millis, own, commit, expected) in steps {
+            let place = Place { own: Index(own), leaders_commit: Index(commit), is_in_term: true };
+            lag.follow(LocalTime::ZERO + Duration::from_millis(millis), place);
+            assert_eq!(lag.is_caught_up, expected, "at {millis} ms");
+        }
+    }
+
+    #[test]
+    fn a_busy_follower_catches_up_although_it_is_never_level_and_does_not_flap() {
+        check(&[
+            (0, 0, 100, false),
+            (200, 100, 300, true),
+            (2_500, 200, 900, true),
+            (3_000, 300, 990, true),
+            (5_500, 990, 2_000, true),
+        ]);
+    }
+
+    #[test]
+    fn an_old_commit_index_is_not_enough() {
+        check(&[
+            (0, 0, 100, false),
+            (9_000, 100, 900, false),
+            (11_000, 900, 1_000, false),
+            (11_500, 1_000, 1_100, true),
+        ]);
+    }
+
+    #[test]
+    fn a_follower_that_stands_still_falls_behind_only_if_the_leader_goes_on() {
+        check(&[
+            (0, 5, 5, true),
+            (60_000, 5, 5, true),
+            (61_000, 5, 6, true),
+            (64_001, 5, 6, false),
+            (70_000, 6, 6, true),
+        ]);
+    }
+
+    #[test]
+    fn the_commit_index_of_a_leader_without_a_commit_does_not_count() {
+        let mut lag = Lag::default();
+        lag.follow(LocalTime::ZERO, Place { own: Index(3), leaders_commit: Index(3), is_in_term: false });
+        assert!(!lag.is_caught_up);
+    }
+}
