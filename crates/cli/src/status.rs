@@ -37,7 +37,7 @@ pub(crate) async fn run(ClusterLook { cluster, json }: &ClusterLook) -> Result {
         notice.as_ref().map_or_else(String::new, |notice| format!("{notice}\n\n")) + &as_text(&answers);
     let mut servers: Vec<Value> = answers.iter().map(as_json).collect();
     for (answer, server) in answers.iter().zip(&mut servers).filter(|(answer, _)| answer.status.is_ok()) {
-        let counters = cluster_counters_over(transport.clone(), answer.address.as_str());
+        let counters = cluster_counters_over(transport.clone(), own_address(answer, &answers));
         // Null if the server has gone meanwhile.
         let counters = tokio::time::timeout(cluster.timeout, counters).await.ok().and_then(Result::ok);
         text.extend(counters.as_deref().and_then(|counters| refusals(&answer.address, counters)));
@@ -45,6 +45,13 @@ pub(crate) async fn run(ClusterLook { cluster, json }: &ClusterLook) -> Result {
     }
     print_report(*json, json!({ "servers": servers, "notice": notice.unwrap_or_default() }), text);
     Ok(())
+}
+
+/// Returns the advertised address of the server that gave an answer, if it has answered there too. A name may stand for other servers.
+fn own_address<'a>(answer: &'a Answer, answers: &'a [Answer]) -> &'a str {
+    let own = answer.status.as_ref().ok().map(|status| status.client_address.as_str());
+    let direct = answers.iter().find(|other| Some(&*other.address) == own && other.status.is_ok());
+    &direct.unwrap_or(answer).address
 }
 
 /// Returns a line with the counters of refusals that are not zero.

@@ -1,17 +1,31 @@
 //! Requests to one server without a session.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
 
 use atomix_protocol::access::Denial;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
 use atomix_protocol::text::brief;
-use atomix_protocol::{Address, BootNonce, GroupId};
+use atomix_protocol::{Address, BootNonce, GroupId, limits};
 use atomix_transport::{Connection, Transport, TransportError};
 use bytes::Bytes;
+use tokio::time::sleep;
 
 use crate::ClientError;
+
+/// Time without a handshake after which a host name is dialled once more.
+const HEAD_START: Duration = Duration::from_millis(250);
+
+/// Returns whether an address has a host name, which may stand for several servers.
+pub(crate) fn is_name(address: &Address) -> bool {
+    address.as_str().contains(':') && address.as_str().parse::<SocketAddr>().is_err()
+}
 
 /// Why a request has no answer.
 #[derive(Debug)]
@@ -50,7 +64,38 @@ pub(crate) struct Dialogue {
 
 impl Dialogue {
     /// Connects, and waits for the server's handshake without a time limit.
+    ///
+    /// A frozen server still accepts connections. So a silent host name is dialled again, which reaches another of its servers. The first
+    /// handshake wins.
     pub(crate) async fn open(transport: &dyn Transport, address: &Address) -> Result<(Self, Hello), Failure> {
+        let mut spare = if is_name(address) { limits::VOTERS - 1 } else { 0 };
+        let mut attempts = vec![Box::pin(Self::greet(transport, address))];
+        loop {
+            let mut head_start = pin!(sleep(HEAD_START));
+            let ended = poll_fn(|context| {
+                for (place, attempt) in attempts.iter_mut().enumerate() {
+                    if let Poll::Ready(result) = attempt.as_mut().poll(context) {
+                        return Poll::Ready(Some((place, result)));
+                    }
+                }
+                if spare > 0 { head_start.as_mut().poll(context).map(|()| None) } else { Poll::Pending }
+            });
+            match ended.await {
+                // The server may be one that has failed, or that has a wrong certificate.
+                Some((place, Err(Failure::Other(_)))) if spare > 0 || attempts.len() > 1 => {
+                    drop(attempts.remove(place))
+                }
+                Some((_, result)) => return result,
+                None => {}
+            }
+            if spare > 0 {
+                spare -= 1;
+                attempts.push(Box::pin(Self::greet(transport, address)));
+            }
+        }
+    }
+
+    async fn greet(transport: &dyn Transport, address: &Address) -> Result<(Self, Hello), Failure> {
         let connection = transport.connect(address.as_str()).await.map_err(|error| error.to_string())?;
         let mut dialogue = Dialogue { connection, received: VecDeque::new(), handshake_done: false };
         dialogue.send(&Frame::Hello(Hello::of_client(None, BootNonce(0)))).await?;

@@ -3,17 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_protocol::Address;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::handshake::ACCESS;
 use atomix_protocol::status::Status;
+use atomix_protocol::{Address, limits};
 use atomix_transport::Transport;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::ClientError;
-use crate::dialogue::{Dialogue, Failure};
+use crate::dialogue::{Dialogue, Failure, is_name};
+
+/// Longest wait for a better answer from another server of a name.
+const FURTHER_SERVER: Duration = Duration::from_secs(1);
 
 /// Requests the [`Status`] of one server. Needs neither a session nor a leader.
+///
+/// If a host name stands for several servers, the status is that of a server that has caught up with a leader, if there is one.
 ///
 /// # Errors
 /// [`ClientError::Unreachable`] if the server refuses or does not answer within `time_limit`.
@@ -23,15 +28,43 @@ pub async fn status(
     address: &Address,
     time_limit: Duration,
 ) -> Result<Status, ClientError> {
-    within(address, time_limit, async {
-        let (mut dialogue, _) = Dialogue::open(&*transport, address).await?;
-        let pick = |response| match response {
-            ClientResponse::Status(status) => Some(*status),
-            _ => None,
-        };
-        dialogue.ask(ClientRequest::Status, pick).await
-    })
-    .await
+    Ok(fittest(&*transport, address, time_limit).await?.1)
+}
+
+/// Connects to a server, and returns its status too. Of the servers of a host name, it takes the first that has caught up with a leader.
+/// Otherwise it takes the one that knows most.
+pub(crate) async fn fittest(
+    transport: &dyn Transport,
+    address: &Address,
+    time_limit: Duration,
+) -> Result<(Dialogue, Status), ClientError> {
+    let until = Instant::now() + time_limit;
+    let mut best = within(address, time_limit, ask_status(transport, address)).await?;
+    let mut seen = vec![best.1.incarnation];
+    let rank = |status: &Status| (status.is_serving(), status.leader.is_some(), !status.members.is_empty());
+    while !best.1.is_serving() && is_name(address) && seen.len() < limits::MEMBERS {
+        let until = until.min(Instant::now() + FURTHER_SERVER);
+        let Ok(Ok(next)) = timeout_at(until, ask_status(transport, address)).await else { break };
+        // The servers of a name take turns, so all have answered when one answers again.
+        if seen.contains(&next.1.incarnation) {
+            break;
+        }
+        seen.push(next.1.incarnation);
+        if rank(&next.1) > rank(&best.1) {
+            best = next;
+        }
+    }
+    Ok(best)
+}
+
+async fn ask_status(transport: &dyn Transport, address: &Address) -> Result<(Dialogue, Status), Failure> {
+    let (mut dialogue, _) = Dialogue::open(transport, address).await?;
+    let pick = |response| match response {
+        ClientResponse::Status(status) => Some(*status),
+        _ => None,
+    };
+    let status = dialogue.ask(ClientRequest::Status, pick).await?;
+    Ok((dialogue, status))
 }
 
 /// Requests the names and values of the counters that [`Status`] lacks. A server of an earlier version has none.

@@ -7,7 +7,8 @@
 //! |---|---|
 //! | `frame` | the layout of a frame, and the extraction of frames from received bytes |
 //! | `address` | lists of addresses as people write them: [`addresses`] |
-//! | `names` | name lookups that continue after a connection attempt was given up |
+//! | `names` | name lookups that continue after a connection attempt was given up, and the order of a name's addresses |
+//! | `race` | connects to one of several addresses, of which some may be dead |
 //! | `transport` | connects and listens: [`TcpTransport`], [`TcpOptions`] |
 //! | `listener` | accepts connections, also after single ones have failed |
 //! | `sender`, `receiver` | the halves of a connection |
@@ -18,6 +19,7 @@ mod address;
 mod frame;
 mod listener;
 mod names;
+mod race;
 mod receiver;
 mod sender;
 mod transport;

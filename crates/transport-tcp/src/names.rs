@@ -3,6 +3,8 @@
 //! A resolver may need seconds, for example when its first server is down. A client gives up a connection attempt much
 //! sooner, and tries another server. So the lookup continues without the attempt, and the next attempt uses its
 //! result.
+//!
+//! The addresses of a name take turns. A server that accepts connections may still be frozen or cut off, which only the caller notices.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -37,6 +39,8 @@ struct Name {
     current: Option<LookUp>,
     /// Addresses found last.
     last: Option<Vec<SocketAddr>>,
+    /// Addresses that were dialled, the latest one last. A position would not do, because resolvers change their order.
+    dialled: Vec<SocketAddr>,
 }
 
 impl Names {
@@ -65,6 +69,26 @@ impl Names {
         };
         self.take(address, &answer);
         answer.or_else(|error| last.ok_or(error)).map_err(io::Error::other)
+    }
+
+    /// Sorts the addresses of a name: first those that were never dialled, then those that were dialled longest ago.
+    pub(crate) fn in_turn(&self, address: &str, mut found: Vec<SocketAddr>) -> Vec<SocketAddr> {
+        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(name) = names.get_mut(address) {
+            name.dialled.retain(|dialled| found.contains(dialled));
+            found.retain(|address| !name.dialled.contains(address));
+            found.extend(&name.dialled);
+        }
+        found
+    }
+
+    /// Notes that one of the addresses of a name is being dialled.
+    pub(crate) fn note_attempt(&self, address: &str, dialled: SocketAddr) {
+        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(name) = names.get_mut(address) {
+            name.dialled.retain(|earlier| *earlier != dialled);
+            name.dialled.push(dialled);
+        }
     }
 
     fn begin<F>(&self, address: &str, ask: impl FnOnce(String) -> F) -> (LookUp, Option<Vec<SocketAddr>>)
@@ -140,6 +164,19 @@ mod tests {
         let moved = |_| ready(Ok(addresses(2)));
         assert_eq!(names.find(HERE, moved).await.expect("found"), addresses(2));
         assert_eq!(names.find(HERE, |_| pending()).await.expect("remembered"), addresses(2));
+    }
+
+    #[tokio::test]
+    async fn addresses_take_turns_in_whatever_order_the_resolver_lists_them() {
+        let names = Names::default();
+        let mut firsts = Vec::new();
+        for ports in [[1, 2, 3], [1, 2, 3], [2, 1, 3], [3, 2, 1], [1, 2, 4], [4, 1, 2]] {
+            let found = names.find(HERE, |_| ready(Ok(ports.map(addresses).concat()))).await.expect("found");
+            let first = names.in_turn(HERE, found)[0];
+            names.note_attempt(HERE, first);
+            firsts.push(first.port());
+        }
+        assert_eq!(firsts, [1, 2, 3, 1, 4, 2]);
     }
 
     #[tokio::test]

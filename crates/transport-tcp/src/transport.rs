@@ -13,6 +13,7 @@ use tokio::net::{TcpListener, TcpStream, lookup_host};
 use crate::address::addresses;
 use crate::listener::TcpFrameListener;
 use crate::names::Names;
+use crate::race;
 use crate::receiver::TcpReceiver;
 use crate::sender::TcpSender;
 
@@ -37,6 +38,9 @@ impl Default for TcpOptions {
 }
 
 /// Frames over TCP. Addresses are `host:port`. With port zero, the system chooses the port to listen at.
+///
+/// A host name may stand for several servers. Connections to it begin at its addresses in turn, so a caller that connects again gets
+/// another server. If an address refuses, or is silent for 100 ms, the next one is tried too.
 ///
 /// ```
 /// use atomix_transport::Transport;
@@ -68,6 +72,15 @@ impl TcpTransport {
     pub fn new(options: TcpOptions) -> Self {
         TcpTransport { options, names: Arc::default() }
     }
+
+    async fn connect_by_name(&self, name: &str) -> io::Result<TcpStream> {
+        let addresses = self.names.in_turn(name, self.names.find(name, look_up).await?);
+        let connect = |address| {
+            self.names.note_attempt(name, address);
+            TcpStream::connect(address)
+        };
+        race::first(&addresses, connect).await
+    }
 }
 
 #[async_trait]
@@ -80,10 +93,7 @@ impl Transport for TcpTransport {
         let unreachable = |reason: String| TransportError::Unreachable { address: address.into(), reason };
         let stream = match address.parse::<SocketAddr>() {
             Ok(address) => TcpStream::connect(address).await,
-            Err(_) => match self.names.find(address, look_up).await {
-                Ok(addresses) => TcpStream::connect(&addresses[..]).await,
-                Err(error) => Err(error),
-            },
+            Err(_) => self.connect_by_name(address).await,
         };
         let stream = stream.map_err(|error| unreachable(error.to_string()))?;
         // The system may choose the target port as the local port of the attempt, if both ends are on this machine and

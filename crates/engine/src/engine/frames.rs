@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::Engine;
 use crate::agreement::EVERY;
 use crate::connections::{handshake, identity, probing};
-use crate::forming::bootstrap;
+use crate::forming::{bootstrap, joining};
 use crate::members::joins;
 use crate::node::Node;
 use crate::node::links::{PROBE_EVERY, Stage};
@@ -161,6 +161,7 @@ impl Engine {
             Stage::Peer(_) | Stage::Forming(_) if accepted => probing::watch(node, id),
             Stage::Greeting => node.reject(id, "no handshake in time".into()),
             Stage::Contested(_) => self.connections.end_contest(node, id),
+            Stage::Forming(_) if joining::is_fruitless(node, id) => node.close(id),
             Stage::Forming(_) => {
                 if probing::probe(node, id) {
                     bootstrap::send_messages(node, id);

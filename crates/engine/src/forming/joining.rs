@@ -1,5 +1,7 @@
 //! Joining a cluster that exists. The server sends join requests until it has the role that it was started to have.
 
+use core::time::Duration;
+
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::codec::{self, Frame};
 use atomix_protocol::{Configuration, EntryKind, LinkId, MemberKind};
@@ -9,6 +11,9 @@ use crate::node::Node;
 use crate::node::membership::Membership;
 use crate::output::Notice;
 use crate::storage::Recovered;
+
+/// Time after which a server that has not joined dials a listed address anew.
+const PATIENCE: Duration = Duration::from_secs(2);
 
 impl Forming {
     /// Continues an interrupted join after a restart. If the join was not interrupted, a server with a lower role reports that it
@@ -62,6 +67,15 @@ pub(crate) fn ask_members(node: &mut Node, configuration: &Configuration) {
         node.roster.join_addresses = asked;
         node.update_targets();
     }
+}
+
+/// Returns whether a link to a listed address has not led into the cluster in time. The address may be a name of several servers. The
+/// server that answered may be empty too, or frozen, and the next dial reaches another one.
+pub(crate) fn is_fruitless(node: &Node, id: LinkId) -> bool {
+    let Some(address) = node.links.link(id).and_then(|link| link.dialed.as_ref()) else { return false };
+    let is_waiting = node.joins() && matches!(node.membership, Membership::Empty { .. });
+    let is_old = node.peers.open_since(address).is_some_and(|since| node.now.since(since) >= PATIENCE);
+    is_waiting && is_old && !node.roster.join_addresses.contains(address)
 }
 
 /// Returns whether the directory shows that this server never had the role that it was started to have. Then it was

@@ -76,6 +76,11 @@ impl Peers {
         self.targets.get(address).is_some_and(|target| target.member)
     }
 
+    /// Returns when the handshake on the present link to an address ended.
+    pub(crate) fn open_since(&self, address: &Address) -> Option<LocalTime> {
+        self.targets.get(address)?.open_since
+    }
+
     /// Returns whether this server has dialled another one, and is connected to it.
     pub(crate) fn reaches(&self, server: ServerId) -> bool {
         self.outgoing.contains_key(&server)
