@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::args::{self, At, Barrier, Election, Latch, Lock, Look, Patience, Semaphore};
 use crate::exit::{Exit, Result, bail, ensure, failure, print, say};
 use crate::signals::{Listening, unless_interrupted};
-use crate::{job, session};
+use crate::{job, session, stderr};
 
 /// Time between two attempts to reach the cluster again.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -171,7 +171,9 @@ async fn stand(at: &At, job: &args::Job) -> Result<u8> {
             Err(failure) if is_over || matches!(failure.exit, Exit::LockLost | Exit::Unreachable) => failure,
             ended => return ended,
         };
-        eprintln!("atomix: {failure}; this process stands for election again when it reaches the cluster");
+        stderr::tell(format_args!(
+            "{failure}; this process stands for election again when it reaches the cluster"
+        ));
         if tokio::time::timeout(PAUSE, signals.next()).await.is_ok() {
             bail!(Interrupted, "interrupted");
         }

@@ -23,9 +23,11 @@
 //! | `session` | the session of a command |
 //! | [`exit`] | exit codes and error messages |
 //! | [`signals`] | signals, and the end of the parent process |
-//! | [`table`], `lines`, `text` | output |
+//! | [`table`], `lines`, `text`, `stderr` | output |
 
 #![forbid(unsafe_code)]
+// These macros panic, or block, if standard error can't be written. Use the module `stderr`.
+#![deny(clippy::print_stderr, clippy::dbg_macro)]
 
 #[cfg(not(target_os = "linux"))]
 compile_error!(
@@ -59,6 +61,7 @@ mod set;
 pub mod signals;
 mod sources;
 pub mod status;
+mod stderr;
 pub mod table;
 mod text;
 mod topic;

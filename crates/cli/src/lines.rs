@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 
 use crate::args::At;
 use crate::exit::{Result, bail, try_write};
-use crate::{session, signals};
+use crate::{session, signals, stderr};
 
 impl At {
     /// Opens a resource, and prints its events until a signal arrives, their reader is gone, or `next` fails.
@@ -25,7 +25,7 @@ impl At {
         let At { path, cluster } = self;
         session::with_client(cluster, recovers, async |atomix| {
             let mut events = open(atomix.get(path).await?).await?;
-            eprintln!("atomix: {doing} {path}");
+            stderr::tell(format_args!("{doing} {path}"));
             let next = async || match next(&mut events).await {
                 Ok(line) => Ok(line),
                 Err(_) if matches!(atomix.exists(path).await, Ok(None)) => {

@@ -9,7 +9,7 @@ use atomix::{Atomix, SessionEnd};
 
 use crate::args::{At, Cluster};
 use crate::exit::{Failure, Result};
-use crate::signals;
+use crate::{signals, stderr};
 
 /// Default session timeout. If the close of the session does not reach the cluster, the session ends after this time.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
@@ -91,10 +91,9 @@ pub(crate) async fn connect(cluster: &Cluster, session_timeout: Duration, recove
 fn print_tls_warnings() {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {
-        // A reader that stands still must not block the client. The writer's thread lives as long as the process.
-        let (writer, thread) = tracing_appender::non_blocking(std::io::stderr());
-        std::mem::forget(thread);
-        let log = tracing_subscriber::fmt().with_env_filter("atomix_transport_tls=warn").with_writer(writer);
+        let log = tracing_subscriber::fmt()
+            .with_env_filter("atomix_transport_tls=warn")
+            .with_writer(|| stderr::Writer);
         // A program that embeds the command line may have its own log.
         let _ = log.with_ansi(false).try_init();
     });

@@ -1,17 +1,22 @@
 //! Signals, and the end of the parent process.
 
+use std::process::{Command, Stdio};
 use std::task::Poll;
 use std::{future, io, thread};
 
+use nix::sys::signal::SigSet;
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use tokio::process::Child;
 use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::sync::oneshot;
 
 use crate::exit::{Failure, Result, bail, failure};
+use crate::job::own_status;
 
 /// Signals that interrupt a command.
 pub(crate) const INTERRUPTS: &[Signal] = &[Signal::INT, Signal::TERM, Signal::HUP];
+/// Signals that end a server.
+pub(crate) const ENDINGS: &[Signal] = &[Signal::INT, Signal::TERM];
 
 /// Resolves when SIGINT, SIGTERM or SIGHUP arrives. Under `nohup`, SIGHUP stays ignored.
 ///
@@ -72,11 +77,24 @@ impl Listening {
     }
 }
 
+/// Lets SIGHUP wait, or passes it on again. It waits until a process knows whether it is a server.
+pub(crate) fn hold_back_hangup(holds: bool) {
+    let hangup = SigSet::from(nix::sys::signal::SIGHUP);
+    // Only a wrong argument lets these calls fail.
+    let _ = if holds { hangup.thread_block() } else { hangup.thread_unblock() };
+}
+
 /// Returns whether this process ignores SIGHUP.
 fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let bits = ignored.and_then(|bits| u64::from_str_radix(bits.trim(), 16).ok()).unwrap_or_default();
+    let Some(ignored) = own_status("SigIgn") else {
+        // Without `/proc`, a child shows it: an ignored signal is inherited.
+        return Command::new("/bin/sh")
+            .args(["-c", "kill -HUP $$"])
+            .stderr(Stdio::null())
+            .status()
+            .is_ok_and(|status| status.success());
+    };
+    let bits = u64::from_str_radix(&ignored, 16).unwrap_or_default();
     bits & (1 << (Signal::HUP.as_raw() - 1)) != 0
 }
 

@@ -28,6 +28,7 @@ use self::stage::Stage;
 use crate::cluster::Cluster;
 use crate::exit::{Exit, Result, ensure, failure, say};
 use crate::signals::unless_interrupted;
+use crate::stderr;
 
 /// Time limit of the whole demo.
 const AT_MOST: Duration = Duration::from_secs(50);
@@ -59,7 +60,7 @@ fn show_logs(cluster: &Cluster) {
     for server in 0..cluster.size() {
         let log = std::fs::read_to_string(cluster.log(server)).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
-        eprintln!("-- the last lines of server {}:", server + 1);
-        lines[lines.len().saturating_sub(LOG_LINES)..].iter().for_each(|line| eprintln!("{line}"));
+        stderr::line(format_args!("-- the last lines of server {}:", server + 1));
+        lines[lines.len().saturating_sub(LOG_LINES)..].iter().for_each(stderr::line);
     }
 }

@@ -9,6 +9,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream as Blocking;
 
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
     SendFlags, recvmsg, send, sendmsg,
@@ -31,7 +32,9 @@ pub(super) enum Report {
     Expired,
     /// The signal with this number has stopped the command.
     Stopped(i32),
-    /// All processes have ended or were released. The supervisor reports this by its exit, with the exit code of the command.
+    /// All processes have ended or were released. After an exit without this report, the parent has to kill them.
+    Done,
+    /// The supervisor has exited, with the exit code of the command.
     Ended(u8),
 }
 
@@ -42,6 +45,10 @@ pub(super) enum Order {
     Until(Deadline),
     /// The processes that outlive the command may continue.
     Release,
+    /// All processes get SIGTERM.
+    Terminate,
+    /// The processes that left the process group get SIGTERM.
+    TerminateLeavers,
 }
 
 /// One end of the socket.
@@ -86,6 +93,13 @@ impl Link {
         let line = format!("{}\n", serde_json::json!(message));
         // If the other process has ended, the next `receive` returns that.
         let _ = send(self.0.get_ref().get_ref(), line.as_bytes(), SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
+    }
+
+    /// Returns whether [`Link::receive`] has something to return. The runtime may not have noticed it yet.
+    pub(super) fn has_news(&mut self) -> bool {
+        let reader = self.0.get_ref();
+        let socket = PollFd::new(reader.get_ref().as_fd(), PollFlags::POLLIN);
+        !reader.buffer().is_empty() || poll(&mut [socket], PollTimeout::ZERO).is_ok_and(|ready| ready > 0)
     }
 
     /// Waits for the next message. `None` if the other process has ended. Cancel-safe.

@@ -12,12 +12,15 @@
 //! The supervisor is a separate process, so that the command also ends in time when its parent is killed or stopped. It is a subreaper:
 //! processes that leave the process group or the session stay its descendants, and end with it.
 
+mod children;
 mod deadline;
 mod grant;
+mod killing;
 mod link;
 mod processes;
 mod supervised;
 pub(crate) mod supervisor;
+mod table;
 mod terminal;
 mod watch;
 
@@ -27,11 +30,12 @@ use atomix::Atomix;
 
 pub(crate) use self::grant::Grant;
 use self::supervised::{Environment, Job};
+pub(crate) use self::table::own_status;
 use self::watch::Ended;
 use crate::args::{self, At};
 use crate::exit::{Exit, Result, bail, failure};
-use crate::session;
 use crate::signals::Listening;
+use crate::{session, stderr};
 
 /// Default grace period, or this part of the session timeout if that is less.
 const GRACE: Duration = Duration::from_secs(1);
@@ -91,7 +95,9 @@ async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Listening) -> Res
     };
     if let Err(error) = grant.give_back(result == Ok(0)).await {
         // The exit code of the command stays.
-        eprintln!("atomix: can't give back {path}: {error}; the cluster does so when the session ends");
+        stderr::tell(format_args!(
+            "can't give back {path}: {error}; the cluster does so when the session ends"
+        ));
     }
     result
 }

@@ -2,59 +2,48 @@
 //!
 //! These are the descendants of the supervisor, which adopts orphans.
 
-use std::collections::HashMap;
-use std::time::Duration;
-use std::{fs, iter};
+use std::collections::{HashMap, HashSet};
 
-use rustix::io::Errno;
-use rustix::process::{
-    Pid, PidfdFlags, Signal, getpid, kill_process, pidfd_open, pidfd_send_signal, set_child_subreaper,
-};
+use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group, set_child_subreaper};
 
-/// Longest time between two rounds of SIGKILL.
-pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+use super::children;
+use super::table::{self, Process};
 
-/// Returns the times between rounds of SIGKILL. One round is not enough: a process may fork while the others are killed.
-pub(super) fn pauses() -> impl Iterator<Item = Duration> {
-    iter::successors(Some(Duration::from_millis(8)), |pause| Some((*pause * 2).min(LONGEST_PAUSE)))
-}
+/// Most searches for processes that started while others were stopped.
+const STOP_ROUNDS: usize = 16;
+/// Without `/proc`, a signal other than SIGKILL reaches orphans among this many of the oldest ids, and of the newest ones.
+const POLITE_IDS: i32 = 8_192;
 
 /// The descendants of a supervisor.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Started {
-    supervisor: Pid,
+    /// The supervisor, whose id is also that of the command's process group.
+    pub(super) supervisor: Pid,
     /// Their ancestor: the supervisor, or this process after the supervisor was killed.
     ancestor: Pid,
     /// Other children of this process. A shell may have started them before it became this program by `exec`.
-    strangers: Vec<Pid>,
-}
-
-/// A process in `/proc`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Process {
-    pid: Pid,
-    parent: i32,
-    group: i32,
-    /// Time of its start. It differs from that of a later process with the same id.
-    started: u64,
-    name: String,
-    has_ended: bool,
+    pub(super) strangers: Vec<Pid>,
 }
 
 impl Started {
-    /// Returns the processes of a supervisor that is a child of this process.
-    pub(super) fn by(supervisor: Pid) -> Self {
-        // This process adopts the remaining processes if the supervisor is killed.
-        let _ = set_child_subreaper(Some(getpid()));
-        let children = all().filter(|process| process.parent == getpid().as_raw_pid());
-        let strangers = children.map(|child| child.pid).filter(|pid| *pid != supervisor).collect();
-        Started { supervisor, ancestor: supervisor, strangers }
+    /// Returns the children that this process has before it starts a supervisor.
+    pub(super) fn strangers() -> Vec<Pid> {
+        if !children::exist() {
+            return Vec::new();
+        }
+        let own = getpid().as_raw_pid();
+        let candidates = match (table::all(), children::newest_id().map(Pid::as_raw_pid)) {
+            (Some(all), _) => all.iter().map(|process| process.pid).collect(),
+            (None, Some(newest)) if newest > own => Vec::from_iter(children::ids(own..newest)),
+            (None, _) => children::ids(1..children::ID_LIMIT).collect(),
+        };
+        candidates.into_iter().filter(|pid| children::contain(*pid)).collect()
     }
 
-    /// Returns the processes of this process, the supervisor. From now on it adopts orphans.
-    pub(super) fn here() -> Self {
+    /// Returns the processes of a supervisor, which is this process or its child. From now on this process adopts orphans.
+    pub(super) fn by(supervisor: Pid, strangers: Vec<Pid>) -> Self {
         let _ = set_child_subreaper(Some(getpid()));
-        Started { supervisor: getpid(), ancestor: getpid(), strangers: Vec::new() }
+        Started { supervisor, ancestor: supervisor, strangers }
     }
 
     /// Follows the processes to this process, which adopted them when the supervisor was killed.
@@ -62,42 +51,71 @@ impl Started {
         self.ancestor = getpid();
     }
 
-    /// Returns names and ids of the running processes, for messages.
-    pub(super) fn names(&self) -> Vec<String> {
-        self.list().iter().map(Process::label).collect()
+    /// Returns names and ids of the running processes, for messages. `None` if they can't be listed.
+    pub(super) fn names(&self) -> Option<String> {
+        let listed = self.list()?;
+        let running = listed.iter().filter(|process| !process.has_ended);
+        Some(running.map(Process::label).collect::<Vec<_>>().join(", "))
     }
 
-    /// Sends a signal to each process.
+    /// Sends a signal to each process that `/proc` lists.
+    pub(super) fn signal_listed(&self, signal: Signal) {
+        self.list().iter().flatten().for_each(|process| process.signal(signal));
+    }
+
+    /// Sends a signal to each process. The supervisor gets it too, so it must be one that the supervisor survives.
     pub(super) fn signal(&self, signal: Signal) {
-        self.list().iter().for_each(|process| process.signal(signal));
+        let _ = kill_process_group(self.supervisor, signal);
+        self.signal_leavers(signal);
     }
 
     /// Stops each process, including those that start meanwhile.
     pub(super) fn stop(&self) {
-        let mut stopped = Vec::new();
-        loop {
-            let mut others = self.list();
-            others.retain(|process| !stopped.contains(&process.pid));
+        let mut stopped = HashSet::new();
+        for _ in 0..STOP_ROUNDS {
+            let Some(mut others) = self.list() else { return self.signal(Signal::TSTP) };
+            others.retain(|process| stopped.insert(process.pid));
             if others.is_empty() {
                 return;
             }
-            for process in others {
-                process.signal(Signal::STOP);
-                stopped.push(process.pid);
-            }
+            others.iter().for_each(|process| process.signal(Signal::STOP));
         }
     }
 
     /// Sends a signal to the processes that left the process group.
     pub(super) fn signal_leavers(&self, signal: Signal) {
-        let leavers = self.list().into_iter().filter(|process| process.group != self.supervisor.as_raw_pid());
+        let Some(listed) = self.list() else { return self.signal_adopted_leavers(signal) };
+        let leavers = listed.iter().filter(|process| process.group != self.supervisor.as_raw_pid());
         leavers.for_each(|process| process.signal(signal));
     }
 
-    /// Returns the running processes, parents before their children.
-    fn list(&self) -> Vec<Process> {
+    /// Sends a signal to the children of this process that left the process group, and to their groups.
+    fn signal_adopted_leavers(&self, signal: Signal) {
+        let oldest = self.supervisor.as_raw_pid();
+        let newest = children::newest_id().map_or(oldest, Pid::as_raw_pid);
+        let ids =
+            children::ids(oldest..oldest + POLITE_IDS).chain(children::ids(newest - POLITE_IDS..newest));
+        let leavers =
+            ids.filter(|pid| self.is_child(*pid) && children::group_of(*pid) != Some(self.supervisor));
+        let mut reached = HashSet::new();
+        for leaver in leavers {
+            let _ = match own_group(leaver) {
+                Some(group) if reached.insert(group) => kill_process_group(group, signal),
+                None if reached.insert(leaver) => kill_process(leaver, signal),
+                _ => Ok(()),
+            };
+        }
+    }
+
+    /// Returns whether a process is a child of this one, and belongs to the command.
+    pub(super) fn is_child(&self, pid: Pid) -> bool {
+        children::contain(pid) && !self.strangers.contains(&pid)
+    }
+
+    /// Returns the processes that `/proc` lists, parents before their children.
+    fn list(&self) -> Option<Vec<Process>> {
         let mut children: HashMap<i32, Vec<Process>> = HashMap::new();
-        for process in all().filter(|process| !self.strangers.contains(&process.pid)) {
+        for process in table::all()?.into_iter().filter(|process| !self.strangers.contains(&process.pid)) {
             children.entry(process.parent).or_default().push(process);
         }
         let mut found = children.remove(&self.ancestor.as_raw_pid()).unwrap_or_default();
@@ -106,65 +124,15 @@ impl Started {
             found.extend(children.remove(&parent.pid.as_raw_pid()).unwrap_or_default());
             visited += 1;
         }
-        found.retain(|process| !process.has_ended);
-        found
+        Some(found)
     }
 }
 
-impl Process {
-    fn read(pid: &str) -> Option<Self> {
-        Self::parse(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
-    }
-
-    /// Parses a line of `/proc/<pid>/stat`. The name is in brackets, and may contain brackets and spaces.
-    fn parse(stat: &str) -> Option<Self> {
-        let (pid, rest) = stat.split_once(" (")?;
-        let (name, rest) = rest.rsplit_once(") ")?;
-        let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
-        Some(Process {
-            pid: Pid::from_raw(pid.parse().ok()?)?,
-            parent: fields.get(1)?.parse().ok()?,
-            group: fields.get(2)?.parse().ok()?,
-            started: fields.get(19)?.parse().ok()?,
-            name: name.into(),
-            has_ended: matches!(*fields.first()?, "Z" | "X"),
-        })
-    }
-
-    /// Sends a signal to the process, but never to a later process with the same id.
-    fn signal(&self, signal: Signal) {
-        let started = || Self::read(&self.pid.as_raw_pid().to_string()).map(|now| now.started);
-        // Fails if the process has ended, or runs as another user.
-        let _ = match pidfd_open(self.pid, PidfdFlags::empty()) {
-            Ok(_) if started() != Some(self.started) => Ok(()),
-            Ok(process) => pidfd_send_signal(process, signal),
-            Err(Errno::SRCH) => Ok(()),
-            Err(_) => kill_process(self.pid, signal),
-        };
-    }
-
-    /// Returns name and id.
-    fn label(&self) -> String {
-        format!("{} ({})", self.name, self.pid.as_raw_pid())
-    }
-}
-
-/// Returns all visible processes.
-fn all() -> impl Iterator<Item = Process> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| Process::read(entry.file_name().to_str()?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_may_hold_anything() {
-        let line = "12 (a) R 1 (b) S 7 8 9 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 4711 1 2";
-        let process = Process::parse(line).expect("a process");
-        assert_eq!((process.name.as_str(), process.parent, process.group), ("a) R 1 (b", 7, 8));
-        assert_eq!((process.started, process.has_ended), (4711, false));
-        assert_eq!(process.label(), "a) R 1 (b (12)");
-    }
+/// Returns the process group of a command's process, if the command has created that group. A process may also join any group of its
+/// session, such as that of the shell.
+pub(super) fn own_group(pid: Pid) -> Option<Pid> {
+    let group = children::group_of(pid)?;
+    let is_in_new_session =
+        children::session_of(pid).is_some_and(|session| Some(session) != children::session_of(getpid()));
+    (group == pid || is_in_new_session).then_some(group)
 }

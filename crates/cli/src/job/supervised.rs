@@ -1,17 +1,26 @@
 //! A command with its supervisor, from the view of the parent.
 
-use std::io;
 use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
 use std::time::Duration;
+use std::{env, io};
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::process::{Child, Command};
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
-use super::deadline::Deadline;
+use super::deadline::{Deadline, now};
+use super::killing::Killing;
 use super::link::{Link, Order, Report};
-use super::processes::{LONGEST_PAUSE, Started, pauses};
-use crate::{args, signals};
+use super::processes::Started;
+use crate::{args, signals, stderr};
+
+/// The running program, even if an upgrade has replaced its file.
+const OWN_PROGRAM: &str = "/proc/self/exe";
+/// Times that the supervisor gets to finish after the deadline. After each, this process helps.
+const FINISH: [Duration; 4] =
+    [Duration::from_millis(8), Duration::from_millis(32), Duration::from_millis(250), Duration::from_secs(2)];
 
 /// Environment variables for the command. Variables without a value are removed.
 pub(crate) type Environment = Vec<(&'static str, Option<String>)>;
@@ -34,6 +43,10 @@ pub(super) struct Supervised {
     pub(super) link: Link,
     /// All processes that the command started.
     pub(super) started: Started,
+    /// Whether the supervisor has reported that nothing is left to kill.
+    is_done: bool,
+    /// Set when the supervisor has exited without that report.
+    killing: Option<Killing>,
 }
 
 impl Supervised {
@@ -41,8 +54,12 @@ impl Supervised {
     pub(super) fn start(job: &Job<'_>, deadline: Deadline) -> io::Result<Self> {
         let (mut link, stdin) = Link::new(!job.at.cluster.exit_with_stdin)?;
         link.send(Order::Until(deadline));
-        // This is the running program, even if an upgrade has replaced its file.
-        let mut supervisor = Command::new("/proc/self/exe");
+        let mut supervisor = match env::args_os().next() {
+            Some(name) if !Path::new(OWN_PROGRAM).exists() => Command::new(name),
+            _ => Command::new(OWN_PROGRAM),
+        };
+        // `killall` and `pkill` must not find the supervisor by the name of this program.
+        supervisor.arg0(OWN_PROGRAM);
         for (name, value) in &job.environment {
             match value {
                 Some(value) => supervisor.env(name, value),
@@ -50,26 +67,33 @@ impl Supervised {
             };
         }
         supervisor.args(["supervise", "--"]).args(&job.args.command);
+        let strangers = Started::strangers();
         let supervisor = supervisor.stdin(stdin).process_group(0).spawn()?;
         let pid = signals::pid(&supervisor)?;
-        Ok(Supervised { supervisor, pid, link, started: Started::by(pid) })
+        Ok(Supervised {
+            supervisor,
+            pid,
+            link,
+            started: Started::by(pid, strangers),
+            is_done: false,
+            killing: None,
+        })
     }
 
     /// Waits for the next report. Cancel-safe.
     pub(super) async fn next(&mut self) -> io::Result<Report> {
         if let Some(report) = self.link.receive().await {
+            self.is_done |= report == Report::Done;
             return Ok(report);
         }
         let status = self.supervisor.wait().await?;
-        if status.code().is_none() {
-            // The supervisor was killed. Its processes may still run.
+        if !self.is_done {
+            // The supervisor was killed, or has failed. Its processes may still run.
             self.started.adopt();
-            for pause in pauses() {
-                self.started.signal(Signal::KILL);
-                if self.started.names().is_empty() {
-                    break;
-                }
-                sleep(pause).await;
+            let killing = self.killing.get_or_insert_with(|| Killing::begin(&self.started, None));
+            while let Some(pause) = killing.round() {
+                // A timer would take a millisecond for each slice of ids.
+                if pause.is_zero() { yield_now().await } else { sleep(pause).await }
             }
         }
         Ok(Report::Ended(exit_code(status.code(), status.signal())))
@@ -85,32 +109,32 @@ impl Supervised {
         let _ = kill_process_group(self.pid, signal);
     }
 
-    /// Ends the command and all processes that it started: by SIGTERM, and after this time by SIGKILL.
-    pub(super) async fn end(&mut self, politely: Duration) -> io::Result<()> {
-        if !politely.is_zero() {
-            self.started.signal(Signal::TERM);
-            // A stopped process handles SIGTERM only when it continues.
-            self.started.signal(Signal::CONT);
-            if let Ok(ended) = timeout(politely, self.ended()).await {
+    /// Ends the command and all processes that it started: by SIGTERM, and at the time `kill` by SIGKILL. The supervisor sends both, so
+    /// they also come if this process is stopped meanwhile.
+    pub(super) async fn end(&mut self, kill: Duration) -> io::Result<()> {
+        self.link.send(Order::Until(Deadline { term: Some(Duration::ZERO), kill }));
+        for patience in [kill.saturating_sub(now())].into_iter().chain(FINISH) {
+            self.signal_supervisor(Signal::CONT);
+            if let Ok(ended) = timeout(patience, self.ended()).await {
                 return ended;
             }
+            self.started.signal_listed(Signal::KILL);
         }
-        let mut is_reported = false;
-        for pause in pauses() {
-            self.started.signal(Signal::KILL);
-            // The supervisor may be stopped. It has to wait for its children.
-            let _ = kill_process(self.pid, Signal::CONT);
-            if let Ok(ended) = timeout(pause, self.ended()).await {
-                return ended;
-            }
-            if pause == LONGEST_PAUSE && !is_reported {
-                is_reported = true;
-                let names = self.started.names().join(", ");
-                let advice = "processes of another user have to be ended by hand";
-                eprintln!("atomix: SIGKILL does not end {names}: {advice}");
-            }
+        if let Some(names) = self.started.names().filter(|names| !names.is_empty()) {
+            stderr::tell(format_args!(
+                "SIGKILL does not end {names}: processes of another user have to be ended by hand"
+            ));
         }
-        unreachable!("there is always another round")
+        // A debugger may hold the supervisor. This process takes over its work.
+        self.signal_supervisor(Signal::KILL);
+        self.ended().await
+    }
+
+    fn signal_supervisor(&self, signal: Signal) {
+        // After the wait for the supervisor, its id may belong to another process.
+        if self.supervisor.id().is_some() {
+            let _ = kill_process(self.pid, signal);
+        }
     }
 }
 

@@ -6,21 +6,28 @@
 use std::ffi::OsString;
 use std::process::Command;
 use std::time::Duration;
-use std::{fs, io};
+use std::{fs, io, thread};
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpgid, getpgrp, getpid, getppid, wait};
+use rustix::process::{
+    Pid, Signal, WaitOptions, WaitStatus, getpid, getppid, set_parent_process_death_signal, wait,
+};
 use tokio::signal::unix;
-use tokio::time::{sleep, timeout};
+use tokio::task::yield_now;
+use tokio::time::sleep;
 
-use super::deadline::{Deadline, now};
+use super::children::group_of;
+use super::deadline::{Alarm, Deadline, now};
+use super::killing::Killing;
 use super::link::{Link, Order, Report};
-use super::processes::{Started, pauses};
+use super::processes::Started;
 use super::supervised::exit_code;
 use super::terminal;
-use crate::exit::{Exit, Failure, Result, failure};
+use crate::exit::{Result, bail, failure};
 use crate::signals::Listening;
 
+/// Most ended children between two looks at the link and the deadline. A command may leave orphans faster than this process waits.
+const REAPED: usize = 64;
 /// Longest time between two checks of the deadline. Timers stop while the machine is suspended, but the clock of the deadline does not.
 const LOOK: Duration = Duration::from_secs(1);
 
@@ -30,15 +37,27 @@ struct Supervisor {
     children: unix::Signal,
     started: Started,
     command: Pid,
-    deadline: Option<Deadline>,
+    /// The process group of the parent. `None` if it began in another namespace.
+    parent_group: Option<Pid>,
+    deadline: Deadline,
+    /// `None` if the system has refused a timer.
+    alarm: Option<Alarm>,
     /// Exit code of the command, when it has ended.
     code: Option<u8>,
+}
+
+/// Why the supervision has ended.
+enum End {
+    /// All processes have ended or were released.
+    Done,
+    Expired,
+    ParentEnded,
 }
 
 /// Runs a command. Returns its exit code.
 pub(crate) async fn run(command: &[OsString]) -> Result<u8> {
     let misused = || failure!(Usage, "`supervise` is an internal command: use a command such as `lock run`");
-    if getpgrp() != getpid() {
+    if group_of(getpid()) != Some(getpid()) {
         return Err(misused());
     }
     let (mut link, stdin) = Link::adopt().map_err(|_| misused())?;
@@ -46,95 +65,132 @@ pub(crate) async fn run(command: &[OsString]) -> Result<u8> {
     let _ = fs::write("/proc/self/comm", "supervise");
     // Signals to the process group are for the command. By default they would end or stop this process.
     let ending = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
-    let stopping = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
+    // The kernel does not repeat an alarm whose signal is ignored.
+    let stopping = [Signal::TSTP, Signal::TTIN, Signal::TTOU, Signal::CONT];
     let _caught = (Listening::to(&ending)?, Listening::to(&stopping)?);
+    let _ = set_parent_process_death_signal(Some(Signal::CONT));
     // Both come before the start of the command, to notice its end and to adopt all orphans.
     let children = unix::signal(unix::SignalKind::child())?;
-    let started = Started::here();
-    let parent_group = getpgid(getppid()).map_err(io::Error::from)?;
+    let started = Started::by(getpid(), Vec::new());
+    let parent_group = getppid().and_then(group_of);
+    let Some(Order::Until(deadline)) = link.receive().await else { return Err(misused()) };
+    if deadline.kill <= now() {
+        link.send(Report::Expired);
+        link.send(Report::Done);
+        return Ok(u8::MAX);
+    }
+    let mut alarm = Alarm::new().ok();
+    alarm.iter_mut().for_each(|alarm| alarm.set(deadline));
     let (program, arguments) = command.split_first().expect("required by the command line");
-    let child = Command::new(program).args(arguments).stdin(stdin).spawn();
-    let child = child.map_err(|error| failure!(Usage, "can't run `{}`: {error}", program.display()))?;
+    let child = Command::new(program).args(arguments).stdin(stdin).spawn().map_err(|error| {
+        link.send(Report::Done);
+        failure!(Usage, "can't run `{}`: {error}", program.display())
+    })?;
     let command = Pid::from_child(&child);
     link.send(Report::Started);
-    Supervisor { link, children, started, command, deadline: None, code: None }.supervise(parent_group).await
+    let mut supervisor =
+        Supervisor { link, children, started, command, parent_group, deadline, alarm, code: None };
+    let end = supervisor.supervise().await;
+    if !matches!(end, Ok(End::Done)) {
+        supervisor.kill();
+    }
+    supervisor.link.send(Report::Done);
+    match end? {
+        End::Done | End::Expired => {
+            Ok(supervisor.code.unwrap_or(exit_code(None, Some(Signal::KILL.as_raw()))))
+        }
+        End::ParentEnded => bail!(Interrupted, "the parent of `supervise` has ended"),
+    }
 }
 
 impl Supervisor {
-    async fn supervise(mut self, parent_group: Pid) -> Result<u8> {
+    async fn supervise(&mut self) -> io::Result<End> {
         let mut is_reported = false;
         loop {
-            match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
-                Ok(Some((pid, status))) if pid == self.command => self.changed(status, parent_group),
-                Ok(Some(_)) | Err(Errno::INTR) => {}
-                Ok(None) => {
-                    if self.code.is_some() && !is_reported {
-                        is_reported = true;
-                        self.link.send(Report::Left);
-                    }
-                    tokio::select! {
-                        // A later deadline may have arrived while this process was stopped.
-                        biased;
-                        _ = self.children.recv() => {}
-                        order = self.link.receive() => match (order, self.code) {
-                            (Some(Order::Until(deadline)), _) => self.deadline = Some(deadline),
-                            (Some(Order::Release), Some(code)) => return Ok(code),
-                            _ => return Err(self.kill("the parent of `supervise` has ended").await),
-                        },
-                        () = sleep(self.deadline.map_or(LOOK, Deadline::next).min(LOOK)) => {
-                            if self.is_expired() {
-                                self.link.send(Report::Expired);
-                                return Err(self.kill("the lock or other grant of the command was lost").await);
-                            }
-                        }
-                    }
-                }
+            let is_busy = match self.reap() {
+                Ok(is_busy) => is_busy,
                 // No child is left.
-                Err(Errno::CHILD) => return Ok(self.code.unwrap_or(u8::MAX)),
-                Err(error) => return Err(io::Error::from(error).into()),
+                Err(Errno::CHILD) => return Ok(End::Done),
+                Err(error) => return Err(error.into()),
+            };
+            if self.code.is_some() && !is_reported {
+                is_reported = true;
+                self.link.send(Report::Left);
+            }
+            tokio::select! {
+                biased;
+                order = self.link.receive() => match order {
+                    Some(Order::Until(deadline)) => self.set(deadline),
+                    Some(Order::Release) => return Ok(End::Done),
+                    Some(Order::Terminate) => self.terminate(),
+                    Some(Order::TerminateLeavers) => self.started.signal_leavers(Signal::TERM),
+                    None => return Ok(End::ParentEnded),
+                },
+                _ = self.children.recv() => {}
+                () = yield_now(), if is_busy => {}
+                () = sleep(self.deadline.next().min(LOOK)) => {}
+            }
+            // A later deadline may have arrived while this process was stopped.
+            if self.deadline.next().is_zero() && !self.link.has_news() && self.is_expired() {
+                self.link.send(Report::Expired);
+                return Ok(End::Expired);
             }
         }
     }
 
+    /// Waits for children that have ended or were stopped. Returns whether there may be more.
+    fn reap(&mut self) -> rustix::io::Result<bool> {
+        for _ in 0..REAPED {
+            match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+                Ok(Some((pid, status))) if pid == self.command && self.code.is_none() => self.changed(status),
+                Ok(Some(_)) | Err(Errno::INTR) => {}
+                Ok(None) => return Ok(false),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(true)
+    }
+
     /// Handles that the command has ended, or was stopped.
-    fn changed(&mut self, status: WaitStatus, parent_group: Pid) {
+    fn changed(&mut self, status: WaitStatus) {
         if let Some(signal) = status.stopping_signal() {
             return self.link.send(Report::Stopped(signal));
         }
         self.code = Some(exit_code(status.exit_status(), status.terminating_signal()));
-        terminal::hand_over(parent_group);
+        self.give_back_terminal();
+    }
+
+    fn give_back_terminal(&self) {
+        if let Some(group) = self.parent_group {
+            terminal::hand_over(group);
+        }
+    }
+
+    fn set(&mut self, deadline: Deadline) {
+        self.deadline = deadline;
+        self.alarm.iter_mut().for_each(|alarm| alarm.set(deadline));
     }
 
     /// Returns whether the deadline has passed. Sends SIGTERM when that is due.
     fn is_expired(&mut self) -> bool {
-        let Some(deadline) = &mut self.deadline else { return false };
-        if deadline.term.take_if(|term| *term <= now()).is_some() {
-            self.started.signal(Signal::TERM);
-            // A stopped process handles SIGTERM only when it continues.
-            self.started.signal(Signal::CONT);
+        if self.deadline.kill > now() && self.deadline.term.take_if(|term| *term <= now()).is_some() {
+            self.terminate();
         }
-        deadline.kill <= now()
+        self.deadline.kill <= now()
+    }
+
+    fn terminate(&self) {
+        self.started.signal(Signal::TERM);
+        // A stopped process handles SIGTERM only when it continues.
+        self.started.signal(Signal::CONT);
     }
 
     /// Kills all remaining processes, and waits for their end.
-    async fn kill(mut self, why: &str) -> Failure {
-        for pause in pauses() {
-            self.started.signal(Signal::KILL);
-            if timeout(pause, self.all_ended()).await.is_ok() {
-                break;
-            }
-        }
-        Failure::new(Exit::Interrupted, why)
-    }
-
-    /// Waits until no child is left.
-    async fn all_ended(&mut self) {
-        loop {
-            match wait(WaitOptions::NOHANG) {
-                Err(Errno::CHILD) => return,
-                Ok(None) => _ = self.children.recv().await,
-                _ => {}
-            }
+    fn kill(&self) {
+        let mut killing = Killing::begin(&self.started, self.parent_group);
+        self.give_back_terminal();
+        while let Some(pause) = killing.round() {
+            thread::sleep(pause);
         }
     }
 }

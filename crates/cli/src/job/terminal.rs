@@ -6,8 +6,10 @@
 
 use std::fs::File;
 
-use rustix::process::{Pid, getpgrp};
+use rustix::process::{Pid, getpid};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
+
+use super::children::group_of;
 
 /// Returns the foreground process group, if this session has a terminal.
 pub(super) fn foreground() -> Option<Pid> {
@@ -16,5 +18,6 @@ pub(super) fn foreground() -> Option<Pid> {
 
 /// Gives the terminal to a process group if this process's group has it. Returns whether it did.
 pub(super) fn hand_over(group: Pid) -> bool {
-    foreground() == Some(getpgrp()) && File::open("/dev/tty").is_ok_and(|tty| tcsetpgrp(tty, group).is_ok())
+    let has_terminal = foreground().is_some_and(|foreground| Some(foreground) == group_of(getpid()));
+    has_terminal && File::open("/dev/tty").is_ok_and(|tty| tcsetpgrp(tty, group).is_ok())
 }

@@ -13,6 +13,7 @@ use super::link::{Order, Report};
 use super::supervised::{Job, Supervised};
 use super::terminal;
 use crate::signals::Listening;
+use crate::stderr;
 
 /// Shortest and longest time between two checks of the grant. Timers stop while the machine is suspended, but the clock of sessions does
 /// not.
@@ -74,6 +75,7 @@ pub(super) async fn run(job: &Job<'_>, grant: &impl Grant, signals: &mut Listeni
                 Report::Ended(_) if watch.is_interrupted => return Ok(Ended::Interrupted),
                 Report::Ended(code) => return Ok(Ended::Code(code)),
                 Report::Started => is_started = true,
+                Report::Done => {}
                 Report::Left => watch.left(),
                 Report::Expired => break,
                 Report::Stopped(signal) => watch.stopped(signal).await,
@@ -87,10 +89,7 @@ pub(super) async fn run(job: &Job<'_>, grant: &impl Grant, signals: &mut Listeni
             () = sleep(((left - job.grace) / 2).clamp(LOOK.0, LOOK.1)) => {}
         }
     }
-    // If this process is stopped from here on, the supervisor sends SIGKILL.
-    let deadline = Deadline { term: None, ..Deadline::new(sure_until.min(now() + job.grace), job.grace) };
-    watch.supervised.link.send(Order::Until(deadline));
-    watch.supervised.end(deadline.next()).await?;
+    watch.supervised.end(Deadline::new(sure_until.min(now() + job.grace), job.grace).kill).await?;
     Ok(Ended::Lost)
 }
 
@@ -101,13 +100,13 @@ impl Watch<'_> {
             self.supervised.started.signal(Signal::CONT);
         }
         if self.name_at.take_if(|at| Instant::now() >= *at).is_some() {
-            let names = self.supervised.started.names().join(", ");
+            let names = self.supervised.started.names().unwrap_or_else(|| "/proc does not list them".into());
             if !names.is_empty() {
                 let held = &self.job.at.path;
-                eprintln!(
-                    "atomix: the command has ended, but it started processes that still run: {names}; {held} stays held until they end. \
+                stderr::tell(format_args!(
+                    "the command has ended, but it started processes that still run: {names}; {held} stays held until they end. \
                      SIGTERM ends them, and with --command-only they continue"
-                );
+                ));
             }
         }
     }
@@ -116,7 +115,7 @@ impl Watch<'_> {
     fn interrupt(&mut self, signal: Signal) {
         self.is_interrupted = true;
         if self.is_left {
-            self.supervised.started.signal(Signal::TERM);
+            self.supervised.link.send(Order::Terminate);
             self.name_at = Some(Instant::now() + NAME_AFTER);
         } else {
             self.supervised.signal_group(signal);
@@ -129,7 +128,7 @@ impl Watch<'_> {
         self.name_at = Some(Instant::now() + NAME_AFTER);
         match self.is_interrupted {
             // The processes of the group got the signal, and may be cleaning up. Another signal ends those that continue.
-            true => self.supervised.started.signal_leavers(Signal::TERM),
+            true => self.supervised.link.send(Order::TerminateLeavers),
             false if self.job.args.command_only => self.supervised.link.send(Order::Release),
             false => {}
         }
@@ -147,7 +146,7 @@ impl Watch<'_> {
                 } else if !self.suspend().await {
                     // The kernel does the same to processes that no shell can continue.
                     let reason = "the command reads from a terminal that belongs to other processes";
-                    eprintln!("atomix: {reason}: it gets SIGHUP");
+                    stderr::tell(format_args!("{reason}: it gets SIGHUP"));
                     self.supervised.signal_group(Signal::HUP);
                 }
             }
