@@ -1,14 +1,17 @@
 //! How a client or a server proves its name: a certificate, a token, or both.
 
+mod renewal;
+
 use std::sync::Arc;
 #[cfg(feature = "tcp")]
 use std::sync::LazyLock;
 
-use atomix_client::{AccessToken, with_token};
+use atomix_client::{AccessToken, TokenSlot};
 use atomix_transport::Transport;
 #[cfg(feature = "tls")]
 use atomix_transport_tls::{TlsFiles, TlsTransport};
 
+pub(crate) use self::renewal::Renewal;
 use crate::Error;
 
 /// Certificates and a token. The builders of clients and replicas take both directly. This type is for functions that take a transport.
@@ -71,6 +74,12 @@ impl Credentials {
     /// # Errors
     /// [`Error::Settings`] if a certificate or a key can't be used.
     pub fn transport(self) -> Result<Arc<dyn Transport>, Error> {
+        Ok(self.renewable()?.0)
+    }
+
+    /// Returns the transport, and the means to replace its credentials.
+    pub(crate) fn renewable(self) -> Result<(Arc<dyn Transport>, Renewal), Error> {
+        let mut renewal = Renewal::default();
         let inner = self.inner;
         // TLS sends short frames. So a stranger's handshake can't take the memory of a long one.
         #[cfg(all(feature = "tls", feature = "tcp"))]
@@ -84,12 +93,15 @@ impl Credentials {
         if let Some(files) = self.tls {
             let tls =
                 TlsTransport::new(transport, files).map_err(|error| Error::Settings(error.to_string()))?;
+            renewal.tls = Some(tls.clone());
             transport = Arc::new(tls);
         }
         if let Some(token) = self.token {
-            transport = with_token(transport, token);
+            let slot = TokenSlot::new(transport, token);
+            renewal.token = Some(slot.clone());
+            transport = Arc::new(slot);
         }
-        Ok(transport)
+        Ok((transport, renewal))
     }
 }
 

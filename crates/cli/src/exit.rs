@@ -5,9 +5,6 @@ pub(crate) mod changes;
 use std::fmt;
 use std::io::{self, Write};
 use std::path::Path;
-use std::sync::mpsc;
-use std::thread;
-use std::time::Duration;
 
 use atomix::resource::CallError;
 use atomix::{
@@ -109,18 +106,15 @@ pub(crate) fn try_write(bytes: &[u8]) -> Result<bool> {
     }
 }
 
-/// Writes a line to standard error, since results go to standard output. A closed standard error is ignored.
+/// Writes a line to standard error, since results go to standard output. Waits at most a second for a blocked reader.
 pub(crate) fn note(words: &str) {
-    let _ = writeln!(io::stderr(), "atomix: {words}");
+    crate::stderr::tell(words);
+    crate::stderr::flush();
 }
 
-/// Prints a failure to standard error, and returns its exit code. Waits at most a second for a blocked reader.
+/// Prints a failure as a [`note`], and returns its exit code.
 pub(crate) fn complain(failure: &Failure) -> Exit {
-    let line = format!("atomix: {failure}\n");
-    let (written, is_written) = mpsc::channel();
-    // There is no other place to report a failure of this write.
-    thread::spawn(move || written.send(io::stderr().write_all(line.as_bytes())));
-    let _ = is_written.recv_timeout(Duration::from_secs(1));
+    note(&failure.message);
     failure.exit
 }
 

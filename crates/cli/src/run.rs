@@ -11,7 +11,7 @@ use crate::args::Command;
 use crate::exit::{Exit, Failure, Result, complain, failure};
 use crate::{
     backup, cert, cluster, config, coordination, demo, dev, group, job, log, management, map, member, permit,
-    queue, serve, set, status, topic, variable,
+    queue, serve, set, signals, status, stderr, topic, variable,
 };
 
 /// Runs the binary `atomix` inside a program that adds its own resources to the servers. It has all commands of `atomix`.
@@ -49,8 +49,12 @@ type Store<'a> = Box<dyn FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>
 
 /// Runs the command line. It is not generic, because every program would then compile all commands again.
 fn start(register: Register<'_>, store: Store<'_>) -> ExitCode {
-    let line = Command::command().get_matches();
-    let command = Command::from_arg_matches(&line).unwrap_or_else(|error| error.exit());
+    signals::hold_back_hangup(true);
+    let line = Command::command().try_get_matches().unwrap_or_else(|error| refuse(&error));
+    let command = Command::from_arg_matches(&line).unwrap_or_else(|error| refuse(&error));
+    if !matches!(command, Command::Serve(_) | Command::Dev(_)) {
+        signals::hold_back_hangup(false);
+    }
     crate::exit::changes::expect_of(&command);
     let mut runtime = match command {
         // One thread takes a write from the socket to the log and back. Handing it to another thread would cost more than it gains.
@@ -64,7 +68,16 @@ fn start(register: Register<'_>, store: Store<'_>) -> ExitCode {
     let result = runtime.block_on(execute(command, &line, register, store));
     // Tasks that still run are not needed after the command.
     runtime.shutdown_background();
+    stderr::flush();
     result.map_or_else(|failure| complain(&failure).into(), ExitCode::from)
+}
+
+/// Ends the process with the help text, or with the fault in its command line.
+fn refuse(error: &clap::Error) -> ! {
+    if error.use_stderr() && !stderr::has_room() {
+        std::process::exit(error.exit_code());
+    }
+    error.exit()
 }
 
 /// Runs a command. Returns the exit code.

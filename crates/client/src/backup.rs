@@ -11,7 +11,8 @@ use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use crate::ClientError;
-use crate::dialogue::{Dialogue, Failure};
+use crate::dialogue::{Dialogue, Failure, is_name};
+use crate::status::fittest;
 
 /// Pause between two requests while the server takes the snapshot.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -40,8 +41,14 @@ impl Backup {
         time_limit: Duration,
     ) -> Result<Self, ClientError> {
         let unreachable = |reason| ClientError::Unreachable { tried: vec![address.clone()], reason };
+        // A host name may also stand for servers that are behind, or have no state.
+        let chosen =
+            if is_name(address) { Some(fittest(&*transport, address, time_limit).await?.0) } else { None };
         let begun = async {
-            let (mut dialogue, _) = Dialogue::open(&*transport, address).await?;
+            let mut dialogue = match chosen {
+                Some(dialogue) => dialogue,
+                None => Dialogue::open(&*transport, address).await?.0,
+            };
             loop {
                 match ask(&mut dialogue, BackupRequest::Begin(index)).await? {
                     (BackupAnswer::Begins(meta), _) => return Ok((dialogue, meta)),
