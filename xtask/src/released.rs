@@ -4,12 +4,14 @@
 //!
 //! | part | what must hold |
 //! |---|---|
-//! | `data` | its data directories open whole, and stay usable |
-//! | `upgrade` | its servers are replaced one by one under writes, and nothing is lost |
+//! | `data` | its data directories open whole and stay usable, and its backup is restored |
+//! | `upgrade` | its servers are replaced one by one under old and new clients, and nothing is lost |
 //! | `programs` | programs written against its public API compile unchanged, and pass |
 
 mod client;
 mod data;
+mod kinds;
+mod mirror;
 mod old;
 mod programs;
 mod release;
@@ -17,12 +19,13 @@ mod upgrade;
 
 use crate::server;
 use crate::task::{Context as _, End, Result};
+use mirror::Mirror;
 use release::Release;
 
 /// One part of the task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Part {
-    /// Data directories
+    /// Data directories and backups
     Data,
     /// Upgrade of a running cluster
     Upgrade,
@@ -33,19 +36,40 @@ pub(crate) enum Part {
 /// Runs one part, or all.
 pub(crate) async fn run(part: Option<Part>) -> Result<End> {
     let releases = Release::all()?;
+    let mut skipped = Vec::new();
     for part in part.map_or(vec![Part::Data, Part::Programs, Part::Upgrade], |part| vec![part]) {
-        for release in &releases {
-            let name = &release.name;
-            let passed = match part {
-                Part::Data => data::check(release, &server::build()?).await,
-                Part::Programs => programs::check(release).await,
-                Part::Upgrade => match old::fetch(release) {
-                    Ok(()) => upgrade::check(&old::build(release)?, &server::build()?).await,
-                    Err(why) => return Ok(End::Skipped(format!("{name}: {why}"))),
-                },
-            };
-            println!("released: {name}: {}", passed.context(name)?);
+        match part {
+            Part::Data => {
+                let (binary, mirror) = (server::build()?, Mirror::build(&releases)?);
+                // The checks mostly wait, and the data of each release has its own addresses.
+                let [first, second] = releases
+                    .each_ref()
+                    .map(async |release| report(release, data::check(release, &binary, &mirror).await));
+                tokio::try_join!(first, second)?;
+            }
+            Part::Programs => {
+                let mirror = Mirror::build(&releases)?;
+                for release in &releases {
+                    report(release, programs::check(release, &mirror).await)?;
+                }
+            }
+            Part::Upgrade => {
+                for release in &releases {
+                    if let Err(why) = old::fetch(release) {
+                        skipped.push(format!("{}: {why}", release.name));
+                        continue;
+                    }
+                    let (old, new) = (old::build(release)?, server::build()?);
+                    report(release, upgrade::check(release, &old, &new).await)?;
+                }
+            }
         }
     }
-    Ok(End::Passed)
+    Ok(if skipped.is_empty() { End::Passed } else { End::Skipped(skipped.join("; ").replace('\n', " ")) })
+}
+
+/// Prints what a release has passed.
+fn report(release: &Release, passed: Result<String>) -> Result<()> {
+    println!("released: {}: {}", release.name, passed.context(release.name)?);
+    Ok(())
 }

@@ -1,48 +1,89 @@
 //! The binary `atomix` of some version, as a client of a cluster.
 
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 
 use tokio::io::AsyncReadExt;
+use tokio::process::{Child, Command};
 
-use crate::server::{atomix, finish};
+use super::release::WAIT;
+use crate::server::atomix;
 use crate::task::{Context as _, Result};
 
-/// Session timeout of a client that keeps a lock. After some starts, the servers let the next holder wait this long.
+/// Session timeout of a client that keeps a grant. After some starts, the servers let the next holder wait this long.
 const SESSION_TIMEOUT: &str = "10s";
 
 /// Runs commands of the binary.
+#[derive(Clone, Copy)]
 pub(super) struct Client<'a> {
     pub(super) executable: &'a Path,
     pub(super) servers: &'a [String],
+    pub(super) token_file: Option<&'a Path>,
 }
 
 impl Client<'_> {
     /// Runs a command such as `map put`, and returns its output. It must succeed, and print no errors.
     pub(super) async fn run(&self, command: &str, arguments: &[&str]) -> Result<String> {
+        let Output { status, stdout, stderr } = self.outcome(command, arguments).await?;
+        let errors = String::from_utf8_lossy(&stderr);
+        ensure!(status.success() && errors.is_empty(), "`{command}` {arguments:?}: {status}: {errors}");
+        Ok(String::from_utf8(stdout)?)
+    }
+
+    /// Runs a command that may fail.
+    pub(super) async fn outcome(&self, command: &str, arguments: &[&str]) -> Result<Output> {
+        let ended = self.start(command, arguments)?.wait_with_output();
+        Ok(tokio::time::timeout(WAIT, ended).await.context(format!("`{command}` {arguments:?}"))??)
+    }
+
+    /// Starts a command, with pipes for its input and output. Dropping the process kills it.
+    pub(super) fn start(&self, command: &str, arguments: &[&str]) -> Result<Child> {
         let mut command = atomix(self.executable, self.servers, &format!("{command} --timeout 60s"));
-        let (code, out, err) = finish(command.args(arguments)).await?;
-        ensure!(code == Some(0) && err.is_empty(), "{:?} ended with {code:?}: {err}", command.as_std());
-        Ok(out)
+        command.envs(self.token_file.map(|file| ("ATOMIX_TOKEN_FILE", file)));
+        unconfigured(&mut command);
+        command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.kill_on_drop(true).spawn().context(self.executable.display())
+    }
+
+    /// Runs a job under a grant, and returns the number that the job finds in a variable.
+    pub(super) async fn number(&self, command: &str, path: &str, variable: &str) -> Result<u64> {
+        let printed = self.run(command, &[path, "--", "sh", "-c", &format!("echo ${variable}")]).await?;
+        printed.trim().parse().context(format!("{variable} is `{}`", printed.trim()))
     }
 
     /// Takes a lock, and returns its fencing token.
     pub(super) async fn lock(&self, path: &str) -> Result<u64> {
-        let printed = self.run("lock run", &[path, "--", "sh", "-c", "echo $ATOMIX_LOCK_TOKEN"]).await?;
-        printed.trim().parse().context(format!("`{}` is no token", printed.trim()))
+        self.number("lock run", path, "ATOMIX_LOCK_TOKEN").await
     }
 
-    /// Holds a lock during some work. Fails if the lock is lost meanwhile.
-    pub(super) async fn holding(&self, path: &str, work: impl Future<Output = Result<()>>) -> Result<()> {
-        let line = format!("lock run --timeout 60s --session-timeout {SESSION_TIMEOUT} {path} -- sh -c");
-        let mut command = atomix(self.executable, self.servers, &line);
-        command.arg("echo; cat").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut holder = command.kill_on_drop(true).spawn()?;
-        holder.stdout.as_mut().ok_or("no output")?.read_u8().await.context("the lock was not granted")?;
+    /// Holds the grant of a command such as `lock run` during some work. Fails if the grant is lost meanwhile.
+    pub(super) async fn holding(
+        &self,
+        command: &str,
+        arguments: &[&str],
+        work: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
+        let job = ["--session-timeout", SESSION_TIMEOUT, "--", "sh", "-c", "echo; cat"];
+        let mut holder = self.start(command, &[arguments, &job].concat())?;
+        let granted = holder.stdout.as_mut().ok_or("no output")?.read_u8();
+        tokio::time::timeout(WAIT, granted).await?.context(format!("`{command}` got no grant"))?;
         work.await?;
-        // Waiting closes the holder's standard input, which releases the lock.
+        // Waiting closes the holder's standard input, which releases the grant.
         let output = holder.wait_with_output().await?;
-        ensure!(output.status.success() && output.stderr.is_empty(), "a client lost its lock: {output:?}");
+        ensure!(
+            output.status.success() && output.stderr.is_empty(),
+            "`{command}` lost its grant: {output:?}"
+        );
         Ok(())
+    }
+}
+
+/// Withholds the developer's own settings, such as `ATOMIX_TOKEN`, from a command. Variables that the command has set stay.
+pub(super) fn unconfigured(command: &mut Command) {
+    for (name, _) in std::env::vars_os() {
+        let is_set = command.as_std().get_envs().any(|(set, _)| set == name);
+        if name.as_encoded_bytes().starts_with(b"ATOMIX_") && !is_set {
+            command.env_remove(name);
+        }
     }
 }

@@ -1,68 +1,48 @@
-//! The data directories of a released version open whole, stay usable, and survive a restart.
+//! The data of a released version opens whole, stays usable, and survives a restart.
+
+mod first;
+mod second;
 
 use std::fs::{self, File};
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use atomix::Index;
 use atomix_cli::cluster::{Cluster, until};
 use rustix::process::Signal;
 use ruzstd::decoding::StreamingDecoder;
 
-use super::client::Client;
-use super::release::{Release, WAIT};
+use super::mirror::Mirror;
+use super::release::{Release, Version, WAIT};
 use crate::server;
 use crate::task::{Context as _, Result};
 
-/// Snapshots are taken after a few writes, as when the data was made.
-const OPTIONS: [&str; 2] = ["--snapshot-log-bytes", "8192"];
-/// New entries, together long enough for another snapshot.
-const ENTRIES: usize = 24;
-const ENTRY_BYTES: usize = 600;
+pub(super) async fn check(release: &Release, binary: &Path, mirror: &Mirror) -> Result<String> {
+    match release.version {
+        Version::First => first::check(release, binary).await,
+        Version::Second => second::check(release, binary, mirror).await,
+    }
+}
 
-pub(super) async fn check(release: &Release, binary: &Path) -> Result<String> {
+/// Returns the servers of a release with copies of their data directories. None of them runs.
+async fn prepare(release: &Release, binary: &Path, options: &[&str]) -> Result<Cluster> {
     let addresses: Vec<String> = release.text("cluster")?.trim().split(',').map(str::to_owned).collect();
     // The data contains the addresses, so other ones are impossible. Another run may still use them.
     let free = async || addresses.iter().all(|address| TcpListener::bind(address).is_ok()).then_some(());
     until(&format!("{} to be free", addresses.join(", ")), WAIT, free).await?;
-    let client = Client { executable: binary, servers: &addresses };
-    let mut cluster = Cluster::prepare_at(binary, addresses.clone(), &OPTIONS)?;
-    let checked = opened(release, &mut cluster, &client).await;
-    server::stop(cluster, checked).await
-}
-
-/// Makes the folders `1`, `2`, … of an archive the data directories of the servers.
-fn unpack(archive: &Path, cluster: &Cluster) -> Result<()> {
-    let unpacked = cluster.directory(0).with_file_name("unpacked");
-    tar::Archive::new(StreamingDecoder::new(File::open(archive)?)?).unpack(&unpacked)?;
+    let cluster = Cluster::prepare_at(binary, addresses, options)?;
+    let unpacked = unpack(release, &cluster)?;
     for server in 0..cluster.size() {
         fs::rename(unpacked.join((server + 1).to_string()), cluster.directory(server))?;
     }
-    Ok(())
+    Ok(cluster)
 }
 
-async fn opened(release: &Release, cluster: &mut Cluster, client: &Client<'_>) -> Result<String> {
-    unpack(&release.folder.join("data.tar.zst"), cluster).context("cannot unpack the data")?;
-    start(cluster).await?;
-    contents(release, client).await.context("after the first start")?;
-    let token = client.lock("/jobs/nightly").await?;
-    let before: u64 = release.text("token")?.trim().parse()?;
-    ensure!(token > before, "the lock's token was {before}, and is {token} now");
-    let snapshot = oldest_snapshot(cluster).await;
-    let value = "y".repeat(ENTRY_BYTES);
-    for entry in 0..ENTRIES {
-        client.run("map put", &["/more", &entry.to_string(), &value]).await?;
-    }
-    until("a snapshot", WAIT, async || (oldest_snapshot(cluster).await > snapshot).then_some(())).await?;
-    (0..cluster.size()).try_for_each(|server| cluster.signal(server, Signal::TERM))?;
-    for server in 0..cluster.size() {
-        cluster.ended(server, WAIT).await?;
-    }
-    start(cluster).await?;
-    contents(release, client).await.context("after a restart")?;
-    let kept = client.run("map list", &["/more"]).await?.lines().count();
-    ensure!(kept == ENTRIES, "{kept} of {ENTRIES} new entries are there after a restart");
-    Ok(format!("its data opens whole, token {token}, {ENTRIES} new entries kept"))
+/// Unpacks the data directories `1`, `2`, … beside those of a cluster. Returns their folder.
+fn unpack(release: &Release, cluster: &Cluster) -> Result<PathBuf> {
+    let folder = cluster.directory(0).with_file_name("unpacked");
+    let archive = StreamingDecoder::new(File::open(release.folder.join("data.tar.zst"))?)?;
+    tar::Archive::new(archive).unpack(&folder).context("cannot unpack the data")?;
+    Ok(folder)
 }
 
 /// Starts all servers. None may report damage.
@@ -74,18 +54,32 @@ async fn start(cluster: &mut Cluster) -> Result<()> {
     server::check_undamaged(cluster).await
 }
 
-/// Returns the least index of the servers' newest snapshots, or `None` if a server does not answer.
-async fn oldest_snapshot(cluster: &Cluster) -> Option<Index> {
-    let statuses = cluster.statuses().await;
-    statuses.into_iter().map(|status| status.map(|status| status.snapshot_index)).min().flatten()
+/// Stops all servers, and starts them again.
+async fn restart(cluster: &mut Cluster) -> Result<()> {
+    (0..cluster.size()).try_for_each(|server| cluster.signal(server, Signal::TERM))?;
+    for server in 0..cluster.size() {
+        cluster.ended(server, WAIT).await?;
+    }
+    start(cluster).await
 }
 
-/// Compares the maps with the contents that the released version has printed.
-async fn contents(release: &Release, client: &Client<'_>) -> Result<()> {
+/// Returns the least index of the servers' newest snapshots, or `None` if a server does not answer.
+async fn oldest_snapshot(cluster: &Cluster) -> Option<u64> {
+    let statuses = cluster.statuses().await;
+    statuses.into_iter().map(|status| status.map(|status| status.snapshot_index.0)).min().flatten()
+}
+
+/// Compares contents with those that the released version has printed.
+fn compare(release: &Release, found: &str) -> Result<()> {
     let expected = release.text("expected.txt")?;
-    let users = client.run("map list", &["/users"]).await?;
-    let found = format!("{users}== settings\n{}", client.run("map list", &["/settings"]).await?);
     let first = expected.lines().zip(found.lines()).find(|(expected, found)| expected != found);
     ensure!(found == expected, "contents differ; the first unequal line, as expected and found: {first:?}");
+    Ok(())
+}
+
+/// Checks that a fencing token is greater than the last one in the data.
+fn check_token(release: &Release, token: u64) -> Result<()> {
+    let before: u64 = release.text("token")?.trim().parse()?;
+    ensure!(token > before, "the lock's token was {before}, and is {token} now");
     Ok(())
 }

@@ -4,8 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::release::{Release, with_our_profiles};
-use crate::command::output;
+use super::release::Release;
+use crate::command::{cargo, output, pass, words};
+use crate::copy;
+use crate::metadata::Metadata;
 use crate::task::{Context as _, Result, root};
 
 /// Places of source and binary in the target folder of a release.
@@ -14,13 +16,14 @@ const BINARY: &str = "debug/atomix";
 
 /// Checks out the source of a release, unless an earlier run has built it. Takes it from this clone, or else from the clone's origin.
 pub(super) fn fetch(release: &Release) -> Result<()> {
-    if release.target.join(BINARY).exists() {
+    let target = target(release)?;
+    if target.join(BINARY).exists() {
         return Ok(());
     }
-    let folder = release.target.join(SOURCE);
+    let (folder, commit) = (target.join(SOURCE), release.text("commit")?);
     fs::create_dir_all(&folder)?;
     git(&folder, &["init", "--quiet"])?;
-    let fetch = |from: &str| git(&folder, &["fetch", "--quiet", "--depth", "1", from, &release.commit]);
+    let fetch = |from: &str| git(&folder, &["fetch", "--quiet", "--depth", "1", from, commit.trim()]);
     fetch(&root().display().to_string())
         .or_else(|_| fetch(git(root(), &["remote", "get-url", "origin"])?.trim()))
         .context("the commit is neither in this clone nor at its origin; try `git fetch --unshallow`")?;
@@ -29,19 +32,61 @@ pub(super) fn fetch(release: &Release) -> Result<()> {
 
 /// Builds the binary `atomix` from the fetched source, unless an earlier run has built it.
 pub(super) fn build(release: &Release) -> Result<PathBuf> {
-    let (source, binary) = (release.target.join(SOURCE), release.target.join(BINARY));
+    let target = target(release)?;
+    let (source, binary) = (target.join(SOURCE), target.join(BINARY));
     if !binary.exists() {
         // The old crates get a version of their own, so that cargo does not confuse them with those of this tree.
         let mut manifest = fs::read_to_string(source.join("Cargo.toml"))?;
         let version = manifest.lines().find(|line| line.starts_with("version = ")).ok_or("no version")?;
         let own = format!("\n{}+{}\"", version.trim_end_matches('"'), release.name);
         manifest = manifest.replace(&format!("\n{version}"), &own);
-        fs::write(source.join("Cargo.toml"), with_our_profiles(&manifest, Vec::new())?)?;
+        fs::write(source.join("Cargo.toml"), with_our_profiles(&manifest, &source)?)?;
         println!("released: building the server of {}", release.name);
-        // As in the earlier steps of `ci`, dependencies get the features of the whole workspace.
-        release.cargo(&source, "build --quiet --workspace --bin atomix")?;
+        share_dependencies(&source)?;
+        let shared = Metadata::load()?.target_directory;
+        let folders = [("CARGO_BUILD_BUILD_DIR", &shared), ("CARGO_TARGET_DIR", &target)];
+        pass(cargo(&words("build --quiet --workspace --bin atomix")).current_dir(source).envs(folders))?;
     }
     Ok(binary)
+}
+
+/// Gives the dependencies in `source` the versions and features that they have in this tree, so that cargo compiles none of them again.
+///
+/// A further member depends on this tool. Cargo does not build that member, but it unifies the features of all members.
+fn share_dependencies(source: &Path) -> Result<()> {
+    let tool = env!("CARGO_MANIFEST_DIR");
+    let manifest =
+        format!("[package]\nname = \"present\"\nedition = \"2024\"\n[dependencies]\nxtask.path = {tool:?}\n");
+    let files = [("Cargo.toml".into(), manifest.into_bytes()), ("src/lib.rs".into(), Vec::new())];
+    copy::write(&source.join("xtask/present"), &files.into())?;
+    let workspace = fs::read_to_string(source.join("Cargo.toml"))?;
+    fs::write(
+        source.join("Cargo.toml"),
+        workspace.replace("\nmembers = [", "\nmembers = [\"xtask/present\", "),
+    )?;
+    fs::copy(root().join("Cargo.lock"), source.join("Cargo.lock"))?;
+    Ok(())
+}
+
+/// Returns the folder in which the server of a release is built.
+fn target(release: &Release) -> Result<PathBuf> {
+    Ok(Metadata::load()?.target_directory.join("released").join(release.name))
+}
+
+/// Returns a workspace's manifest with the compile profiles of this tree. So cargo does not compile dependencies again. The crates in
+/// `source` are not optimised, since that takes longer than they run.
+fn with_our_profiles(manifest: &str, source: &Path) -> Result<String> {
+    const PROFILES: &str = "\n[profile.";
+    let ours = fs::read_to_string(root().join("Cargo.toml"))?;
+    let ours = ours.split_once(PROFILES).map_or("", |(_, profiles)| profiles);
+    let rest = manifest.split_once(PROFILES).map_or(manifest, |(rest, _)| rest);
+    let mut manifest = format!("{rest}{PROFILES}{ours}");
+    for folder in fs::read_dir(source.join("crates"))? {
+        let folder = folder?.file_name().to_string_lossy().into_owned();
+        let package = if folder == "atomix" { folder } else { format!("atomix-{folder}") };
+        manifest += &format!("\n[profile.dev.package.{package}]\nopt-level = 0\n");
+    }
+    Ok(manifest)
 }
 
 /// Runs git in a folder, and returns its output.

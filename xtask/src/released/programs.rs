@@ -1,41 +1,47 @@
 //! Programs written against the public API of a released version compile unchanged against this tree, and pass.
 
+use std::path::Path;
+
 use tokio::process::Command;
 
-use super::release::{Release, WAIT, with_our_profiles};
-use crate::copy::{self, Files};
+use super::client::unconfigured;
+use super::mirror::Mirror;
+use super::release::{Release, WAIT};
 use crate::server::finish;
-use crate::task::{Context as _, Result, root};
+use crate::task::{Context as _, Result};
 
-pub(super) async fn check(release: &Release) -> Result<String> {
-    let folder = release.target.join("programs");
-    let files = sources(release)?;
-    copy::write(&folder, &files).context(folder.display())?;
-    release.cargo(&folder, "build --quiet --workspace --bins --test *")?;
-    let programs = names(&files, "src/main.rs");
+/// A server with resources of its own, and a backup of their state. All other programs run without arguments.
+const SHOP: &str = "compat-shop";
+const SHOP_BACKUP: &str = "programs/calls/src/shop.backup";
+
+pub(super) async fn check(release: &Release, mirror: &Mirror) -> Result<String> {
+    let programs = Vec::from_iter(mirror.programs(release));
     ensure!(!programs.is_empty(), "it has no programs");
-    // A program succeeds if all its assertions hold.
+    let scratch = tempfile::tempdir()?;
     for program in &programs {
-        let mut command = Command::new(release.target.join("debug").join(program));
-        let (code, out, err) = tokio::time::timeout(WAIT, finish(&mut command)).await.context(program)??;
-        ensure!(code == Some(0), "{program} ended with {code:?}: {out}{err}");
+        mirror.check_features(program).context(&program.name)?;
+        let mut command = call(&mirror.binary(&program.name));
+        if program.name == SHOP {
+            command.arg("restore").arg(release.folder.join(SHOP_BACKUP)).args(["--data-dir", "restored"]);
+        }
+        run(command.current_dir(&scratch)).await.context(&program.name)?;
     }
-    release.cargo(&folder, "test --quiet --workspace --test *")?;
+    if programs.iter().any(|program| program.has_tests) {
+        mirror.test(programs.iter().copied())?;
+    }
     Ok(format!("its {} programs pass", programs.len()))
 }
 
-/// Returns the names of the programs with such a file.
-fn names(files: &Files, file: &str) -> Vec<String> {
-    let folders = files.keys().filter_map(|path| path.strip_suffix(file)?.strip_suffix('/'));
-    folders.map(str::to_owned).collect()
+/// Returns a call of a program.
+pub(super) fn call(binary: &Path) -> Command {
+    let mut command = Command::new(binary);
+    unconfigured(&mut command);
+    command
 }
 
-/// Returns the files of the programs. Their dependencies refer to this tree instead of `ATOMIX`.
-fn sources(release: &Release) -> Result<Files> {
-    let mut files = copy::read(&release.folder.join("programs"))?;
-    let manifest = release.text("programs/Cargo.toml")?.replace("ATOMIX/", &format!("{}/", root().display()));
-    let names = names(&files, "Cargo.toml");
-    files.insert("Cargo.toml".into(), with_our_profiles(&manifest, names)?.into_bytes());
-    files.extend(copy::read_some(root(), &["Cargo.lock"])?);
-    Ok(files)
+/// Runs a program. It succeeds if all its assertions hold.
+pub(super) async fn run(command: &mut Command) -> Result<()> {
+    let (code, out, err) = tokio::time::timeout(2 * WAIT, finish(command)).await??;
+    ensure!(code == Some(0), "it ended with {code:?}: {out}{err}");
+    Ok(())
 }

@@ -1,4 +1,6 @@
 //! A cluster of a released version is upgraded server by server, while clients of both versions write.
+//!
+//! Before and after each step, the clients also share each kind of resource that both know.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -8,9 +10,10 @@ use atomix_cli::cluster::{Cluster, until};
 use rustix::process::Signal;
 
 use super::client::Client;
-use super::release::WAIT;
+use super::kinds::Turns;
+use super::release::{Release, WAIT};
 use crate::server;
-use crate::task::Result;
+use crate::task::{Context as _, Result};
 
 /// Snapshots are taken while versions differ.
 const OPTIONS: [&str; 2] = ["--snapshot-log-bytes", "16384"];
@@ -21,25 +24,26 @@ const HELD: &str = "/held";
 /// Writes of each client before and after each server's upgrade.
 const WRITES: usize = 5;
 
-pub(super) async fn check(old: &Path, new: &Path) -> Result<String> {
+pub(super) async fn check(release: &Release, old: &Path, new: &Path) -> Result<String> {
     let mut cluster = Cluster::start(old, 3, &OPTIONS)?;
-    let checked = upgraded(&mut cluster, old, new).await;
+    let checked = upgraded(release, &mut cluster, old, new).await;
     server::stop(cluster, checked).await
 }
 
-async fn upgraded(cluster: &mut Cluster, old: &Path, new: &Path) -> Result<String> {
+async fn upgraded(release: &Release, cluster: &mut Cluster, old: &Path, new: &Path) -> Result<String> {
     let servers = &cluster.addresses();
     cluster.set_executable(new);
     let writers = [("old", old), ("new", new)].map(|(name, executable)| Writer {
         name,
-        client: Client { executable, servers },
+        client: Client { executable, servers, token_file: None },
         acknowledged: RefCell::default(),
     });
     let [old, new] = &writers;
     let token = old.client.lock(LOCK).await?;
     let done = Cell::new(false);
+    let mut turns = Turns::new(release.version, [&old.client, &new.client]);
     let upgrade = async {
-        old.client.holding(HELD, restart_each(cluster, &writers)).await?;
+        old.client.holding("lock run", &[HELD], restart_each(cluster, &writers, &mut turns)).await?;
         done.set(true);
         Ok(())
     };
@@ -59,20 +63,39 @@ async fn upgraded(cluster: &mut Cluster, old: &Path, new: &Path) -> Result<Strin
             ensure!(!line.contains(" ERROR "), "server {} logged an error: {line}", server + 1);
         }
     }
-    Ok(format!("its cluster was upgraded under {} acknowledged writes, none lost", acknowledged.len()))
+    let (writes, kinds) = (acknowledged.len(), turns.kinds().count());
+    Ok(format!(
+        "its cluster was upgraded under {writes} acknowledged writes, none lost; both clients shared {kinds} kinds"
+    ))
 }
 
-/// Starts one server after the other again, with writes in between.
-async fn restart_each(cluster: &mut Cluster, writers: &[Writer<'_>]) -> Result<()> {
-    for server in 0..cluster.size() {
+/// Starts one server after the other again, with writes in between. While versions differ, first a new server leads, and then an old one.
+async fn restart_each(cluster: &mut Cluster, writers: &[Writer<'_>], turns: &mut Turns<'_>) -> Result<()> {
+    turns.take().await.context("with old servers")?;
+    for (server, leader) in [(0, 0), (1, 2), (2, 1)] {
         progress(writers).await?;
         cluster.signal(server, Signal::TERM)?;
         let code = cluster.ended(server, WAIT).await?;
         ensure!(code == Some(0), "server {} ended with {code:?}", server + 1);
         cluster.start_server(server)?;
         cluster.caught_up(server, WAIT).await?;
+        make_leader(cluster, leader, &writers[1].client).await?;
+        turns.take().await.context(format!("with {} new servers", server + 1))?;
     }
     progress(writers).await
+}
+
+/// Hands the leadership to a server. A transfer can fail on a busy machine, so it is repeated.
+async fn make_leader(cluster: &Cluster, server: usize, operator: &Client<'_>) -> Result<()> {
+    let leads = async || {
+        let status = cluster.status(server).await?;
+        if status.role == "leader" {
+            return Some(());
+        }
+        operator.outcome("member transfer", &[&status.server?.0.to_string()]).await.ok();
+        None
+    };
+    Ok(until(&format!("server {} to lead", server + 1), WAIT, leads).await?)
 }
 
 /// Waits until each client has written some more.

@@ -1,0 +1,209 @@
+//! Clients of two versions share each kind of resource that both know.
+//!
+//! The clients take turns. In a turn, one client changes or holds a resource, and the other must see that. The resources stay the same
+//! through all turns, so state of old servers goes on in new ones.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::Child;
+
+use super::client::Client;
+use super::release::{Version, WAIT};
+use crate::task::{Context as _, Result};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Map,
+    Lock,
+    Set,
+    Multimap,
+    Value,
+    Long,
+    Ids,
+    Queue,
+    Tasks,
+    Topic,
+    SharedLock,
+    Semaphore,
+    Election,
+    Group,
+    Barrier,
+    Latch,
+}
+
+/// The kinds that each version has brought.
+const KINDS: [(Version, &[Kind]); 2] = {
+    use Kind::*;
+    [
+        (Version::First, &[Map, Lock]),
+        (
+            Version::Second,
+            &[
+                Set, Multimap, Value, Long, Ids, Queue, Tasks, Topic, SharedLock, Semaphore, Election, Group,
+                Barrier, Latch,
+            ],
+        ),
+    ]
+};
+
+/// The turns of two clients.
+pub(super) struct Turns<'a> {
+    version: Version,
+    /// The client that acts in this turn, and the client that observes.
+    clients: [&'a Client<'a>; 2],
+    /// Number of this turn, from 1.
+    turn: usize,
+    /// Latest fencing token or id of each kind.
+    latest: BTreeMap<Kind, u64>,
+}
+
+impl<'a> Turns<'a> {
+    pub(super) fn new(version: Version, clients: [&'a Client<'a>; 2]) -> Self {
+        Turns { version, clients, turn: 0, latest: BTreeMap::new() }
+    }
+
+    /// Returns the kinds that both clients know.
+    pub(super) fn kinds(&self) -> impl Iterator<Item = Kind> + use<> {
+        let version = self.version;
+        KINDS.into_iter().filter(move |(since, _)| *since <= version).flat_map(|(_, kinds)| kinds).copied()
+    }
+
+    /// Gives each client one turn with each kind.
+    pub(super) async fn take(&mut self) -> Result<()> {
+        for _ in 0..self.clients.len() {
+            self.turn += 1;
+            for kind in self.kinds() {
+                let place = format!("{kind:?}, used by {}", self.clients[0].executable.display());
+                self.share(kind).await.context(place)?;
+            }
+            self.clients.reverse();
+        }
+        Ok(())
+    }
+
+    async fn share(&mut self, kind: Kind) -> Result<()> {
+        let ([actor, observer], turn) = (self.clients, self.turn);
+        let (path, item) = (&*format!("/kinds/{kind:?}"), &*format!("item-{turn}"));
+        let all_items: String = (1..=turn).map(|turn| format!("item-{turn}\n")).collect();
+        let change = async |command, arguments: &[&str]| actor.run(command, arguments).await.map(drop);
+        match kind {
+            Kind::Map => {
+                let put = async || change("map put", &[path, "key", item]).await;
+                // A watch does not create the map.
+                put().await?;
+                delivered(observer.start("map watch", &[path, "key"])?, item, put).await?;
+                prints(observer, "map get", &[path, "key"], item).await
+            }
+            Kind::Set => {
+                change("set add", &[path, item]).await?;
+                prints(observer, "set list", &[path], &all_items).await
+            }
+            Kind::Multimap => {
+                change("multimap put", &[path, "key", item]).await?;
+                prints(observer, "multimap get", &[path, "key"], &all_items).await
+            }
+            Kind::Value => {
+                change("value set", &[path, item]).await?;
+                prints(observer, "value get", &[path], item).await
+            }
+            Kind::Long => {
+                change("long add", &[path, "1"]).await?;
+                prints(observer, "long get", &[path], &turn.to_string()).await
+            }
+            Kind::Ids => self.rises(kind, actor.run("ids next", &[path]).await?.trim().parse()?),
+            Kind::Queue => {
+                change("queue push", &[path, item]).await?;
+                prints(observer, "queue pop", &[path], item).await
+            }
+            Kind::Tasks => {
+                change("tasks submit", &[path, item]).await?;
+                prints(observer, "tasks run", &[path, "--", "sh", "-c", "echo $ATOMIX_TASK"], item).await
+            }
+            Kind::Topic => {
+                let follower = observer.start("topic follow", &[path])?;
+                delivered(follower, item, async || change("topic publish", &[path, item]).await).await
+            }
+            Kind::Group => {
+                change("group join", &[path, "--id", item, "--", "true"]).await?;
+                let members = observer.run("group list", &[path]).await?;
+                ensure!(all_items.lines().all(|id| members.contains(id)), "the members are {members}");
+                Ok(())
+            }
+            Kind::Latch => {
+                let latch = [&format!("{path}/{turn}"), "--count", "1"];
+                tokio::try_join!(observer.run("latch wait", &latch), change("latch count-down", &latch))?;
+                Ok(())
+            }
+            Kind::Barrier => {
+                let barrier = [path, "--parties", "2"];
+                tokio::try_join!(observer.run("barrier wait", &barrier), change("barrier wait", &barrier))?;
+                Ok(())
+            }
+            Kind::Lock | Kind::SharedLock | Kind::Semaphore | Kind::Election => self.hold(kind, path).await,
+        }
+    }
+
+    /// Checks that the grant of one client keeps the other client out.
+    async fn hold(&mut self, kind: Kind, path: &str) -> Result<()> {
+        let [holder, rival] = self.clients;
+        match kind {
+            Kind::SharedLock => {
+                let others = async {
+                    rival.run("lock run --shared --no-wait", &[path, "--", "true"]).await?;
+                    kept_out(rival, "lock run", path).await
+                };
+                holder.holding("lock run --shared", &[path], others).await
+            }
+            Kind::Semaphore => {
+                let command = "semaphore run --permits 3 --take 2";
+                holder.holding(command, &[path], kept_out(rival, command, path)).await
+            }
+            Kind::Election => self.rises(kind, holder.number("election run", path, "ATOMIX_EPOCH").await?),
+            _ => {
+                holder.holding("lock run", &[path], kept_out(rival, "lock run", path)).await?;
+                self.rises(kind, rival.lock(path).await?)
+            }
+        }
+    }
+
+    /// Checks that a token or an id is greater than that of the turn before.
+    fn rises(&mut self, kind: Kind, number: u64) -> Result<()> {
+        let before = self.latest.insert(kind, number);
+        ensure!(before < Some(number), "{number} follows {before:?}");
+        Ok(())
+    }
+}
+
+/// Checks the output of a command.
+async fn prints(client: &Client<'_>, command: &str, arguments: &[&str], expected: &str) -> Result<()> {
+    let found = client.run(command, arguments).await?;
+    ensure!(found.trim() == expected.trim(), "`{command}` printed {found:?} instead of {expected:?}");
+    Ok(())
+}
+
+/// Checks that a command does not get a grant.
+async fn kept_out(client: &Client<'_>, command: &str, path: &str) -> Result<()> {
+    let output = client.outcome(command, &[path, "--no-wait", "--", "echo", "granted"]).await?;
+    ensure!(output.status.code() == Some(1) && output.stdout.is_empty(), "`{command}`: {output:?}");
+    Ok(())
+}
+
+/// Repeats a change until a subscriber prints it. The subscriber misses changes before its subscription.
+async fn delivered(mut subscriber: Child, item: &str, change: impl AsyncFn() -> Result<()>) -> Result<()> {
+    let mut lines = BufReader::new(subscriber.stdout.take().ok_or("no output")?).lines();
+    let first_line = async {
+        loop {
+            change().await?;
+            if let Ok(line) = tokio::time::timeout(Duration::from_millis(100), lines.next_line()).await {
+                return Result::<_>::Ok(line?);
+            }
+        }
+    };
+    let Some(line) = tokio::time::timeout(WAIT, first_line).await.context("nothing was delivered")?? else {
+        bail!("the subscriber has ended: {:?}", subscriber.wait_with_output().await?)
+    };
+    ensure!(line.contains(item), "the subscriber printed {line:?} instead of {item}");
+    Ok(subscriber.kill().await?)
+}

@@ -1,0 +1,153 @@
+//! A second root of this workspace, with the programs of all releases as further members.
+//!
+//! The mirror links to the folders of this tree. Cargo identifies a member by its path below the root, so it uses the crates that it has
+//! compiled for the tests. Only the programs themselves are compiled. A workspace of their own would compile all crates again.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::release::Release;
+use crate::command::{cargo, output, pass, words};
+use crate::copy::{self, Files};
+use crate::metadata::Metadata;
+use crate::task::{Context as _, Result, root};
+
+/// Folders with the members of this workspace.
+const LINKED: [&str; 3] = ["crates", "tests", "xtask"];
+/// Outside crates that the programs get as this workspace declares them. With other features, cargo would compile their users again.
+const SHARED: [&str; 4] = ["bytes", "serde", "thiserror", "tokio"];
+/// Default features of the crate `atomix` in all releases.
+const DEFAULT_FEATURES: [&str; 6] = ["collections", "coordination", "file", "messaging", "tcp", "variables"];
+
+/// The mirror, with all programs built.
+pub(super) struct Mirror {
+    folder: PathBuf,
+    /// The target folder of this tree, which has the compiled crates.
+    shared: PathBuf,
+    programs: Vec<Program>,
+}
+
+/// One package of a release.
+pub(super) struct Program {
+    release: &'static str,
+    /// Name of the package and of its binary.
+    pub(super) name: String,
+    pub(super) has_tests: bool,
+}
+
+impl Mirror {
+    /// Updates the mirror, and builds all programs.
+    pub(super) fn build(releases: &[Release]) -> Result<Mirror> {
+        let shared = Metadata::load()?.target_directory;
+        let mut mirror = Mirror { folder: shared.join("released/mirror"), shared, programs: Vec::new() };
+        for release in releases {
+            mirror.add(release).context(release.name)?;
+        }
+        mirror.write_root()?;
+        let mut build = mirror.cargo("build --quiet", &mirror.programs);
+        pass(build.args(mirror.programs.iter().flat_map(|program| ["--bin", &program.name])))?;
+        Ok(mirror)
+    }
+
+    /// Returns the programs of a release.
+    pub(super) fn programs(&self, release: &Release) -> impl Iterator<Item = &Program> {
+        self.programs.iter().filter(|program| program.release == release.name)
+    }
+
+    /// Returns the binary of a program.
+    pub(super) fn binary(&self, program: &str) -> PathBuf {
+        self.folder.join("target/debug").join(program)
+    }
+
+    /// Builds and runs the tests of programs.
+    pub(super) fn test<'a>(&self, programs: impl IntoIterator<Item = &'a Program>) -> Result<()> {
+        pass(&mut self.cargo("test --quiet --test *", programs))
+    }
+
+    /// Checks that a program gets the released default features. The build can't show that, because other members enable them too.
+    pub(super) fn check_features(&self, program: &Program) -> Result<()> {
+        let mut tree =
+            cargo(&words("tree --edges normal --depth 1 --prefix none --format {p},{f} --package"));
+        let tree = output(tree.arg(&program.name).current_dir(&self.folder))?;
+        let line = tree.lines().find(|line| line.starts_with("atomix ")).ok_or("it does not use `atomix`")?;
+        for feature in DEFAULT_FEATURES {
+            ensure!(line.split(',').any(|named| named == feature), "`{feature}` is no default feature");
+        }
+        Ok(())
+    }
+
+    /// Returns a call of cargo for some programs. This tool is selected too, because it gives all crates the features of the tests.
+    fn cargo<'a>(&self, arguments: &str, programs: impl IntoIterator<Item = &'a Program>) -> Command {
+        let mut command = cargo(&words(arguments));
+        command.args(["--package", "xtask"]).current_dir(&self.folder);
+        command.args(programs.into_iter().flat_map(|program| ["--package", &program.name]));
+        command
+            .env("CARGO_BUILD_BUILD_DIR", &self.shared)
+            .env("CARGO_TARGET_DIR", self.folder.join("target"));
+        command
+    }
+
+    /// Copies the programs of a release. Their sources stay as they are. Their manifests get the declarations of their own workspace.
+    fn add(&mut self, release: &Release) -> Result<()> {
+        let mut files: Files = copy::read(&release.folder.join("programs"))?;
+        let workspace = String::from_utf8(files.remove("Cargo.toml").ok_or("no programs/Cargo.toml")?)?;
+        // From `programs/RELEASE/PROGRAM` to the root of the mirror.
+        let workspace = workspace.replace("ATOMIX/", "../../../");
+        let folders = files.keys().filter_map(|path| path.strip_suffix("/Cargo.toml"));
+        for folder in Vec::from_iter(folders.map(str::to_owned)) {
+            let path = format!("{folder}/Cargo.toml");
+            let manifest = with_declarations(str::from_utf8(&files[&path])?, &workspace);
+            let name = manifest.lines().find_map(|line| line.strip_prefix("name = ")).ok_or("no name")?;
+            let has_tests = files.keys().any(|path| path.starts_with(&format!("{folder}/tests/")));
+            self.programs.push(Program { release: release.name, name: name.replace('"', ""), has_tests });
+            files.insert(path, manifest.into_bytes());
+        }
+        Ok(copy::write(&self.folder.join("programs").join(release.name), &files)?)
+    }
+
+    /// Writes the manifest, the lock file and the links.
+    fn write_root(&self) -> Result<()> {
+        let ours = fs::read_to_string(root().join("Cargo.toml"))?;
+        let mut manifest = ours.replace("\nmembers = [", "\nmembers = [\"programs/*/*\", ");
+        for Program { name, .. } in &self.programs {
+            // Optimising a program takes longer than running it.
+            manifest += &format!("\n[profile.dev.package.{name}]\nopt-level = 0\n");
+        }
+        fs::write(self.folder.join("Cargo.toml"), manifest)?;
+        fs::copy(root().join("Cargo.lock"), self.folder.join("Cargo.lock"))?;
+        LINKED.iter().try_for_each(|folder| link(&root().join(folder), &self.folder.join(folder)))
+    }
+}
+
+/// Makes a symbolic link. It replaces an earlier link, since this tree may have moved.
+fn link(original: &Path, link: &Path) -> Result<()> {
+    if link.is_symlink() {
+        fs::remove_file(link)?;
+    }
+    symlink(original, link).context(link.display())
+}
+
+/// Replaces each line `NAME.workspace = true` of a manifest by the declaration of that name in `workspace`.
+fn with_declarations(manifest: &str, workspace: &str) -> String {
+    let declaration = |line: &str| {
+        let name = line.strip_suffix(".workspace = true").filter(|name| !SHARED.contains(name))?;
+        workspace.lines().find(|declared| declared.starts_with(&format!("{name} = ")))
+    };
+    manifest.lines().map(|line| format!("{}\n", declaration(line).unwrap_or(line))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_asks_for_the_features_that_its_release_named() {
+        let workspace = "atomix-cli = { path = \"c\" }\natomix = { features = [\"tls\"] }\ntokio = \"1\"\n";
+        assert_eq!(
+            with_declarations("[dependencies]\natomix.workspace = true\ntokio.workspace = true\n", workspace),
+            "[dependencies]\natomix = { features = [\"tls\"] }\ntokio.workspace = true\n"
+        );
+    }
+}
