@@ -6,14 +6,21 @@ use atomix::{Address, Cluster, Error};
 use crate::admin::Admin;
 use crate::args::Dev;
 use crate::exit::{Result, failure, note, say};
-use crate::serve::{allow_many_files, log, set};
-use crate::signals::{INTERRUPTS, Listening};
+use crate::logging::Log;
+use crate::reload::Hangups;
+use crate::serve::{allow_many_files, set};
+use crate::signals::{ENDINGS, Listening};
+use crate::sources::from_environment;
 
 /// Runs a cluster until a signal ends it.
 pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) -> Result {
-    let _log = log("warn");
+    let mut hangups = Hangups::listen()?;
+    let _log = Log::start(
+        from_environment("log").map(|filter| filter.to_string_lossy().into_owned()).as_deref(),
+        "warn",
+    );
     allow_many_files();
-    let mut signals = Listening::to(INTERRUPTS)?;
+    let mut signals = Listening::to(ENDINGS)?;
     let admin = args.admin.as_deref().map(Admin::start).transpose()?;
     let place = args.data_dir.as_ref().map_or("memory".into(), |directory| directory.display().to_string());
     let builder = Cluster::dev(args.servers).port(args.port.unwrap_or(0)).registry(register);
@@ -35,6 +42,11 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
     ));
     let addresses = Vec::from_iter(cluster.addresses().iter().map(Address::as_str)).join(",");
     say!("export ATOMIX_CLUSTER={addresses}");
-    signals.next().await;
+    loop {
+        tokio::select! {
+            _ = signals.next() => break,
+            () = hangups.next() => note("SIGHUP: `atomix dev` has no files to reload; SIGINT or SIGTERM stops it"),
+        }
+    }
     signals.interrupt(async { Ok(cluster.shutdown().await?) }).await
 }

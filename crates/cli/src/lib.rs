@@ -8,6 +8,7 @@
 //! | `run` | reads the command line, and runs the command |
 //! | `args` | the command line, with its help texts |
 //! | `serve`, `dev`, `admin` | `atomix serve`, `atomix dev`, and their admin address |
+//! | `logging`, `reload` | the log of a server, and what it reloads at SIGHUP |
 //! | `config`, `sources` | the layers of a server's settings, `atomix config`, and the reading of variables and files |
 //! | `permit`, `cert`, `credentials` | `atomix permit`, `atomix cert`, and the certificate and token of a command |
 //! | `map`, `set`, `queue`, `variable`, `topic` | commands for collections, variables and topics |
@@ -49,11 +50,13 @@ mod group;
 mod job;
 mod lines;
 mod log;
+mod logging;
 mod management;
 mod map;
 mod member;
 mod permit;
 mod queue;
+mod reload;
 mod run;
 mod serve;
 mod session;

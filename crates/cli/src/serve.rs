@@ -1,6 +1,5 @@
 //! `atomix serve`.
 
-use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::pin;
@@ -9,25 +8,27 @@ use std::time::Duration;
 use atomix::resource::Registry;
 use atomix::{Error, Replica, ReplicaBuilder};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tracing_appender::non_blocking::WorkerGuard;
-use tracing_subscriber::EnvFilter;
 
 use crate::admin::Admin;
 use crate::args::Settings;
 use crate::config::Checked;
 use crate::exit::Result;
-use crate::signals;
+use crate::logging::Log;
+use crate::reload::{Hangups, Running};
+use crate::signals::{self, ENDINGS, Listening};
 
 /// Longest time of a clean end, which needs the rest of the cluster.
 const SHUTDOWN: Duration = Duration::from_secs(5);
 
 /// Runs a server until a signal ends it, or until it can't continue.
 pub(crate) async fn run(
-    Checked { listen, data_dir, tls, token, settings: args, .. }: Checked,
+    Checked { listen, data_dir, tls, token, settings: args, origin, values, .. }: Checked,
     register: impl FnOnce(Registry) -> Registry,
     store: impl FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>,
 ) -> Result {
-    let _log = log("info");
+    let hangups = Hangups::listen()?;
+    let log = Log::start(args.log.as_deref(), "info");
+    let (has_tls, has_token) = (tls.is_some(), token.is_some());
     allow_many_files();
     let admin = args.admin.as_deref().map(Admin::start).transpose()?;
     let advertised = args.advertise.as_ref().unwrap_or(&listen);
@@ -47,26 +48,32 @@ pub(crate) async fn run(
     if let Some(admin) = admin {
         admin.watch([&replica]);
     }
+    let mut endings = Listening::to(ENDINGS)?;
     tracing::info!(listen = %replica.address(), data = %data_dir.display(), "serving");
-    let mut end = pin!(async {
-        tokio::select! {
-            signal = signals::interrupted() => signal,
-            _ = signals::parent_ended(args.exit_with_stdin) => Ok(()),
+    let result = {
+        let running = Running { replica: &replica, log: &log, origin, values, has_tls, has_token };
+        let mut end = pin!(async {
+            tokio::select! {
+                _ = endings.next() => {}
+                _ = signals::parent_ended(args.exit_with_stdin) => {}
+                never = running.reload_at(hangups) => match never {},
+            }
+        });
+        let result = tokio::select! {
+            error = replica.failed() => Err(error),
+            () = &mut end => Ok(()),
+        };
+        match result {
+            // The server has logged the cause, and reports it in its status until the process ends.
+            Err(Error::DiskFailed(_)) => end.await,
+            Err(error) => {
+                tracing::error!("{error}");
+                return Err(error.into());
+            }
+            Ok(()) => {}
         }
-    });
-    let result = tokio::select! {
-        error = replica.failed() => Err(error),
-        ended = &mut end => Ok(ended?),
+        result
     };
-    match result {
-        // The server has logged the cause, and reports it in its status until the process ends.
-        Err(Error::DiskFailed(_)) => end.await?,
-        Err(error) => {
-            tracing::error!("{error}");
-            return Err(error.into());
-        }
-        Ok(()) => {}
-    }
     tracing::info!("stopping");
     Ok(tokio::time::timeout(SHUTDOWN, replica.shutdown()).await.unwrap_or_else(|_| {
         tracing::warn!("the server did not stop in {} s: it ends without a hand-over", SHUTDOWN.as_secs());
@@ -100,13 +107,4 @@ pub(crate) fn allow_many_files() {
     let limit = getrlimit(Resource::Nofile);
     // If the system refuses, the server continues with the present limit.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-}
-
-/// Sends the log to standard error until the guard is dropped. A blocked reader loses lines, and never blocks the server.
-pub(crate) fn log(level: &str) -> WorkerGuard {
-    let filter = EnvFilter::try_from_env("ATOMIX_LOG").unwrap_or_else(|_| EnvFilter::new(level));
-    let ansi = io::IsTerminal::is_terminal(&io::stderr());
-    let (writer, guard) = tracing_appender::non_blocking(io::stderr());
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_ansi(ansi).init();
-    guard
 }

@@ -34,8 +34,8 @@ is ended, it exits with 6. While its disk is full, a server is not ready. The cl
 Never replace the data directory of a member with an older copy of a data directory while other members live. The cluster could lose writes
 that it has acknowledged. A server that has lost its data directory returns with an empty one and --join.
 
-The log goes to standard error. ATOMIX_LOG=debug adds details. SIGTERM and SIGINT end the server cleanly: a leader first hands over to
-another server.")]
+The log goes to standard error. --log debug adds details. SIGTERM and SIGINT end the server cleanly: a leader first hands over to
+another server. SIGHUP reloads the certificates, the token file and the log filter. The log names other changed settings, which need a restart.")]
 pub(crate) struct Serve {
     /// TOML file with settings [env: ATOMIX_CONFIG]
     #[arg(long, value_name = "FILE")]
@@ -97,6 +97,9 @@ pub(crate) struct Settings {
     /// Address for /metrics, /live and /ready, over HTTP without authentication
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     pub(crate) admin: Option<String>,
+    /// Level of the log: error, warn, info, debug or trace. Or a list, such as info,atomix_server=debug [default: info]
+    #[arg(long, value_name = "FILTER")]
+    pub(crate) log: Option<String>,
     /// Use TLS for all connections, and trust the CA certificates in this file
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub(crate) tls_ca: Option<PathBuf>,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use atomix::tls::{TlsError, TlsFiles, TlsTransport};
 use atomix::{AccessToken, parse_addresses};
 
-use super::Layers;
+use super::{Layers, Origin, Values};
 use crate::args::Settings;
 use crate::credentials;
 use crate::exit::{Failure, Result};
@@ -15,7 +15,7 @@ use crate::sources::variable;
 
 /// Settings that contradict `bootstrap`.
 pub(super) const FOR_JOINING: [&str; 3] = ["join", "as", "priority"];
-const TLS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
+pub(crate) const TLS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
 /// Most servers that form a cluster.
 const VOTERS: usize = 7;
 /// Shortest session timeout that a server grants.
@@ -29,6 +29,8 @@ pub(crate) struct Checked {
     pub(crate) tls: Option<TlsFiles>,
     pub(crate) token: Option<AccessToken>,
     pub(crate) settings: Settings,
+    pub(crate) origin: Origin,
+    pub(crate) values: Values,
     /// Whether other machines can connect without TLS.
     pub(super) is_open: bool,
 }
@@ -56,7 +58,8 @@ impl Layers {
         }
         let token = credentials::token(settings.token_file.as_deref())
             .map_err(|failure| self.refuse(&["token-file"], &failure.message))?;
-        Ok(Checked { is_open, listen, data_dir, tls, token, settings })
+        let values = self.given.iter().map(|(name, given)| (*name, given.texts.clone())).collect();
+        Ok(Checked { is_open, listen, data_dir, tls, token, settings, origin: self.origin.clone(), values })
     }
 
     fn missing(&self, name: &str, needed_by: &[&str]) -> Failure {

@@ -18,9 +18,10 @@ use atomix::Limit;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
-pub(crate) use self::check::Checked;
+pub(crate) use self::check::{Checked, TLS};
 use crate::args::{Config, Serve, Settings};
 use crate::exit::{Failure, Result, failure, note, print};
+use crate::logging;
 use crate::sources::{from_environment, variable};
 use crate::table::Table;
 
@@ -94,10 +95,27 @@ impl Given {
     }
 }
 
+/// The texts of the settings that differ from their defaults, by name.
+pub(crate) type Values = BTreeMap<&'static str, Vec<OsString>>;
+
+/// Where settings come from, beside the environment.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Origin {
+    file: Option<PathBuf>,
+    line: ArgMatches,
+}
+
+impl Origin {
+    /// Reads and checks the settings again.
+    pub(crate) fn load(&self) -> Result<Checked> {
+        Layers::read(self.file.as_deref(), &self.line)?.check()
+    }
+}
+
 /// The settings that differ from their defaults, by name.
 #[derive(Debug, Default)]
 struct Layers {
-    file: Option<PathBuf>,
+    origin: Origin,
     given: BTreeMap<&'static str, Given>,
 }
 
@@ -107,7 +125,7 @@ impl Layers {
         let flags = iter::successors(Some(line), |outer| Some(outer.subcommand()?.1)).last().unwrap_or(line);
         let file = file.map(Into::into).or_else(|| from_environment("config").map(PathBuf::from));
         let in_file = file.as_deref().map(file::read).transpose()?.unwrap_or_default();
-        let mut layers = Layers { file, ..Layers::default() };
+        let mut layers = Layers { origin: Origin { file, line: line.clone() }, ..Layers::default() };
         layers.add(in_file)?;
         if from_environment("token").is_some() {
             layers.given.remove("token-file");
@@ -152,7 +170,7 @@ impl Layers {
     /// Returns a failure that begins with the sources of these settings. If none of them is given, it begins with the file.
     fn refuse(&self, names: &[&str], problem: &str) -> Failure {
         let sources = Vec::from_iter(names.iter().filter_map(|name| Some(&*self.given.get(name)?.source)));
-        match (&sources[..], &self.file) {
+        match (&sources[..], &self.origin.file) {
             ([], None) => failure!(Usage, "{problem}"),
             ([], Some(file)) => failure!(Usage, "{}: {problem}", file.display()),
             _ => failure!(Usage, "{}: {problem}", sources.join(" and ")),
@@ -168,7 +186,11 @@ pub(crate) fn load(args: &Serve, line: &ArgMatches) -> Result<Checked> {
 /// Runs `atomix config check`.
 pub(crate) fn run(Config::Check { file, serve }: &Config, line: &ArgMatches) -> Result {
     let layers = Layers::read(file.as_deref().or(serve.config.as_deref()), line)?;
-    if layers.check()?.is_open {
+    let checked = layers.check()?;
+    if let Some(Err(problem)) = checked.settings.log.as_deref().map(logging::parse) {
+        return Err(layers.refuse(&["log"], &problem));
+    }
+    if checked.is_open {
         note(
             "warning: without TLS, every process that reaches this server can read, change and remove everything",
         );
@@ -185,10 +207,10 @@ pub(crate) fn run(Config::Check { file, serve }: &Config, line: &ArgMatches) -> 
     Ok(())
 }
 
-/// Returns a command that inherits no settings and no credentials. Those belong to the user's own cluster.
+/// Returns a command that inherits no credentials, and no settings but the log filter. Those belong to the user's own cluster.
 pub(crate) fn unconfigured(program: impl AsRef<OsStr>) -> tokio::process::Command {
     let mut command = tokio::process::Command::new(program);
-    for name in Setting::all().map(Setting::name).chain(["config", "token"]) {
+    for name in Setting::all().map(Setting::name).filter(|name| *name != "log").chain(["config", "token"]) {
         command.env_remove(variable(name));
     }
     command

@@ -30,9 +30,6 @@ fn the_page_lists_every_setting() {
 fn no_variable_has_another_meaning() {
     for name in Setting::all().map(Setting::name) {
         let taken = ["port", "service", "cluster", "token", "path", "epoch", "task", "id"];
-        assert!(
-            name == "token-file" || (name != "log" && !name.split('-').any(|word| taken.contains(&word))),
-            "{name}"
-        );
+        assert!(name == "token-file" || !name.split('-').any(|word| taken.contains(&word)), "{name}");
     }
 }
