@@ -1,9 +1,12 @@
 //! A real directory as a [`Disk`].
 
+mod opening;
+mod unfinished;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{DirBuilder, File, OpenOptions, Permissions, TryLockError};
+use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,13 +17,12 @@ use atomix_storage::StorageError;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
+use self::opening::{create, locked, refuse_nested_restore, restrict_to_owner, unusable};
+pub use self::unfinished::UnfinishedDirectory;
+use crate::disk::failed;
+use crate::names::{LOCK, Listing};
 use crate::{Disk, names};
 
-/// The lock file, which shows that a process uses the directory. It is never removed. The lock ends with the process,
-/// however that ends.
-pub(crate) const LOCK: &str = "lock";
-/// A directory that file systems create in their root.
-const LOST_AND_FOUND: &str = "lost+found";
 /// Zeros are written in pieces of this length.
 const ZEROS: &[u8] = &[0; 256 << 10];
 /// Zeros between two syncs, so that a file created in the background does not delay the syncs of the log.
@@ -45,6 +47,8 @@ pub struct FolderDisk {
     may_be_a_copy: bool,
     /// Last time at which the directory was found at its path.
     last_check: Option<Instant>,
+    /// Whether the list of files lacks the marker of an unfinished restore. Only that restore may ignore it.
+    hides_marker: bool,
 }
 
 #[derive(Debug)]
@@ -78,13 +82,14 @@ impl FolderDisk {
     ///
     /// # Errors
     /// [`StorageError::InUse`] if another process uses it, [`StorageError::Unusable`] if it can't be created or
-    /// written.
+    /// written. [`StorageError::Foreign`] if it is new, and a directory in it has a restored state.
     pub fn open(path: impl AsRef<Path>) -> Result<FolderDisk, StorageError> {
         // The process may change its working directory later.
         let path = std::path::absolute(path);
         let path = &path
             .map_err(|error| StorageError::Unusable(format!("can't name the data directory: {error}")))?;
         let unusable = |what, error| unusable(path, what, error);
+        refuse_nested_restore(path)?;
         create(path).map_err(|error| unusable("can't create the data directory", error))?;
         let handle = File::open(path).map_err(|error| unusable("can't open the data directory", error))?;
         let lock = OpenOptions::new()
@@ -132,13 +137,38 @@ impl FolderDisk {
             Err(error) => return Err(unusable("can't open the lock of the data directory", error)),
         };
         locked(path, lock.as_ref().map_or(Ok(()), File::try_lock_shared))?;
+        // A running server holds the directory even if its lock file was deleted.
+        if let Err(TryLockError::WouldBlock) = handle.try_lock_shared() {
+            return Err(StorageError::InUse(path.display().to_string()));
+        }
         let (path, open) = (path.to_owned(), Mutex::default());
         let folder = Folder { path, handle, _lock: lock, read_only: true, open, expected: Mutex::default() };
         Ok(FolderDisk::new(Arc::new(folder), false))
     }
 
+    /// Like [`FolderDisk::open_read_only`], for a directory that a server has used.
+    ///
+    /// A server could start in an empty directory. But an operator who reads one expects data, and probably named the
+    /// wrong directory.
+    pub(crate) fn open_used(path: &Path) -> Result<FolderDisk, StorageError> {
+        let mut disk = FolderDisk::open_read_only(path)?;
+        let files = disk.list().map_err(failed("list", "the data directory"))?;
+        let locked = files.iter().any(|(name, _)| name == LOCK);
+        if !locked && Listing::of(files)? == Listing::default() {
+            return Err(StorageError::Foreign("it contains no file of a server".into()));
+        }
+        Ok(disk)
+    }
+
     fn new(folder: Arc<Folder>, may_be_a_copy: bool) -> FolderDisk {
-        FolderDisk { folder, prepared: None, failed: None, may_be_a_copy, last_check: None }
+        FolderDisk {
+            folder,
+            prepared: None,
+            failed: None,
+            may_be_a_copy,
+            last_check: None,
+            hides_marker: false,
+        }
     }
 
     /// Returns the name of a file that the directory has lost. Detects the removal of `file` at once. Detects a moved
@@ -192,46 +222,6 @@ impl Prepared {
     }
 }
 
-fn unusable(path: &Path, what: &str, error: io::Error) -> StorageError {
-    StorageError::Unusable(format!("{what} {}: {error}", path.display()))
-}
-
-/// Translates the result of an attempt to lock the directory.
-fn locked(path: &Path, lock: Result<(), TryLockError>) -> Result<(), StorageError> {
-    lock.map_err(|error| match error {
-        TryLockError::WouldBlock => StorageError::InUse(path.display().to_string()),
-        TryLockError::Error(error) => unusable(path, "can't lock the data directory", error),
-    })
-}
-
-/// Removes all permissions of other users, if the directory contains only files of a server or is the root of a file
-/// system. An operator who created it may have done so with the default permissions of a shell.
-///
-/// If the directory contains other files, its permissions stay, because those files may be meant for other users. The
-/// server's own files are readable only by their owner in any case.
-fn restrict_to_owner(path: &Path, handle: &File) -> io::Result<()> {
-    const OTHERS: u32 = 0o077;
-    let mode = handle.metadata()?.permissions().mode() & 0o7777;
-    if mode & OTHERS == 0 {
-        return Ok(());
-    }
-    for item in std::fs::read_dir(path)? {
-        let name = item?.file_name();
-        if name != LOCK && name != LOST_AND_FOUND && !name.to_str().is_some_and(names::is_ours) {
-            return Ok(());
-        }
-    }
-    match handle.set_permissions(Permissions::from_mode(mode & !OTHERS)) {
-        // The directory belongs to another user, who permits access, or the file system has no permissions.
-        Err(error)
-            if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported) =>
-        {
-            Ok(())
-        }
-        result => result,
-    }
-}
-
 /// Opens a file. If the process has no free file descriptor, this waits: the disk works, and connections will close.
 fn open_when_possible(options: &OpenOptions, path: &Path) -> io::Result<File> {
     let shortages = [Errno::MFILE, Errno::NFILE].map(|errno| Some(errno.raw_os_error()));
@@ -264,18 +254,6 @@ fn inode(file: Result<&File, &Path>) -> io::Result<(u64, u64, u64)> {
     }
     let found = file.map_or_else(std::fs::metadata, File::metadata)?;
     Ok((found.dev(), found.ino(), found.nlink()))
-}
-
-/// Creates a directory and its parents, durably. If the directory disappeared in a power cut, the server would have
-/// lost its vote.
-fn create(path: &Path) -> io::Result<()> {
-    let missing: Vec<&Path> = path.ancestors().take_while(|folder| !folder.exists()).collect();
-    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-    for folder in missing {
-        let parent = folder.parent().filter(|parent| !parent.as_os_str().is_empty());
-        File::open(parent.unwrap_or(Path::new(".")))?.sync_all()?;
-    }
-    Ok(())
 }
 
 impl Folder {
@@ -351,6 +329,7 @@ impl Disk for FolderDisk {
                 names.push((name, metadata.len()));
             }
         }
+        names.retain(|(name, _)| !self.hides_marker || name != names::UNFINISHED_RESTORE);
         Ok(names)
     }
 

@@ -44,10 +44,7 @@ use self::records::Holds;
 pub use self::records::RecordState as Standing;
 pub use self::records::{Record, RecordKind, RecordState};
 pub use self::report::{ManifestCopy, Part, Place, Report, SegmentFile, SnapshotFile, SnapshotState};
-use crate::disk::failed;
-use crate::folder::LOCK;
 pub use crate::format::Mark;
-use crate::names::Listing;
 use crate::recovery::Survey;
 pub use crate::recovery::{Finding, Verdict};
 use crate::{Disk, FolderDisk};
@@ -76,16 +73,7 @@ impl Inspection {
     /// - [`StorageError::OtherVersion`]: this version does not know the kind of an entry.
     /// - [`StorageError::Failed`]: the operating system refused a read.
     pub fn of_directory(path: impl AsRef<Path>) -> Result<Inspection, StorageError> {
-        let path = path.as_ref();
-        let mut disk = FolderDisk::open_read_only(path)?;
-        let files = disk.list().map_err(failed("list", "the data directory"))?;
-        let locked = files.iter().any(|(name, _)| name == LOCK);
-        // A server could start here, as in any empty directory. But an operator who inspects it expects data, and
-        // probably named the wrong directory.
-        if !locked && Listing::of(files)? == Listing::default() {
-            return Err(StorageError::Foreign("it contains no file of a server".into()));
-        }
-        Inspection::of(Box::new(disk))
+        Inspection::of(Box::new(FolderDisk::open_used(path.as_ref())?))
     }
 
     /// Like [`Inspection::of_directory`], for another kind of disk. Only [`Disk::list`] and [`Disk::read_at`] are

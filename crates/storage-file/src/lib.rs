@@ -20,7 +20,8 @@
 //! | `format` | headers of segments, records and marks |
 //! | `names` | names of the files |
 //! | `disk` | [`Disk`], the interface to a directory |
-//! | `folder` | [`FolderDisk`], a real directory |
+//! | `folder` | [`FolderDisk`], a real directory; [`UnfinishedDirectory`], one that a restore fills |
+//! | `read_only` | [`ReadOnlyStorage`], the source of a restore |
 //! | [`inspect`] | reports content and damage of a data directory, without changing it |
 //!
 //! ```
@@ -56,6 +57,7 @@ mod log;
 mod manifest;
 mod names;
 mod options;
+mod read_only;
 mod reader;
 mod recovery;
 mod snapshot;
@@ -64,6 +66,8 @@ mod storage;
 mod window;
 
 pub use disk::Disk;
-pub use folder::FolderDisk;
+pub use folder::{FolderDisk, UnfinishedDirectory};
+pub use names::is_reserved;
 pub use options::FileOptions;
+pub use read_only::ReadOnlyStorage;
 pub use storage::FileStorage;

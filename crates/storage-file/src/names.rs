@@ -1,8 +1,13 @@
 //! The names of the files in a data directory.
 
+use std::path::Path;
+
 use atomix_protocol::{EntryId, Index, Term};
 use atomix_storage::StorageError;
 
+/// The lock file, which shows that a process uses the directory. It is never removed. The lock ends with the process,
+/// however that ends.
+pub(crate) const LOCK: &str = "lock";
 /// The two copies of the manifest.
 pub(crate) const MANIFESTS: [&str; 2] = ["manifest-0", "manifest-1"];
 /// A segment file that the log no longer needs. It becomes the next segment.
@@ -13,6 +18,8 @@ pub(crate) const RESERVE: &str = "reserve.seg";
 pub(crate) const MARK: &str = "mark";
 /// A snapshot that is being written, or that is finished but not published.
 pub(crate) const UNPUBLISHED: &str = "snapshot.tmp";
+/// Marks a directory that a restore has not completed. Its extension makes earlier versions refuse the directory too.
+pub(crate) const UNFINISHED_RESTORE: &str = "unfinished-restore.snap";
 
 /// Returns the name of a log segment.
 pub(crate) fn segment(id: u64) -> String {
@@ -65,7 +72,11 @@ impl Listing {
                 listing.segments.push((id, length));
             } else if let Some(last) = parse_snapshot(&name) {
                 listing.snapshots.push((last, length));
-            } else if name.ends_with(".seg") || name.ends_with(".snap") {
+            } else if name == UNFINISHED_RESTORE {
+                let reason =
+                    "a restore into it was interrupted: run `atomix restore` with this directory again";
+                return Err(StorageError::Unusable(reason.into()));
+            } else if has_our_extension(&name) {
                 return Err(StorageError::Foreign(format!(
                     "it contains {name}, which looks like a server's file but is not one"
                 )));
@@ -79,12 +90,31 @@ impl Listing {
 
 /// Whether a file with this name belongs to a server.
 pub(crate) fn is_ours(name: &str) -> bool {
-    [MARK, SPARE, RESERVE, UNPUBLISHED].contains(&name) || has_data(name)
+    [MARK, SPARE, RESERVE, UNPUBLISHED, UNFINISHED_RESTORE].contains(&name) || has_data(name)
+}
+
+/// Returns whether a path is in a data directory, and has a name that only the server may use there. Another file at
+/// that path would destroy data, or keep the server from starting.
+#[must_use]
+pub fn is_reserved(path: &Path) -> bool {
+    let Some(name) = path.file_name().and_then(|name| name.to_str()) else { return false };
+    let is_data_directory = MANIFESTS.iter().any(|manifest| path.with_file_name(manifest).exists());
+    is_data_directory && (name == LOCK || is_ours(name) || has_our_extension(name))
+}
+
+/// Whether a name ends like that of a segment or a snapshot.
+fn has_our_extension(name: &str) -> bool {
+    name.ends_with(".seg") || name.ends_with(".snap")
 }
 
 /// Whether a file with this name holds votes, entries or state.
 pub(crate) fn has_data(name: &str) -> bool {
-    MANIFESTS.contains(&name) || parse_segment(name).is_some() || parse_snapshot(name).is_some()
+    MANIFESTS.contains(&name) || parse_segment(name).is_some() || is_snapshot(name)
+}
+
+/// Whether a file with this name is a published snapshot.
+pub(crate) fn is_snapshot(name: &str) -> bool {
+    parse_snapshot(name).is_some()
 }
 
 fn parse_segment(name: &str) -> Option<u64> {
