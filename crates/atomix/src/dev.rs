@@ -263,8 +263,12 @@ fn stored_ports(directory: &Path) -> Result<Vec<u16>, Error> {
 fn store_ports(directory: &Path, servers: &[Server]) -> io::Result<()> {
     let ports: String = servers.iter().map(|server| format!("{}\n", server.address.port())).collect();
     fs::create_dir_all(directory)?;
-    fs::write(directory.join(PORTS), ports)?;
-    fs::File::open(directory.join(PORTS))?.sync_all()
+    // A crash must not leave a part of the list: the next start would take it for a smaller cluster.
+    let draft = directory.join(PORTS).with_extension("new");
+    fs::write(&draft, ports)?;
+    fs::File::open(&draft)?.sync_all()?;
+    fs::rename(&draft, directory.join(PORTS))?;
+    fs::File::open(directory)?.sync_all()
 }
 
 fn unusable(directory: &Path, error: impl fmt::Display) -> Error {

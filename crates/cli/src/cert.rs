@@ -63,7 +63,8 @@ fn save(stem: &Path, certificate: &str, key: &str, replaces: bool) -> Result {
         for (draft, path) in drafts.into_iter().zip(&paths) {
             persist(draft, path)?;
         }
-        Ok(())
+        // The command reports both files, so their names must survive a power cut.
+        fs::File::open(paths[0].with_file_name("."))?.sync_all()
     };
     let [key, certificate] = paths.each_ref().map(|path| path.display());
     write().map_err(|error| {

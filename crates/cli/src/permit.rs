@@ -6,7 +6,7 @@ use atomix::{Atomix, DistributedPermissions, Error, ResourceError, Right, Sessio
 use serde_json::{Value, json};
 
 use crate::args::{Cluster, ClusterLook, Guarded, Permit, PermitToken, Rules, rights};
-use crate::exit::{Exit, Failure, Result, bail, ensure, note, print_report, say};
+use crate::exit::{Exit, Failure, Result, bail, ensure, note, print_report, try_write};
 use crate::session;
 use crate::table::Table;
 
@@ -44,7 +44,12 @@ pub(crate) async fn run(args: Permit) -> Result {
             let token = new_token()?;
             let id = with(&cluster, async |_, all| Ok(all.add_token(&client, &token).await?)).await?;
             note(&format!("token {id} belongs to {client}; the cluster can't show its secret again"));
-            say!("{}", token.expose());
+            if !try_write(format!("{}\n", token.expose()).as_bytes())? {
+                bail!(
+                    OutcomeUnknown,
+                    "token {id} was added, but standard output is closed: remove it, and add another one"
+                );
+            }
             Ok(())
         }
         Permit::Token(PermitToken::Remove { id, guarded }) => {
