@@ -1,0 +1,72 @@
+//! Why a backup can't be verified or restored.
+
+use std::path::Path;
+
+use crate::{DirectoryProblem, Effect, Error, HasEffect};
+
+/// Why a backup can't be verified or restored. No new data directory was made.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum BackupError {
+    /// The operating system refused a read.
+    #[error("the backup can't be read: {0}")]
+    Io(String),
+    /// The bytes do not begin like a backup. The text tells what they are.
+    #[error("it is neither a backup nor a data directory: {0}")]
+    Foreign(String),
+    /// A later version of Atomix wrote the backup, in a format that this version can't read.
+    #[error("the backup has the format of a later version")]
+    OtherVersion,
+    /// The backup is cut off, has changed, or has further bytes at its end. The text tells which.
+    #[error("{0}")]
+    Damaged(String),
+    /// The backup is whole, but this program can't read the state of a resource in it.
+    #[error("the backup is whole, but this program can't read its state: {0}")]
+    Unreadable(String),
+    /// The new data directory can't be used.
+    #[error(transparent)]
+    Directory(Error),
+}
+
+impl BackupError {
+    /// Converts the error for a source that may be a file or a data directory.
+    pub(super) fn at(self, source: &Path) -> Error {
+        let problem = match self {
+            BackupError::Directory(error) => return error,
+            BackupError::Io(_) => DirectoryProblem::Unusable,
+            BackupError::Foreign(_) => DirectoryProblem::Foreign,
+            BackupError::OtherVersion => DirectoryProblem::OtherVersion,
+            BackupError::Damaged(_) => DirectoryProblem::Corrupt,
+            BackupError::Unreadable(_) => DirectoryProblem::Unreadable,
+        };
+        Error::DataDirectory { path: source.into(), problem, reason: self.to_string() }
+    }
+}
+
+impl HasEffect for BackupError {
+    fn effect(&self) -> Effect {
+        match self {
+            BackupError::Io(_)
+            | BackupError::Foreign(_)
+            | BackupError::OtherVersion
+            | BackupError::Damaged(_)
+            | BackupError::Unreadable(_) => Effect::NotDone,
+            BackupError::Directory(error) => error.effect(),
+        }
+    }
+}
+
+impl From<std::io::Error> for BackupError {
+    fn from(error: std::io::Error) -> Self {
+        BackupError::Io(error.to_string())
+    }
+}
+
+impl From<BackupError> for Error {
+    fn from(error: BackupError) -> Self {
+        match error {
+            BackupError::Directory(error) => error,
+            error => Error::with_effect_of(&error),
+        }
+    }
+}

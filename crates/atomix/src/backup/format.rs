@@ -1,0 +1,163 @@
+//! The bytes of a backup.
+//!
+//! A backup has 16 bytes that name its format, the length of the description (`u32`, little-endian), the description,
+//! its CRC-32C, and a snapshot. The description has the length and the CRC-32C of the snapshot.
+
+use std::io::{self, Read, Write};
+
+use atomix_protocol::codec;
+use atomix_protocol::peer::SnapshotMeta;
+use crc32c::Crc32cWriter;
+
+use super::BackupError;
+
+/// The first bytes of a backup.
+const FORMAT: &[u8; 16] = b"atomix backup 1\n";
+/// The first bytes of a backup of any version.
+const ANY_FORMAT: &[u8] = b"atomix backup ";
+/// Longest description.
+const DESCRIPTION_BYTES: u32 = 1 << 20;
+/// The first bytes of compressed files, with the programs that unpack them.
+const COMPRESSED: [(&[u8], &str); 5] = [
+    (b"\x1f\x8b", "gzip -dc"),
+    (b"\x28\xb5\x2f\xfd", "zstd -dc"),
+    (b"\xfd7zXZ", "xz -dc"),
+    (b"BZh", "bzip2 -dc"),
+    (b"PK\x03\x04", "unzip -p"),
+];
+
+/// Returns the bytes before the snapshot.
+pub(super) fn header(meta: &SnapshotMeta) -> Vec<u8> {
+    let description = codec::to_bytes(meta);
+    let length = (description.len() as u32).to_le_bytes();
+    let checksum = crc32c::crc32c(&description).to_le_bytes();
+    [&FORMAT[..], &length, &description, &checksum].concat()
+}
+
+/// Reads a backup to its end, and passes its snapshot to `snapshot`. Those bytes count only if the call succeeds.
+pub(super) fn read(source: &mut dyn Read, snapshot: &mut dyn Write) -> Result<SnapshotMeta, BackupError> {
+    let meta = read_header(source)?;
+    let mut snapshot = Crc32cWriter::new(snapshot);
+    let size = io::copy(&mut source.take(meta.size), &mut snapshot)?;
+    if size < meta.size {
+        return Err(damaged(&format!("it is cut off, and lacks its last {} bytes", meta.size - size)));
+    }
+    if snapshot.crc32c() != meta.checksum {
+        return Err(damaged("the checksum of its state does not match"));
+    }
+    if !up_to(source, 1)?.is_empty() {
+        return Err(damaged("other bytes follow its end"));
+    }
+    Ok(meta)
+}
+
+/// Reads the bytes before the snapshot.
+pub(super) fn read_header(source: &mut dyn Read) -> Result<SnapshotMeta, BackupError> {
+    check_format(&up_to(source, FORMAT.len() as u32)?)?;
+    let wrong = || BackupError::Damaged("the description of the backup is damaged".into());
+    let length = number(source)?;
+    if length > DESCRIPTION_BYTES {
+        return Err(wrong());
+    }
+    let description = up_to(source, length)?;
+    if number(source)? != crc32c::crc32c(&description) {
+        return Err(wrong());
+    }
+    codec::from_bytes(&description).map_err(|_| wrong())
+}
+
+fn check_format(first: &[u8]) -> Result<(), BackupError> {
+    let foreign = |what: &str| Err(BackupError::Foreign(what.into()));
+    if let Some((_, program)) = COMPRESSED.iter().find(|(magic, _)| first.starts_with(magic)) {
+        return foreign(&format!("it is compressed, and `{program}` unpacks it"));
+    }
+    match first.strip_prefix(ANY_FORMAT) {
+        _ if first == FORMAT => Ok(()),
+        _ if first.is_empty() => foreign("it is empty"),
+        _ if FORMAT.starts_with(first) => Err(cut_in_header()),
+        Some(b"1\r") => Err(damaged("a terminal or a transfer as text has changed its line breaks")),
+        Some([b'2'..=b'9', b'\n'] | [b'1'..=b'9', b'0'..=b'9']) => Err(BackupError::OtherVersion),
+        _ => foreign("it does not begin with `atomix backup 1`"),
+    }
+}
+
+fn number(source: &mut dyn Read) -> Result<u32, BackupError> {
+    up_to(source, 4)?.try_into().map(u32::from_le_bytes).map_err(|_| cut_in_header())
+}
+
+/// Reads fewer bytes only at the end of the source.
+fn up_to(source: &mut dyn Read, length: u32) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    source.take(length.into()).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn cut_in_header() -> BackupError {
+    damaged("it is cut off before its state")
+}
+
+fn damaged(how: &str) -> BackupError {
+    BackupError::Damaged(format!("the backup is damaged: {how}"))
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use atomix_protocol::{ClusterId, ClusterTime, Configuration, EntryId, Index, Term};
+
+    use super::*;
+
+    /// Returns a whole backup with a state of five bytes.
+    pub(in crate::backup) fn backup(cluster: u128, index: u64) -> Vec<u8> {
+        let meta = SnapshotMeta {
+            last: EntryId::new(Term(1), Index(index)),
+            time: ClusterTime::ZERO,
+            configuration: Configuration { cluster: ClusterId(cluster), ..Configuration::default() },
+            size: 5,
+            checksum: crc32c::crc32c(b"state"),
+        };
+        [&header(&meta)[..], b"state"].concat()
+    }
+
+    fn check(mut bytes: &[u8]) -> Result<Vec<u8>, String> {
+        let mut state = Vec::new();
+        read(&mut bytes, &mut state).map(|_| state).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn each_cut_and_each_flipped_bit_is_found() {
+        let whole = backup(7, 9);
+        assert_eq!(check(&whole), Ok(b"state".into()));
+        for end in 1..whole.len() {
+            assert!(check(&whole[..end]).unwrap_err().contains("cut off"), "cut at {end}");
+        }
+        for bit in 0..whole.len() * 8 {
+            let mut flipped = whole.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert!(check(&flipped).is_err(), "bit {bit}");
+        }
+    }
+
+    #[test]
+    fn other_bytes_are_named() {
+        let whole = backup(7, 9);
+        for (bytes, words) in [
+            (&b""[..], "it is empty"),
+            (b"\x1f\x8b\x08\x00", "`gzip -dc`"),
+            (b"\x28\xb5\x2f\xfd\x04", "`zstd -dc`"),
+            (b"atomix backup 1\r\n", "line breaks"),
+            (b"atomix backup 2\n", "later version"),
+            (b"<html>403 Forbidden</html>", "does not begin with"),
+            (&[&whole[..], b"\n"].concat(), "other bytes follow"),
+            (&whole.repeat(2), "other bytes follow"),
+        ] {
+            let error = check(bytes).unwrap_err();
+            assert!(error.contains(words), "{words} in {error}");
+        }
+    }
+
+    #[test]
+    fn a_claimed_size_reserves_no_memory() {
+        let meta = SnapshotMeta { size: u64::MAX, ..read_header(&mut &backup(7, 9)[..]).unwrap() };
+        assert!(check(&header(&meta)).unwrap_err().contains("cut off"));
+    }
+}

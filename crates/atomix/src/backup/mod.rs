@@ -1,0 +1,34 @@
+//! Backups of a cluster's state, and new clusters from backups.
+//!
+//! | task | with a path | with a stream |
+//! |---|---|---|
+//! | write a backup | [`Atomix::back_up`], [`Atomix::save_backup`] | [`Atomix::back_up_to`] |
+//! | check a backup | | [`verify`] |
+//! | make a new cluster | [`restore`] | [`restore_from`] |
+//!
+//! ```no_run
+//! # async fn example(atomix: atomix::Atomix) -> Result<(), Box<dyn std::error::Error>> {
+//! use std::fs::File;
+//!
+//! let index = atomix.back_up("atomix.backup").await?;
+//! let summary = atomix::backup::verify(File::open("atomix.backup")?, |registry| registry)?;
+//! assert_eq!(summary.index(), index);
+//! atomix::backup::restore_from(File::open("atomix.backup")?, "data/new", |registry| registry)?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! [`Atomix::back_up`]: crate::Atomix::back_up
+//! [`Atomix::save_backup`]: crate::Atomix::save_backup
+//! [`Atomix::back_up_to`]: crate::Atomix::back_up_to
+
+mod error;
+mod format;
+mod held;
+mod restoring;
+mod target;
+mod writing;
+
+pub use self::error::BackupError;
+pub use self::restoring::{Summary, restore, restore_from, verify};
+pub use self::target::Saved;

@@ -1,0 +1,189 @@
+//! Replaces a backup file, while other processes may do the same.
+//!
+//! Each run writes a draft of its own beside the file. It syncs the draft and reads it back. Then it compares the draft
+//! with the file and renames it, both under a lock.
+
+use std::fs::{self, File};
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, BufReader, Seek};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use atomix_protocol::peer::SnapshotMeta;
+
+use super::held::Held;
+use super::{BackupError, format};
+use crate::Index;
+
+/// Start of the names of drafts and locks.
+const PREFIX: &str = ".atomix-backup-";
+/// Most symbolic links that are followed, as in Linux.
+const LINKS: usize = 40;
+/// Pause before the next attempt to create a draft or a lock.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// The result of [`Atomix::save_backup`](crate::Atomix::save_backup).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Saved {
+    index: Index,
+    is_overtaken: bool,
+    set_aside: Option<PathBuf>,
+}
+
+impl Saved {
+    /// Returns the index of the last log entry in the file.
+    #[must_use]
+    pub fn index(&self) -> Index {
+        self.index
+    }
+
+    /// Returns whether another run wrote a later backup of the cluster to the file meanwhile. That backup stays.
+    #[must_use]
+    pub fn is_overtaken(&self) -> bool {
+        self.is_overtaken
+    }
+
+    /// Returns the new name of the file's earlier backup, if that reaches further than the cluster's log. The cluster
+    /// has then lost its state or is another one, so the earlier backup may be the only copy.
+    #[must_use]
+    pub fn set_aside(&self) -> Option<&Path> {
+        self.set_aside.as_deref()
+    }
+}
+
+/// The file that a backup replaces.
+#[derive(Debug)]
+pub(super) struct Target {
+    /// Absolute, and no symbolic link.
+    path: PathBuf,
+    /// Description of the backup that was in the file when this run began.
+    before: Option<SnapshotMeta>,
+    /// Longest wait for another run.
+    patience: Duration,
+}
+
+impl Target {
+    /// Checks that a backup may replace the file, and removes what killed runs have left beside it.
+    pub(super) fn new(path: &Path, patience: Duration) -> io::Result<Target> {
+        if path.as_os_str().as_bytes().ends_with(b"/") || path.is_dir() {
+            return Err(io::Error::other("it is a directory, not a regular file; name a file in it"));
+        }
+        if path.exists() && !path.is_file() {
+            return Err(io::Error::other("it is not a regular file; name a file, or write to a stream"));
+        }
+        let path = follow_links(path)?;
+        if atomix_storage_file::is_reserved(&path) {
+            return Err(io::Error::other(
+                "a server uses this name in its data directory; choose another one",
+            ));
+        }
+        let target = Target { before: description(&path), path, patience };
+        for item in fs::read_dir(target.directory())?.flatten() {
+            if item.file_name().to_str().is_some_and(is_temporary) {
+                Held::remove_leftover(&item.path());
+            }
+        }
+        Ok(target)
+    }
+
+    /// Creates an empty draft.
+    pub(super) fn draft(&self) -> io::Result<Held> {
+        self.hold(|| format!("{PREFIX}{:016x}.partial", RandomState::new().hash_one(std::process::id())))
+    }
+
+    /// Verifies a draft, and gives it the name of the file unless a later backup has that name by now.
+    pub(super) fn publish(&self, draft: &Held) -> io::Result<Saved> {
+        draft.file.sync_all()?;
+        let ours = verify(&draft.file)
+            .map_err(|error| io::Error::other(format!("the disk did not keep what was written: {error}")))?;
+        let name = crc32c::crc32c(self.path.file_name().unwrap_or_default().as_bytes());
+        let lock = self.hold(|| format!("{PREFIX}{name:016x}.lock"))?;
+        let saved = self.replace(draft, &ours)?;
+        drop(lock);
+        File::open(self.directory())?.sync_all()?;
+        Ok(saved)
+    }
+
+    fn replace(&self, draft: &Held, ours: &SnapshotMeta) -> io::Result<Saved> {
+        let mut saved = Saved { index: ours.last.index, is_overtaken: false, set_aside: None };
+        if let Some(theirs) = description(&self.path) {
+            let is_new = self.before.as_ref() != Some(&theirs);
+            if is_new && theirs.configuration.cluster != ours.configuration.cluster {
+                let reason = "another run has written a backup of another cluster to it; give each cluster its own file";
+                return Err(io::Error::other(reason));
+            }
+            if theirs.last.index > ours.last.index && verify(&File::open(&self.path)?).is_ok() {
+                if is_new {
+                    return Ok(Saved { index: theirs.last.index, is_overtaken: true, ..saved });
+                }
+                saved.set_aside = Some(self.set_aside(&theirs)?);
+            }
+        }
+        fs::rename(&draft.path, &self.path)?;
+        Ok(saved)
+    }
+
+    /// Gives the file a second name, durably.
+    fn set_aside(&self, meta: &SnapshotMeta) -> io::Result<PathBuf> {
+        // With the checksum in it, the name can't be that of a different backup.
+        let aside =
+            self.path.with_added_extension(format!("entry-{}-{:08x}", meta.last.index, meta.checksum));
+        // Some file systems have no hard links.
+        fs::hard_link(&self.path, &aside).or_else(|_| fs::rename(&self.path, &aside))?;
+        File::open(self.directory())?.sync_all()?;
+        Ok(aside)
+    }
+
+    /// Creates a file beside the target. Waits while another run holds a file of that name.
+    fn hold(&self, name: impl Fn() -> String) -> io::Result<Held> {
+        let begin = Instant::now();
+        loop {
+            let path = self.directory().join(name());
+            Held::remove_leftover(&path);
+            if let Some(held) = Held::create(path.clone())? {
+                return Ok(held);
+            }
+            if begin.elapsed() > self.patience {
+                let path = path.display();
+                return Err(io::Error::other(format!(
+                    "another run holds {path}; end that run, or remove the file"
+                )));
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    fn directory(&self) -> &Path {
+        self.path.parent().unwrap_or(&self.path)
+    }
+}
+
+/// Returns whether a name is that of a draft or a lock.
+fn is_temporary(name: &str) -> bool {
+    let parts = name.strip_prefix(PREFIX).and_then(|rest| rest.split_once('.'));
+    matches!(parts, Some((number, "partial" | "lock")) if number.len() == 16 && u64::from_str_radix(number, 16).is_ok())
+}
+
+/// Returns the path to which symbolic links lead, even if no file is there. The rename must not replace a link.
+fn follow_links(path: &Path) -> io::Result<PathBuf> {
+    let mut path = std::path::absolute(path)?;
+    for _ in 0..LINKS {
+        let Ok(next) = fs::read_link(&path) else { return Ok(path) };
+        path = path.with_file_name(next);
+    }
+    Err(io::Error::other("its symbolic links form a loop"))
+}
+
+/// Returns the description of the backup at a path. `None` if there is no backup, or this user can't read it.
+fn description(path: &Path) -> Option<SnapshotMeta> {
+    format::read_header(&mut File::open(path).ok()?).ok()
+}
+
+fn verify(mut file: &File) -> Result<SnapshotMeta, BackupError> {
+    file.rewind()?;
+    format::read(&mut BufReader::with_capacity(1 << 20, file), &mut io::sink())
+}
+
+#[cfg(test)]
+mod tests;

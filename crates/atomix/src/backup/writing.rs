@@ -1,0 +1,186 @@
+//! Reads the state from a server, and writes it as a backup.
+
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use atomix_client::{Backup, ClientError};
+use atomix_protocol::envelope::Envelope;
+use atomix_protocol::peer::SnapshotMeta;
+use bytes::Bytes;
+use tokio::sync::mpsc;
+
+use super::format;
+use super::held::Held;
+use super::target::{Saved, Target};
+use crate::{Address, Atomix, Consistency, Error, Index, ResourceError};
+
+/// Most parts of a snapshot that wait for the disk.
+const WAITING: usize = 4;
+
+/// Why a backup was not written.
+enum Fault {
+    /// This server did not send its whole state. Another one may.
+    Server(ClientError),
+    /// The file or the stream refused.
+    Output(io::Error),
+    /// The cluster did not answer the first query.
+    Cluster(Error),
+}
+
+impl From<io::Error> for Fault {
+    fn from(error: io::Error) -> Self {
+        Fault::Output(error)
+    }
+}
+
+impl Fault {
+    fn into_error(self, output: impl std::fmt::Display) -> Error {
+        match self {
+            Fault::Server(error) => error.into(),
+            Fault::Output(error) => Error::Settings(format!("cannot write {output}: {error}")),
+            Fault::Cluster(error) => error,
+        }
+    }
+}
+
+/// Removes a draft when its future is dropped. A thread that waits for the disk may still have the draft open.
+struct Discard(Arc<Held>);
+
+impl Drop for Discard {
+    fn drop(&mut self) {
+        self.0.remove();
+    }
+}
+
+impl Atomix {
+    /// Writes the cluster's state to a file while the cluster works. The file contains every write that was
+    /// acknowledged before the call. Returns the index of the last log entry in it. [`restore`](crate::restore) makes
+    /// a new cluster from the file. Only its owner can read it.
+    ///
+    /// The backup replaces an existing file after it was synced and verified. Several calls and processes may write to
+    /// the same file at once. No backup that reaches further is destroyed: see [`Saved`].
+    ///
+    /// # Errors
+    /// If no server sends its state. [`Error::Settings`] if the file can't be written.
+    pub async fn back_up(&self, file: impl AsRef<Path>) -> Result<Index, Error> {
+        let saved = self.save_backup(file).await?;
+        if let Some(aside) = saved.set_aside() {
+            tracing::warn!(file = %aside.display(), "an earlier backup reaches further than the cluster's log, so it is kept");
+        }
+        Ok(saved.index())
+    }
+
+    /// Does the same as [`Atomix::back_up`], and also returns what happened to other backups in the file.
+    ///
+    /// # Errors
+    /// Those of [`Atomix::back_up`].
+    pub async fn save_backup(&self, file: impl AsRef<Path>) -> Result<Saved, Error> {
+        let file = file.as_ref();
+        self.save(file).await.map_err(|fault| fault.into_error(file.display()))
+    }
+
+    /// Writes a backup to a stream, and flushes it. The stream may block. Returns the index of the last log entry.
+    ///
+    /// # Errors
+    /// If no server sends its whole state. [`Error::Settings`] if the stream can't be written. What the stream has
+    /// received is then no backup, and [`verify`](super::verify) refuses it.
+    pub async fn back_up_to(&self, stream: impl Write + Send + 'static) -> Result<Index, Error> {
+        let written = async {
+            let through = self.acknowledged().await.map_err(Fault::Cluster)?;
+            let (server, backup) = self.begin(&mut self.reach().0.servers.iter(), through).await?;
+            copy(backup, server, stream).await
+        };
+        written.await.map_err(|fault| fault.into_error("the backup"))
+    }
+
+    async fn save(&self, file: &Path) -> Result<Saved, Fault> {
+        let (options, _) = self.reach();
+        let (path, patience) = (file.to_owned(), options.connect_timeout);
+        // The target is read before the query. So a backup that it has now and that reaches further is of another history.
+        let target = Arc::new(blocking(move || Target::new(&path, patience)).await?);
+        let through = self.acknowledged().await.map_err(Fault::Cluster)?;
+        let mut servers = options.servers.iter();
+        loop {
+            let (server, backup) = self.begin(&mut servers, through).await?;
+            let (drafting, target) = (target.clone(), target.clone());
+            let draft = Arc::new(blocking(move || drafting.draft()).await?);
+            let _discard = Discard(draft.clone());
+            match copy(backup, server, draft.file.try_clone()?).await {
+                Ok(_) => return Ok(blocking(move || target.publish(&draft)).await?),
+                Err(Fault::Server(_)) if servers.len() > 0 => {}
+                Err(fault) => return Err(fault),
+            }
+        }
+    }
+
+    /// Returns an index that includes all acknowledged writes. The answer to any linearizable query names one.
+    async fn acknowledged(&self) -> Result<Index, Error> {
+        let query =
+            self.session().await?.query(Envelope::Exists("/".into()).encode(), Consistency::Linearizable);
+        Ok(query.await.map_err(ResourceError::from)?.index)
+    }
+
+    /// Asks one server after the other, until one has a snapshot through that index.
+    async fn begin<'a>(
+        &self,
+        servers: &mut std::slice::Iter<'a, Address>,
+        through: Index,
+    ) -> Result<(&'a Address, Backup), Fault> {
+        let (options, transport) = self.reach();
+        let is_ours =
+            |meta: &SnapshotMeta| options.cluster.is_none_or(|ours| ours == meta.configuration.cluster);
+        let mut refused = ClientError::Settings("no server address was given".into());
+        for server in servers {
+            refused = match Backup::begin(transport.clone(), server, through, options.connect_timeout).await {
+                Ok(backup) if is_ours(&backup.meta) => return Ok((server, backup)),
+                Ok(_) => failure_of(server, "the server belongs to another cluster"),
+                Err(error) => error,
+            };
+        }
+        Err(Fault::Server(refused))
+    }
+}
+
+/// Writes a server's snapshot as a backup. Returns the index of its last entry.
+async fn copy(
+    mut backup: Backup,
+    server: &Address,
+    mut out: impl Write + Send + 'static,
+) -> Result<Index, Fault> {
+    let (parts, mut waiting) = mpsc::channel::<Bytes>(WAITING);
+    let header = format::header(&backup.meta);
+    let write = blocking(move || {
+        out.write_all(&header)?;
+        while let Some(part) = waiting.blocking_recv() {
+            out.write_all(&part)?;
+        }
+        out.flush()
+    });
+    let read = async move {
+        let (mut size, mut checksum) = (0, 0);
+        while let Some(part) = backup.next().await? {
+            size += part.len() as u64;
+            checksum = crc32c::crc32c_append(checksum, &part);
+            if size >= backup.meta.size && (size, checksum) != (backup.meta.size, backup.meta.checksum) {
+                return Err(failure_of(server, "the state did not arrive whole"));
+            }
+            // The writer stops only after an error, which it returns.
+            if parts.send(part).await.is_err() {
+                break;
+            }
+        }
+        Ok(backup.meta.last.index)
+    };
+    let (written, read) = tokio::join!(write, read);
+    written?;
+    read.map_err(Fault::Server)
+}
+
+fn failure_of(server: &Address, reason: &str) -> ClientError {
+    ClientError::Unreachable { tried: vec![server.clone()], reason: reason.into() }
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))
+}
