@@ -207,6 +207,8 @@ pub enum Notice {
     },
     /// The list of servers given at this start differs from the configuration, which counts.
     BootstrapDiffers,
+    /// This restored server does not lead before all listed servers have answered. The text has cause and remedy.
+    RestoredWaits(String),
     /// A link was refused or given up.
     Refused {
         /// The link.

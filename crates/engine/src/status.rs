@@ -150,7 +150,7 @@ fn notice_of_role(node: &Node, forming: &Forming) -> Option<String> {
         None => true,
     };
     match own {
-        _ if !heard => Some(why_no_leader(node, reserve)),
+        _ if !heard => forming.why_restored_waits(node).or_else(|| Some(why_no_leader(node, reserve))),
         _ if readiness::is_being_promoted(node) => {
             Some(format!("{NO_VOTE_YET}: the change that promotes this server has not ended"))
         }

@@ -90,6 +90,7 @@ fn log(server: u64, term: u64, notice: &Notice) {
         Notice::Rejected { address, detail } => {
             warn!(server, term, address = %brief(address), detail, "another server refuses this one")
         }
+        Notice::RestoredWaits(reason) => warn!(server, term, "{reason}"),
         Notice::Expired(session) => info!(server, term, session = session.0, "session expired"),
         Notice::SnapshotInstalled(index) => info!(server, term, index = index.0, "snapshot installed"),
         Notice::SnapshotTaken(index) => info!(server, term, index = index.0, "snapshot taken"),

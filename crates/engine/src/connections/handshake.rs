@@ -61,6 +61,12 @@ impl Connections {
             return access::refuse_certificate(node, id, &detail);
         }
         match identity::classify(node, &hello, dialed.as_ref()) {
+            Err((RefusalReason::ForeignCluster, _))
+                if hello.role == Role::Peer
+                    && let Some(detail) = forming.refusal_while_waiting() =>
+            {
+                node.refuse(id, RefusalReason::NotAMember, &detail);
+            }
             Err((reason, detail)) => {
                 let removed = reason == RefusalReason::NotAMember && hello.server.is_some();
                 node.stats.removed_refused += u64::from(removed);

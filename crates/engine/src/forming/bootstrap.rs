@@ -10,7 +10,7 @@ use atomix_protocol::{
 };
 use bytes::Bytes;
 
-use super::{Forming, REPEAT, joining};
+use super::{Forming, REPEAT, joining, restored};
 use crate::disk;
 use crate::node::Node;
 use crate::node::links::{Link, Stage};
@@ -21,6 +21,7 @@ use crate::storage::Recovered;
 impl Forming {
     /// Decides from the data directory what this server is: a member, removed, or empty.
     pub(crate) fn start(&mut self, node: &mut Node, mut recovered: Recovered) {
+        self.restored_at = restored::index_of(&recovered);
         let of_snapshot = recovered.snapshot.as_mut().map(|(meta, _)| &mut meta.configuration);
         recovered.configuration.iter_mut().chain(of_snapshot).for_each(|known| fill_in(node, known));
         let snapshot = recovered.snapshot.as_ref().map(|(meta, _)| meta);

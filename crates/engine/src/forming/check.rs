@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use atomix_protocol::Address;
 
-use super::Forming;
+use super::{Forming, restored};
 use crate::node::Node;
 use crate::output::StopReason;
 
@@ -30,10 +30,14 @@ impl Forming {
         {
             raft.campaign_at(node.now + ASKING);
         }
+        self.await_listed_if_restored(node);
     }
 
     /// Ends the check when the listed servers' cluster is known, or when the time is over.
     pub(crate) fn end_cluster_check(&mut self, node: &mut Node) {
+        if self.awaits_listed {
+            return self.lead_if_listed_are_empty(node);
+        }
         let Some(until) = self.check_until else { return };
         let alone = node.is_majority_alone();
         // If other members are needed to elect a leader, an election shows that the cluster is right. They get the whole time.
@@ -57,7 +61,9 @@ impl Forming {
     /// The server at an address belongs to another cluster.
     pub(crate) fn met_foreign(&mut self, node: &mut Node, address: &Address) {
         node.peers.met_foreign(address);
-        if self.check_until.is_none() {
+        if self.is_restored_alone(node) {
+            restored::stop_beside(node, address);
+        } else if self.check_until.is_none() {
             self.stop_if_misplaced(node);
         }
     }

@@ -3,6 +3,7 @@
 pub(crate) mod bootstrap;
 mod check;
 pub(crate) mod joining;
+mod restored;
 
 use core::time::Duration;
 
@@ -22,6 +23,10 @@ pub(crate) struct Forming {
     check_until: Option<LocalTime>,
     /// Whether other members have taken part with this process under a leader. Then the directory is in its own cluster.
     is_confirmed: bool,
+    /// Index of the configuration that a restore wrote, if it was the newest durable one at the start.
+    restored_at: Option<Index>,
+    /// Whether this restored server waits for all listed servers before it leads for the first time.
+    awaits_listed: bool,
 }
 
 impl Forming {

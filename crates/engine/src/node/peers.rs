@@ -142,6 +142,12 @@ impl Peers {
         self.listed(options).all(|target| target.asked)
     }
 
+    /// Returns the other listed servers with which this one has no completed handshake now.
+    pub(crate) fn not_connected<'a>(&'a self, options: &'a Options) -> impl Iterator<Item = &'a Address> {
+        let listed = options.bootstrap.iter().chain(&options.join);
+        listed.filter(|address| self.targets.get(*address).is_some_and(|target| target.open_since.is_none()))
+    }
+
     /// Returns how many of the other listed servers belonged to a cluster when they last answered, and whether one of them is
     /// connected now.
     pub(crate) fn presence(&self, cluster: ClusterId, options: &Options) -> (usize, bool) {

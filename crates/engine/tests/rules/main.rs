@@ -31,6 +31,7 @@ mod operator;
 mod place;
 mod reads;
 mod ready;
+mod restored;
 mod revocation;
 mod sessions;
 mod snapshots;

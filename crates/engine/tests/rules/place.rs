@@ -12,28 +12,28 @@ use crate::solo::{Solo, address, on_disk, peer};
 use crate::world::World;
 
 /// The answer of a server of another cluster.
-fn foreign() -> Frame {
+pub(crate) fn foreign() -> Frame {
     Frame::Refusal(Refusal { reason: RefusalReason::ForeignCluster, detail: "no".into() })
 }
 
-fn list(servers: &[u64]) -> Vec<Address> {
+pub(crate) fn list(servers: &[u64]) -> Vec<Address> {
     servers.iter().copied().map(address).collect()
 }
 
-fn is_misplaced(solo: &Solo) -> bool {
+pub(crate) fn is_misplaced(solo: &Solo) -> bool {
     let stop = |output: &Output| matches!(output, Output::Stop(StopReason::ForeignCluster(_)));
     solo.outputs.iter().any(stop)
 }
 
 /// Makes every write durable at once, as on the fastest disk. Returns whether the server leads.
-fn leads(solo: &mut Solo) -> bool {
+pub(crate) fn leads(solo: &mut Solo) -> bool {
     solo.step(Input::Tick);
     solo.write();
     solo.engine.raft().is_some_and(atomix_raft::Raft::is_established)
 }
 
 /// Makes the last dial to that address fail.
-fn unreachable(solo: &mut Solo, server: u64) {
+pub(crate) fn unreachable(solo: &mut Solo, server: u64) {
     let dial = |output: &Output| match output {
         Output::Dial(link, to) if *to == address(server) => Some(*link),
         _ => None,

@@ -1,0 +1,91 @@
+//! The first server of a restored cluster, as long as it is the only member (I2).
+//!
+//! Each restore makes a cluster of its own, whose only member needs no vote of another server. If an operator restores on
+//! several machines, each of them could lead. So this server leads for the first time only when all listed servers have shown
+//! that they are empty. A server that does not answer may be another restored one.
+
+use core::time::Duration;
+
+use atomix_protocol::{Address, Index};
+
+use super::Forming;
+use crate::node::Node;
+use crate::output::{Notice, StopReason};
+use crate::storage::Recovered;
+
+/// An election timeout that never ends.
+const NEVER: Duration = Duration::from_hours(100 * 365 * 24);
+
+/// What an operator must do after restores on several machines.
+const REMEDY: &str = "keep the restored directory on one machine, and start all other servers with empty directories and --join";
+
+/// Returns the index of the configuration that a restore wrote, if the directory has no later one. Only that configuration
+/// lacks its member's address.
+pub(super) fn index_of(recovered: &Recovered) -> Option<Index> {
+    let configuration = recovered.configuration.as_ref()?;
+    let lacks_address = configuration.members.iter().any(|member| member.peer_address.as_str().is_empty());
+    lacks_address.then_some(configuration.index)
+}
+
+impl Forming {
+    /// Returns whether this server's cluster comes from a restore, and has never had another member.
+    pub(super) fn is_restored_alone(&self, node: &Node) -> bool {
+        node.configuration().is_some_and(|configuration| Some(configuration.index) == self.restored_at)
+    }
+
+    /// Suspends elections if this server has not led since the restore. A leader would have appended an entry.
+    pub(super) fn await_listed_if_restored(&mut self, node: &mut Node) {
+        let Some(raft) = &mut node.raft else { return };
+        self.awaits_listed = Some(raft.last().index) == self.restored_at;
+        if self.awaits_listed {
+            raft.campaign_at(node.now + NEVER);
+        }
+    }
+
+    /// Starts the first election if all listed servers are connected and empty. Reports a long wait once.
+    pub(super) fn lead_if_listed_are_empty(&mut self, node: &mut Node) {
+        if node.peers.not_connected(&node.options).next().is_none() {
+            self.awaits_listed = false;
+            self.check_until = None;
+            if let Some(raft) = &mut node.raft {
+                raft.campaign_at(node.now);
+            }
+        } else if self.check_until.take_if(|until| *until <= node.now).is_some()
+            && let Some(reason) = self.why_restored_waits(node)
+        {
+            node.notice(Notice::RestoredWaits(reason));
+        }
+    }
+
+    /// Returns the answer to a server of another cluster, while this one waits.
+    ///
+    /// The usual refusal would stop a restored server that serves already. This server is no danger to it, since it never leads
+    /// while that one answers.
+    pub(crate) fn refusal_while_waiting(&self) -> Option<String> {
+        self.awaits_listed.then(|| format!("it was restored separately, and does not serve: {REMEDY}"))
+    }
+
+    /// Returns why this restored server does not lead yet, and the remedy. `None` if it does not wait.
+    pub(crate) fn why_restored_waits(&self, node: &Node) -> Option<String> {
+        if !self.awaits_listed {
+            return None;
+        }
+        let missing: Vec<&Address> = node.peers.not_connected(&node.options).collect();
+        let refusal = node.peers.refusals().find(|(address, _)| missing.contains(address));
+        if let Some((address, refused)) = refusal {
+            return Some(format!("this restored server does not lead; {address} refuses it: {refused}"));
+        }
+        let missing: Vec<&str> = missing.into_iter().map(Address::as_str).collect();
+        Some(format!(
+            "this restored server leads when all listed servers have shown that they are empty; missing: {}; start them with empty directories and --join, or list only this server in --bootstrap",
+            missing.join(", ")
+        ))
+    }
+}
+
+/// Stops this server, because a listed one belongs to another cluster. Both could grant the same lock.
+pub(super) fn stop_beside(node: &mut Node, address: &Address) {
+    let detail =
+        format!("it was restored, and the listed server {address} belongs to another cluster; {REMEDY}");
+    node.stop(StopReason::ForeignCluster(detail));
+}
