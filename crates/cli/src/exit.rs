@@ -12,6 +12,8 @@ use atomix::{
     NotDone, QueueError, ResourceError, StreamEnd, ValueError, WatchEnd,
 };
 
+use crate::text;
+
 /// Exit codes of all commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -78,7 +80,8 @@ pub(crate) fn print(line: impl fmt::Display) {
 
 /// Writes a report of several lines, as indented JSON or as text.
 pub(crate) fn print_report(is_json: bool, json: serde_json::Value, text: String) {
-    if is_json { say!("{json:#}") } else { print(text.trim_end()) }
+    let report = if is_json { format!("{json:#}") } else { text };
+    print(text::listed_value(report.trim_end()));
 }
 
 /// Writes bytes to standard output as they are. Otherwise like [`say`].

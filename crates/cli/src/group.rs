@@ -11,7 +11,7 @@ use crate::args::{Group, Look};
 use crate::exit::{Exit, Result, ensure, say};
 use crate::job::{self, Grant};
 use crate::table::Table;
-use crate::text::{escape, shown, typed};
+use crate::text::{escape, name, shown, typed};
 
 /// A membership does not expire while its client recovers. It ends only if it is removed, or if another process joins with the same id.
 const FOR_GOOD: Duration = Duration::from_secs(365 * 24 * 3_600);
@@ -112,5 +112,5 @@ fn data(member: &GroupMember<Any>, is_json: bool) -> String {
 fn as_json(member: &GroupMember<Any>, status: &str, change: Option<&str>) -> String {
     let change = change.map_or_else(String::new, |change| format!(r#""change":"{change}","#));
     let (id, data) = (json!(member.id()), data(member, true));
-    format!(r#"{{{change}"id":{id},"status":"{status}","data":{data}}}"#)
+    name(&format!(r#"{{{change}"id":{id},"status":"{status}","data":{data}}}"#))
 }

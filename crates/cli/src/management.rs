@@ -8,6 +8,7 @@ use crate::args::{At, Cluster};
 use crate::cluster::POLL;
 use crate::exit::{Result, bail, ensure, failure, print, say};
 use crate::session;
+use crate::text::name;
 
 /// Runs `atomix delete`.
 pub(crate) async fn delete(At { path, cluster }: &At, force: bool) -> Result {
@@ -46,13 +47,13 @@ pub(crate) async fn resume(At { path, cluster }: &At) -> Result {
 /// Runs `atomix exists`.
 pub(crate) async fn exists(At { path, cluster }: &At) -> Result {
     let kind = session::with(cluster, async |atomix| Ok(atomix.exists(path).await?)).await?;
-    ensure(kind.map(print).is_some(), nothing_at(path))
+    ensure(kind.map(|kind| print(name(&kind))).is_some(), nothing_at(path))
 }
 
 /// Runs `atomix list`.
 pub(crate) async fn list(under: &str, cluster: &Cluster) -> Result {
     let found = session::with(cluster, async |atomix| Ok(atomix.keys(under).await?)).await?;
-    found.iter().for_each(|found| say!("{}\t{}", found.path, found.kind));
+    found.iter().for_each(|found| say!("{}\t{}", name(&found.path), name(&found.kind)));
     Ok(())
 }
 

@@ -6,10 +6,7 @@ use atomix::{DistributedMap, MapChange};
 
 use crate::args::{KeyAt, Look, Map};
 use crate::exit::{self, Result, ensure, say};
-use crate::text::{field, print_values, raw, read, shown, typed};
-
-/// Length of a key in messages.
-const KEY_SHOWN: usize = 100;
+use crate::text::{excerpt, field, listed_value, name, print_values, raw, read, shown, typed};
 
 /// Words for messages of a watch.
 pub(crate) const WATCH: [&str; 2] = ["watching", "watch again with --current"];
@@ -66,9 +63,7 @@ pub(crate) async fn run(args: Map) -> Result {
 }
 
 fn absent(path: &str, key: &str) -> String {
-    let shown: String = key.chars().take(KEY_SHOWN).collect();
-    let rest = if shown.len() < key.len() { "..." } else { "" };
-    format!("{path} has no key `{shown}{rest}`")
+    format!("{path} has no key `{}`", excerpt(key))
 }
 
 /// Formats a change as one line: JSON, or fields with tabs between them.
@@ -84,7 +79,7 @@ fn line(change: &MapChange<Any, Any>, is_json: bool) -> String {
     };
     let version = version.index();
     if is_json {
-        let [key, old, new] = [key, old, new].map(|field| shown(field.unwrap_or(&Any::Null), true));
+        let [key, old, new] = [key, old, new].map(|value| field(value.unwrap_or(&Any::Null), true));
         return format!(r#"{{"kind":"{kind}","key":{key},"old":{old},"new":{new},"version":{version}}}"#);
     }
     let fields = [key, old, new].map(|value| value.map_or_else(String::new, |value| field(value, false)));
@@ -93,6 +88,7 @@ fn line(change: &MapChange<Any, Any>, is_json: bool) -> String {
 
 /// Prints one line of a list.
 pub(crate) fn print_pair(key: &str, value: &str, json: bool) {
+    let (key, value) = (name(key), listed_value(value));
     if json { say!(r#"{{"key":{key},"value":{value}}}"#) } else { say!("{key}\t{value}") }
 }
 

@@ -77,6 +77,10 @@ fn refuse(error: &clap::Error) -> ! {
     if error.use_stderr() && !stderr::has_room() {
         std::process::exit(error.exit_code());
     }
+    if !crate::text::is_plain(error) {
+        crate::exit::note(error.to_string().trim_end());
+        std::process::exit(error.exit_code());
+    }
     error.exit()
 }
 

@@ -6,7 +6,7 @@ use atomix::resource::encoding::Any;
 use crate::args::{KeyAt, Look, MultiMap, Set, SetValue};
 use crate::exit::{Result, ensure, say};
 use crate::map;
-use crate::text::{field, print_values, shown, typed};
+use crate::text::{field, name, print_values, shown, typed};
 
 type AnySet = DistributedSet<Any>;
 type AnyMultiMap = DistributedMultiMap<Any, Any>;
@@ -34,7 +34,7 @@ pub(crate) async fn run(args: Set) -> Result {
             at.find(async |set: AnySet| {
                 let mut values = set.range(..);
                 while let Some(value) = values.next().await {
-                    say!("{}", shown(&value?, json));
+                    say!("{}", name(&shown(&value?, json)));
                 }
                 Ok(())
             })

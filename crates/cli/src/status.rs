@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use crate::args::ClusterLook;
 use crate::exit::{Exit, Result, bail, failure, print_report};
 use crate::table::{Table, or_dash};
+use crate::text::message;
 
 /// The status of a server, or the reason why there is none.
 #[derive(Clone, Debug)]
@@ -220,7 +221,7 @@ fn as_text(answers: &[Answer]) -> String {
             Err(error) => {
                 let role = if error.exit == Exit::Refused { "denied" } else { "unreachable" };
                 servers.row(["-", address, role]);
-                notes += &format!("{address}: {error}\n");
+                notes += &format!("{}\n", message(format_args!("{address}: {error}")));
                 continue;
             }
         };
@@ -240,7 +241,7 @@ fn as_text(answers: &[Answer]) -> String {
             &counted.answered_from_table,
         ]);
         if !status.notice.is_empty() {
-            notes += &format!("{address}: {}\n", status.notice);
+            notes += &format!("{address}: {}\n", message(&status.notice));
         }
         let found = if is_repaired(status) { "found damaged at its start, and repaired" } else { "damaged" };
         notes.extend(status.damage.iter().map(|damage| format!("{address}: {found}: {damage}\n")));

@@ -63,12 +63,12 @@ impl Queue {
     }
 }
 
-/// Queues a message, and never waits.
+/// Queues a message as one line of bounded length, and never waits.
 pub(crate) fn tell(words: impl fmt::Display) {
-    line(format_args!("atomix: {words}"));
+    line(format_args!("atomix: {}", crate::text::message(words)));
 }
 
-/// As [`tell`], without the name of the program.
+/// Queues a line as it is.
 pub(crate) fn line(words: impl fmt::Display) {
     queue(format!("{words}\n").as_bytes());
 }

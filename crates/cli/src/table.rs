@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::text::name;
+
 /// Rows of cells, the first row being the heads. Columns are as wide as their widest cell.
 #[derive(Clone, Debug, Default)]
 pub struct Table(Vec<Vec<String>>);
@@ -12,9 +14,9 @@ impl Table {
         Table(vec![heads.into_iter().map(Into::into).collect()])
     }
 
-    /// Adds a row.
+    /// Adds a row. Control characters in its cells are escaped.
     pub fn row<T: Into<String>>(&mut self, cells: impl IntoIterator<Item = T>) {
-        self.0.push(cells.into_iter().map(Into::into).collect());
+        self.0.push(cells.into_iter().map(|cell| name(&cell.into())).collect());
     }
 
     /// Adds a row whose cells have different types.

@@ -1,30 +1,44 @@
 //! Keys and values on the command line and in the output.
 
 use std::collections::HashSet;
-use std::fs;
+use std::fmt::Display;
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
 use atomix::resource::encoding::Any;
+use atomix::resource::limits;
+use atomix::resource::text::{escape_controls, shortened};
+use clap::error::ErrorKind;
 
 use crate::exit::{Result, bail, failure, print};
 
 /// Argument that stands for standard input.
 const STANDARD_INPUT: &str = "-";
 
+/// Most bytes of JSON that are read. Indented JSON is much longer than its encoded value.
+const JSON_BYTES: usize = 16 * limits::COMMAND_BYTES;
+
+/// Characters that a long message keeps of its beginning, and of its end with the remedy.
+const MESSAGE: (usize, usize) = (1_500, 500);
+
+/// Characters of a key or value that a message shows.
+const SHOWN: usize = 100;
+
 /// Parses a key or value from the command line: text, or JSON.
 pub(crate) fn typed(text: &str, is_json: bool) -> Result<Any> {
     if !is_json {
         return Ok(Any::Text(text.into()));
     }
-    if let Some(integer) = too_long_integer(text) {
+    if let Some(integer) = too_long_integer(text).map(excerpt) {
         bail!(Usage, "the integer {integer} has more than 64 bits: use text, as in '\"{integer}\"'");
     }
-    let no_json =
-        |error| failure!(Usage, "`{text}` is not JSON: {error}; text needs quotes, as in '\"Ada\"'");
+    let no_json = |error| {
+        failure!(Usage, "`{}` is not JSON: {error}; text needs quotes, as in '\"Ada\"'", excerpt(text))
+    };
     let value = serde_json::from_str(text).map_err(no_json)?;
-    match repeated_key(&value) {
-        Some(key) => bail!(Usage, "the JSON has the key {key:?} twice: remove one"),
+    match repeated_key(&value).map(excerpt) {
+        Some(key) => bail!(Usage, "the JSON has the key \"{key}\" twice: remove one"),
         None => Ok(value),
     }
 }
@@ -33,18 +47,55 @@ pub(crate) fn typed(text: &str, is_json: bool) -> Result<Any> {
 pub(crate) fn read(argument: Option<&str>, file: Option<&Path>, is_json: bool) -> Result<Any> {
     let (bytes, source) = match (argument, file) {
         (Some(text), None) if text != STANDARD_INPUT => return typed(text, is_json),
-        (None, Some(file)) if file != Path::new(STANDARD_INPUT) => (fs::read(file), file.to_string_lossy()),
-        _ => {
-            let mut bytes = Vec::new();
-            (io::stdin().read_to_end(&mut bytes).map(|_| bytes), "standard input".into())
+        (None, Some(file)) if file != Path::new(STANDARD_INPUT) => {
+            (File::open(file).and_then(read_start), file.to_string_lossy())
         }
+        _ => (read_start(io::stdin()), "standard input".into()),
     };
     let bytes = bytes.map_err(|error| failure!("can't read {source}: {error}"))?;
+    if bytes.len() > if is_json { JSON_BYTES } else { limits::COMMAND_BYTES } {
+        bail!(
+            "not done: {source} is too large; a command may have 1 MiB, including its key, value or message: send less at once"
+        );
+    }
     match String::from_utf8(bytes) {
         Ok(text) => typed(&text, is_json),
         Err(_) if is_json => Err(failure!(Usage, "the value is not JSON: it is not text")),
         Err(error) => Ok(Any::Bytes(error.into_bytes().into())),
     }
+}
+
+/// Reads one byte more than any value may have, so that an endless source is refused too.
+fn read_start(source: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    source.take(JSON_BYTES as u64 + 1).read_to_end(&mut bytes).map(|_| bytes)
+}
+
+/// Returns the beginning of a key or value, for a message.
+pub(crate) fn excerpt(text: &str) -> String {
+    shortened(text, SHOWN, 0)
+}
+
+/// Formats a message: one line of bounded length, without control characters.
+pub(crate) fn message(words: impl Display) -> String {
+    shortened(words, MESSAGE.0, MESSAGE.1)
+}
+
+/// Returns whether the argument parser may print its own message. It repeats a wrong argument, however long or odd.
+pub(crate) fn is_plain(error: &clap::Error) -> bool {
+    let text = error.to_string();
+    let is_help = !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
+    is_help || text.len() <= MESSAGE.0 && listed_value(&text) == text
+}
+
+/// Formats a path, key or name for a list. It stays in its line and its column, and can't control a terminal. JSON stays JSON.
+pub(crate) fn name(text: &str) -> String {
+    escape_controls(text, &[])
+}
+
+/// Formats a value for a list: as [`name`], but line breaks stay.
+pub(crate) fn listed_value(text: &str) -> String {
+    escape_controls(text, &['\n'])
 }
 
 /// Formats a key or value: text as it is, all else as JSON.
@@ -63,12 +114,12 @@ pub(crate) fn print_values(values: &[Any], is_json: bool) -> bool {
 
 /// Formats a key or value as a field of a line.
 pub(crate) fn field(value: &Any, is_json: bool) -> String {
-    if is_json { shown(value, true) } else { escape(&shown(value, false)) }
+    if is_json { name(&shown(value, true)) } else { escape(&shown(value, false)) }
 }
 
-/// Escapes tabs, newlines and backslashes.
+/// Escapes control characters and backslashes.
 pub(crate) fn escape(text: &str) -> String {
-    text.replace('\\', r"\\").replace('\t', r"\t").replace('\n', r"\n").replace('\r', r"\r")
+    name(&text.replace('\\', r"\\"))
 }
 
 /// Returns the content of a value that is text or bytes.

@@ -12,6 +12,7 @@ mod demo;
 mod dev;
 mod directory;
 mod election;
+mod escaping;
 mod group;
 mod hangup;
 mod job;

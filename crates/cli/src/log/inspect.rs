@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::status::{kind_in_words, member_as_json, repair_until_as_json};
 use crate::table::{Table, or_dash};
+use crate::text::message;
 
 fn generation(copy: ManifestCopy) -> Option<u64> {
     if let ManifestCopy::Whole(generation) = copy { Some(generation) } else { None }
@@ -79,7 +80,7 @@ fn snapshot_as_json(SnapshotFile { file, last, bytes, state, .. }: &SnapshotFile
 
 pub(super) fn as_text(report: &Report) -> String {
     let mut text = String::new();
-    let mut line = |name: &str, value: String| text.push_str(&format!("{name:<14} {value}\n"));
+    let mut line = |name: &str, value: String| text.push_str(&format!("{name:<14} {}\n", message(value)));
     line("row", report.row.to_owned());
     line("reason", report.reason.clone());
     line("next start", report.next_start.clone());
@@ -109,8 +110,8 @@ pub(super) fn as_text(report: &Report) -> String {
         line("synced to", format!("{there}: batch {}, entry {}", mark.batch, mark.last));
     }
     text += &format!("\n{}\n", files(report));
-    text.extend(report.findings.iter().map(|finding| format!("wrong: {finding}\n")));
-    text.extend(report.notes.iter().map(|note| format!("not wrong: {note}\n")));
+    text.extend(report.findings.iter().map(|finding| format!("wrong: {}\n", message(finding))));
+    text.extend(report.notes.iter().map(|note| format!("not wrong: {}\n", message(note))));
     text
 }
 

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::args::{Log, LogDirectory};
 use crate::exit::{Exit, Failure, Result, failure, print_report, say};
+use crate::text::{listed_value, message};
 
 /// Number of payload bytes that `atomix log dump` prints.
 const SHOWN: usize = 16;
@@ -57,13 +58,13 @@ fn print_findings(report: &Report, is_json: bool) {
         let keys =
             ["row", "verdict", "next_start", "abstains", "abstains_until", "torn", "findings", "notes"];
         keys.iter().for_each(|key| found[key] = all[key].take());
-        return say!("{found:#}");
+        return say!("{}", listed_value(&format!("{found:#}")));
     }
-    report.findings.iter().for_each(|finding| say!("{finding}"));
+    report.findings.iter().for_each(|finding| say!("{}", message(finding)));
     if is_sound {
         say!("nothing is wrong: {}", summary(report));
     }
-    report.notes.iter().for_each(|note| say!("not wrong: {note}"));
+    report.notes.iter().for_each(|note| say!("not wrong: {}", message(note)));
 }
 
 fn summary(report: &Report) -> String {

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::view::View;
 use crate::status::{kind_in_words, member_as_json};
 use crate::table::{Table, or_dash};
+use crate::text::message;
 
 /// Returns how many entries of the leader's log are not durable on a member. `None` without a leader, and for reserve members.
 fn behind(view: &View, member: &Member, status: &Status) -> Option<u64> {
@@ -55,7 +56,7 @@ pub(super) fn as_text(view: &View) -> String {
             view.silence_of(member)
         };
         if !note.is_empty() {
-            notes.push_str(&format!("server {}: {note}\n", member.id));
+            notes.push_str(&format!("server {}: {}\n", member.id, message(note)));
         }
         table.row(row);
     }
@@ -63,7 +64,11 @@ pub(super) fn as_text(view: &View) -> String {
         if let Ok(status) = &answer.status
             && view.configuration.member_by_incarnation(status.incarnation).is_none()
         {
-            notes.push_str(&format!("{} is no member: {}\n", answer.address, no_member(view, status)));
+            notes.push_str(&format!(
+                "{} is no member: {}\n",
+                message(&answer.address),
+                message(no_member(view, status))
+            ));
         }
     }
     let status = &view.status;
