@@ -118,7 +118,9 @@ async fn execute(
         Command::Exists(at) => management::exists(&at).await?,
         Command::List { under, cluster } => management::list(&under, &cluster).await?,
         Command::Log(args) => return log::run(&args),
-        Command::Backup { file, cluster } => backup::backup(&file, &cluster).await?,
+        Command::Backup { file, verified, cluster } => {
+            backup::run(&file, verified.as_deref(), &cluster, register).await?
+        }
         Command::Restore { source, data_dir } => backup::restore(&source, &data_dir, register)?,
         Command::Status(args) => status::run(&args).await?,
         Command::Member(args) => member::run(args).await?,

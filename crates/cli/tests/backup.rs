@@ -1,5 +1,9 @@
 //! A backup, and new clusters out of what is left of old ones.
 
+mod place;
+mod restoring;
+mod writing;
+
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::Path;
 use std::process::Stdio;

@@ -145,16 +145,27 @@ A line is the path, a tab, and the kind.")]
         #[command(flatten)]
         cluster: Cluster,
     },
-    /// Writes the state of a running cluster to a file
+    /// Writes the state of a running cluster to a file, or checks such a backup
+    #[command(override_usage = "\
+atomix backup [OPTIONS] --cluster <HOST:PORT,...> <FILE>
+       atomix backup verify <BACKUP>")]
+    #[command(mut_arg("cluster", |cluster| cluster.required(false).required_unless_present("verified")))]
     #[command(after_help = "\
-Example:
+Examples:
   atomix backup atomix.backup --cluster 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703
+  atomix backup - --cluster 127.0.0.1:8701 | gzip > atomix.backup.gz
+  atomix backup verify atomix.backup
 
 The cluster continues to serve. The file has every write that was acknowledged before the command began. An existing file is replaced when the
-backup is complete. A copy of a running server's data directory is no backup.")]
+backup is complete and verified. If runs overlap, the later state stays. A copy of a running server's data directory is no backup.
+
+`verify` needs no cluster. It exits with 0 if this program can restore the backup, and with 6 otherwise.")]
     Backup {
-        /// The file to write
+        /// The file to write, or - for standard output
         file: PathBuf,
+        /// After `verify`: the backup to check, or - for standard input
+        #[arg(value_name = "BACKUP")]
+        verified: Option<PathBuf>,
         #[command(flatten)]
         cluster: Cluster,
     },
@@ -163,17 +174,18 @@ backup is complete. A copy of a running server's data directory is no backup.")]
 Examples:
   atomix restore atomix.backup --data-dir data/new
   atomix restore data/1 --data-dir data/new
+  gzip -dc atomix.backup.gz | atomix restore - --data-dir data/new
 
-Then start the first server of the new cluster, and have others join it:
+Restore on one machine only. Then start the first server of the new cluster, and have others join it:
   atomix serve --listen 127.0.0.1:8701 --bootstrap 127.0.0.1:8701 --data-dir data/new
   atomix serve --listen 127.0.0.1:8702 --join 127.0.0.1:8701 --data-dir data/2
 
 A data directory lacks the writes that only other servers had. The new cluster refuses servers of the old cluster, and clients that were
 connected to it. New fencing tokens are greater than the old ones. Locks become free when the sessions of their holders would have ended.")]
     Restore {
-        /// A backup, or the data directory of a stopped server
+        /// A backup, - for standard input, or the data directory of a stopped server; it is only read
         source: PathBuf,
-        /// The data directory to create
+        /// The new data directory; it must be missing or empty
         #[arg(long, value_name = "DIRECTORY")]
         data_dir: PathBuf,
     },

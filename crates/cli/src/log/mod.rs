@@ -42,6 +42,11 @@ fn open(directory: &Path) -> Result<Inspection> {
 fn unreadable(error: Error) -> Failure {
     let problem = if let Error::DataDirectory { problem, .. } = &error { Some(*problem) } else { None };
     let advice = match problem {
+        _ if let Error::DataDirectory { path, .. } = &error
+            && path.is_file() =>
+        {
+            &format!("if this file is a backup, `atomix backup verify {}` checks it", path.display())
+        }
         Some(DirectoryProblem::InUse) => "stop its server first",
         Some(DirectoryProblem::Foreign) => "name the --data-dir of a server",
         Some(DirectoryProblem::OtherVersion) => "use the version of atomix that wrote it",
