@@ -59,6 +59,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn notify(&mut self, cx: &mut Context<'_>, notification: Notification) -> Slice;
     fn delete(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion;
     fn is_idle(&self) -> bool;
+    fn held_tokens(&self) -> Option<Vec<crate::Index>>;
     fn version(&self) -> u16;
     fn encoding(&self) -> Encoding;
     fn write(&self, out: &mut dyn Write) -> io::Result<()>;
@@ -91,6 +92,10 @@ impl<R: Resource> Machine for R {
 
     fn is_idle(&self) -> bool {
         run::<R, _>(|| Resource::is_idle(self))
+    }
+
+    fn held_tokens(&self) -> Option<Vec<crate::Index>> {
+        Resource::held_tokens(self)
     }
 
     fn version(&self) -> u16 {

@@ -111,6 +111,14 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
         false
     }
 
+    /// Returns the fencing tokens of the grants that are held now. `None` if this resource grants nothing, or does not tell.
+    ///
+    /// A [fenced](crate::fencing) command passes while its token is among them. [`serve_grants!`](crate::serve_grants) writes this method.
+    /// All servers must give the same answer. So add it to a released kind only while no client uses its tokens.
+    fn held_tokens(&self) -> Option<Vec<crate::Index>> {
+        None
+    }
+
     /// Reads a state from a snapshot that has it in the form `version`.
     ///
     /// # Errors
