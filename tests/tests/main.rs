@@ -31,5 +31,6 @@ mod requests;
 mod restart;
 mod restored;
 mod tasks;
+mod tokens;
 mod two_releases;
 mod watch;

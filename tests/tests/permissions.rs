@@ -163,3 +163,49 @@ async fn a_client_above_its_rate_still_releases_its_lock() -> Test {
     guard.unlock().await?;
     Ok(())
 }
+
+#[tokio::test]
+async fn a_reader_creates_no_map_and_no_own_resource_behind_a_deletion() -> Test {
+    let cluster = Secured::start(1 << 30).await?;
+    let (manager, reader) = (cluster.client("manage").await?, cluster.client("read").await?);
+    for _ in 0..10 {
+        manager.map::<String, u32>("/a/map").await?;
+        manager.get::<DistributedSeat>("/a/seat").await?;
+        let (map, seat, _, _) = tokio::join!(
+            manager.delete("/a/map"),
+            manager.delete("/a/seat"),
+            reader.map::<String, u32>("/a/map"),
+            reader.get::<DistributedSeat>("/a/seat"),
+        );
+        map?;
+        seat?;
+        assert_eq!((manager.exists("/a/map").await?, manager.exists("/a/seat").await?), (None, None));
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_own_client_of_a_joining_replica_waits_until_its_server_is_a_member() -> Test {
+    let cluster = Secured::start(1 << 30).await?;
+    let files = cluster.authority.server(&["second:1"], Validity::days(1))?.files();
+    let stranger = cluster.builder(files.clone()).connect([SERVER]).await;
+    assert_eq!(stranger.err(), Some(Error::Denied(Denial::NotAMember)));
+    let builder = Replica::builder("second:1")
+        .transport(cluster.network.clone())
+        .storage(Box::new(MemoryStorage::new()));
+    let second = builder.tls(files).registry(Registry::with::<Seat>).join([SERVER]).await?;
+    assert_eq!(second.atomix().long("/number").await?.increment_and_get().await?, 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_lone_server_admits_its_own_certificate_whatever_that_names() -> Test {
+    let files =
+        Authority::new("test", Validity::days(1))?.server(&["7", "server:2"], Validity::days(1))?.files();
+    let builder = Replica::builder(SERVER)
+        .transport(Arc::new(MemoryNetwork::new()))
+        .storage(Box::new(MemoryStorage::new()));
+    let replica = builder.tls(files).bootstrap([SERVER]).await?;
+    assert_eq!(replica.atomix().long("/number").await?.increment_and_get().await?, 1);
+    Ok(())
+}

@@ -3,13 +3,14 @@
 use atomix_protocol::access::{ANONYMOUS, AccessToken, Denial};
 use atomix_protocol::change::NewMember;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
-use atomix_protocol::handshake::{RefusalReason, Role};
+use atomix_protocol::handshake::{ACCESS, NON_MEMBERS, RefusalReason, Role};
 use atomix_protocol::{ClientId, Incarnation, LinkId, ServerId};
-use atomix_session::Action;
+use atomix_session::{Access, Action};
 
+use crate::members::retired;
 use crate::node::Node;
 use crate::node::links::Stage;
-use crate::origin::Proof;
+use crate::origin::{Origin, Proof, SERVER};
 use crate::output::Notice;
 
 /// Warning of a server that other machines can reach without TLS and without rules.
@@ -38,13 +39,11 @@ pub(crate) fn action_of(request: &ClientRequest) -> Action<'static> {
 /// Decides whether the other end of a link may do something, and counts a refusal.
 pub(crate) fn authorize(node: &mut Node, id: LinkId, action: Action<'_>) -> Result<(), Denial> {
     let origin = &node.links.link(id).ok_or(Denial::Anonymous)?.origin;
-    let allows = |name: &str| {
-        node.rules().is_none_or(|rules| rules.allows(name, action))
-            || node.options.superusers.iter().any(|superuser| superuser == name)
-    };
+    let allows = |name: &str| allows(node, name, action);
     let denial = match (&origin.proof, origin.name()) {
-        // A server has a copy of all data, and a vote.
-        (Proof::Server(_), _) => return Ok(()),
+        // A member has a copy of all data, and a vote.
+        (Proof::Server(_), _) if is_member(node, origin) => return Ok(()),
+        (Proof::Server(_), _) => Denial::NotAMember,
         (_, Some(name)) if allows(name) => return Ok(()),
         (_, Some(_)) => Denial::Forbidden,
         (_, None) if origin.token.is_some() => Denial::UnknownToken,
@@ -54,6 +53,46 @@ pub(crate) fn authorize(node: &mut Node, id: LinkId, action: Action<'_>) -> Resu
     node.stats.denied += 1;
     report_denial(node, id, denial);
     Err(denial)
+}
+
+fn allows(node: &Node, client: &str, action: Action<'_>) -> bool {
+    node.rules().is_none_or(|rules| rules.allows(client, action)) || is_superuser(node, client)
+}
+
+fn is_superuser(node: &Node, client: &str) -> bool {
+    node.options.superusers.iter().any(|superuser| superuser == client)
+}
+
+/// Returns the rules, unless there are none, or the client of this name may do everything in spite of them.
+pub(crate) fn rules_for<'a>(node: &'a Node, client: &str) -> Option<&'a dyn Access> {
+    node.rules().filter(|_| !client.starts_with(SERVER) && !is_superuser(node, client))
+}
+
+/// Returns the name under which rules know the client at a link.
+pub(crate) fn name_at(node: &Node, id: LinkId) -> &str {
+    node.links.link(id).and_then(|link| link.origin.name()).unwrap_or(ANONYMOUS)
+}
+
+/// Returns whether a server's certificate names a member, or this very server. A server without a cluster has nothing to protect.
+fn is_member(node: &Node, origin: &Origin) -> bool {
+    let Some(used) = node.configuration() else { return true };
+    // A removal counts once it is committed, because it may be undone until then.
+    let mut members = [used].into_iter().chain(&node.roster.committed).flat_map(|known| &known.members);
+    let is_own = |name: &str| node.options.certificate.server_names().any(|own| own == name);
+    origin.server_names().any(is_own)
+        || members.any(|member| origin.fits(Some(member.id), Some(&member.peer_address)))
+}
+
+/// Returns why a server may not ask to join, if its certificate is that of a removed member. The token of a manager overrides that.
+fn retirement(node: &Node, origin: &Origin) -> Option<String> {
+    let name = origin.server_names().find(|name| retired::is_retired(node, name))?;
+    let client = origin.token.as_ref().and_then(|(_, client)| client.as_deref());
+    if is_member(node, origin) || client.is_some_and(|client| allows(node, client, Action::Manage)) {
+        return None;
+    }
+    Some(format!(
+        "the certificate names {name}, which has left the cluster: add the server with `atomix member add`, or give it a manager's token"
+    ))
 }
 
 pub(crate) fn report_denial(node: &mut Node, id: LinkId, denial: Denial) {
@@ -93,6 +132,12 @@ pub(crate) fn certificate_mismatch(
     let origin = &node.links.link(id)?.origin;
     if origin.cluster.zip(node.configuration()).is_some_and(|(named, ours)| named != ours.cluster) {
         return Some("the certificate names the id of another cluster".into());
+    }
+    if role == Role::Peer
+        && server.is_none()
+        && let Some(detail) = retirement(node, origin)
+    {
+        return Some(detail);
     }
     let record =
         server.and_then(|server| node.record(server)).filter(|record| record.incarnation == directory);
@@ -136,7 +181,15 @@ pub(crate) fn admits_joiner(
         refuse_certificate(node, id, &detail);
         return false;
     }
-    if server.is_none()
+    let Some(origin) = node.links.link(id).map(|link| &link.origin).filter(|_| server.is_none()) else {
+        return true;
+    };
+    if let Some(detail) = retirement(node, origin) {
+        refuse_certificate(node, id, &detail);
+        return false;
+    }
+    // With TLS, the CA has admitted the server.
+    if !origin.has_role()
         && let Err(denial) = authorize(node, id, Action::Manage)
     {
         node.refuse(id, RefusalReason::NotAMember, &denial.to_string());
@@ -162,10 +215,11 @@ pub(crate) fn deny(node: &mut Node, id: LinkId, denial: Denial) {
     let Some(link) = node.links.link(id) else { return };
     let is_greeting = matches!(link.stage, Stage::Greeting);
     let is_sure = matches!(denial, Denial::Limit(_)) || node.is_current();
-    let is_typed = is_sure && link.knows_access;
+    let is_typed = is_sure && link.feature_level >= ACCESS;
+    let is_known = denial != Denial::NotAMember || link.feature_level >= NON_MEMBERS;
     let detail = format!("{denial}{}", if is_sure { "" } else { "; this server may have old rules" });
     if is_typed {
-        node.respond(id, ClientResponse::Denied(denial));
+        node.respond(id, ClientResponse::Denied(if is_known { denial } else { Denial::Forbidden }));
         node.close(id);
     } else if is_greeting {
         node.refuse(id, RefusalReason::Busy, &detail);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use atomix_protocol::access::{ANONYMOUS, Denial, Limit};
+use atomix_protocol::access::{Denial, Limit};
 use atomix_protocol::handshake::RefusalReason;
 use atomix_protocol::{ClientId, LinkId, SessionId};
 use bytes::Bytes;
@@ -132,7 +132,7 @@ pub(crate) fn check_command(
         return check_rate(node, id, Rate::Overhead, bytes).map(|()| None);
     }
     let mut amounts = Amounts::bytes(bytes);
-    let name = node.links.link(id).and_then(|link| link.origin.name()).unwrap_or(ANONYMOUS);
+    let name = access::name_at(node, id);
     if let Some(usage) = node.machine.access().and_then(|access| access.usage(name, session, body)) {
         let logged = node.accounts.used(&node.account_of(id));
         if let Some(handles) = usage.handles {

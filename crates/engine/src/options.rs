@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use atomix_protocol::access::Limit;
 use atomix_protocol::{Address, BootNonce, ClusterId, Incarnation, MemberKind, limits};
 
+use crate::origin::Origin;
+
 /// Settings of one server.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -30,6 +32,8 @@ pub struct Options {
     pub read_wait: Duration,
     /// Bounds of a session's timeout.
     pub session_timeouts: (Duration, Duration),
+    /// Longest session timeout of a client that may only read.
+    pub reader_session_timeout: Duration,
     /// Most open sessions. It must be equal on all servers, because it decides the effect of log entries. So users can't set it.
     pub sessions: usize,
     /// Most commands of one session in flight, with the reserve. It must be equal on all servers too.
@@ -46,6 +50,8 @@ pub struct Options {
     pub limits: BTreeMap<Limit, u64>,
     /// Names of clients to which this server allows everything.
     pub superusers: Vec<String>,
+    /// This server, as its transport names it to others.
+    pub certificate: Origin,
     /// Whether other machines can connect without authentication.
     pub exposed: bool,
     /// Size of the log since the last snapshot that makes the next one due. If the last snapshot is larger, its size counts instead.
@@ -77,6 +83,7 @@ impl Options {
             handshake_timeout: limits::HANDSHAKE_TIMEOUT,
             read_wait: limits::READ_WAIT,
             session_timeouts: (limits::SESSION_TIMEOUT_MIN, limits::SESSION_TIMEOUT_MAX),
+            reader_session_timeout: limits::READER_SESSION_TIMEOUT,
             sessions: limits::SESSIONS,
             window: limits::COMMANDS_IN_FLIGHT + limits::COMMANDS_RESERVED,
             outbox_events: limits::OUTBOX_EVENTS,
@@ -86,6 +93,7 @@ impl Options {
             snapshot_log_bytes: limits::SNAPSHOT_LOG_BYTES,
             limits: BTreeMap::new(),
             superusers: Vec::new(),
+            certificate: Origin::default(),
             exposed: false,
             program: 0,
             fresh_incarnation: Incarnation(0),

@@ -5,6 +5,9 @@ use std::sync::Arc;
 use atomix_protocol::access::AccessToken;
 use atomix_protocol::{Address, ClusterId, ServerId};
 
+/// Begins each name of a server. No name of a client has a slash.
+pub(crate) const SERVER: &str = "server/";
+
 /// The other end of a link.
 #[derive(Clone, Debug, Default)]
 pub struct Origin {
@@ -48,7 +51,7 @@ impl Origin {
             (None, _) => Proof::Plain,
             (Some(peer), _) if !peer.starts_with("atomix://") => Proof::Foreign(peer.into()),
             (_, [name]) if let Some(client) = name.strip_prefix("client/") => Proof::Client(client.into()),
-            (_, [_, ..]) if names.iter().all(|name| name.starts_with("server/")) => {
+            (_, [_, ..]) if names.iter().all(|name| name.starts_with(SERVER)) => {
                 Proof::Server(names.into_iter().map(String::from).collect())
             }
             _ => Proof::Missing,
@@ -73,12 +76,21 @@ impl Origin {
         !matches!(self.proof, Proof::Plain | Proof::Foreign(_))
     }
 
+    /// Returns the addresses and server ids in the certificate of a server. Other certificates have none.
+    pub(crate) fn server_names(&self) -> impl Iterator<Item = &str> {
+        let names = match &self.proof {
+            Proof::Server(names) => &names[..],
+            _ => &[],
+        };
+        names.iter().filter_map(|name| name.strip_prefix(SERVER))
+    }
+
     /// Returns whether the other end may be the server with this id and this address. What is not known yet fits.
     pub(crate) fn fits(&self, server: Option<ServerId>, address: Option<&Address>) -> bool {
-        let Proof::Server(names) = &self.proof else { return !self.has_role() };
-        names.iter().filter_map(|name| name.strip_prefix("server/")).any(|name| match name.parse() {
-            Ok(id) => server.is_none_or(|server| server == ServerId(id)),
-            Err(_) => address.is_none_or(|address| address.as_str().eq_ignore_ascii_case(name)),
-        })
+        !self.has_role()
+            || self.server_names().any(|name| match name.parse() {
+                Ok(id) => server.is_none_or(|server| server == ServerId(id)),
+                Err(_) => address.is_none_or(|address| address.as_str().eq_ignore_ascii_case(name)),
+            })
     }
 }

@@ -14,7 +14,10 @@ pub const MAGIC: u32 = 0x4154_4d58;
 pub const VERSIONS: (u16, u16) = (1, 1);
 
 /// Set of frames that this code understands. Each level includes the lower ones.
-pub const FEATURE_LEVEL: u32 = ACCESS;
+pub const FEATURE_LEVEL: u32 = NON_MEMBERS;
+
+/// The first feature level with [`Denial::NotAMember`](crate::access::Denial::NotAMember).
+pub const NON_MEMBERS: u32 = 4;
 
 /// The first feature level with tokens, denials, named limits and named counters.
 pub const ACCESS: u32 = 3;
@@ -72,6 +75,21 @@ impl Hello {
             boot_nonce,
             feature_level: FEATURE_LEVEL,
         }
+    }
+
+    /// Returns the frame that asks whether a server serves without TLS. It precedes a token on a connection without TLS.
+    ///
+    /// Such a server answers with a `Pong`, and still waits for the handshake. If it has an earlier version, it refuses with
+    /// [`RefusalReason::WrongRole`] instead. A listener with TLS refuses with [`RefusalReason::Version`].
+    #[must_use]
+    pub const fn plain_probe() -> Self {
+        Hello { role: Role::Server, ..Hello::of_client(None, BootNonce(0)) }
+    }
+
+    /// Returns whether this is a [`Hello::plain_probe`] of any feature level.
+    #[must_use]
+    pub fn is_plain_probe(&self) -> bool {
+        *self == Hello { feature_level: self.feature_level, ..Hello::plain_probe() }
     }
 }
 

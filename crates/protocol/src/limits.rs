@@ -21,6 +21,8 @@ pub const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 pub const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 /// Longest session timeout that a server grants.
 pub const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// Longest session timeout of a client that may only read, and so the longest time for which it delays a writer.
+pub const READER_SESSION_TIMEOUT: Duration = SESSION_TIMEOUT;
 /// Bound on how much faster or slower than real time any clock runs (ρ).
 pub const CLOCK_DRIFT: f64 = 0.05;
 /// The same bound in parts per million.

@@ -3,17 +3,24 @@
 use std::any::Any;
 
 use atomix_protocol::access::{AccessToken, Right};
-use atomix_protocol::envelope::{Envelope, OpenResource, Sharing};
+use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
 use atomix_protocol::question::{Delivered, List};
 use atomix_protocol::stop::Resume;
-use atomix_protocol::{Index, InstanceId, ResourceId, SessionId};
-use atomix_session::{Access, Action, Usage};
+use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
+use atomix_session::{Access, Action, Scope, Usage};
 use bytes::Bytes;
 
+use crate::machine::Kind;
 use crate::path::counted_prefixes;
 use crate::permissions::{PATH, Permissions};
 use crate::registry::Registry;
 use crate::resource::Resource;
+use crate::state::Slot;
+use crate::stopped::guarded;
+
+/// A configuration that does not decode. An opening with it finds a resource that exists, and creates none. Servers of all releases
+/// apply it alike, because they read a configuration only to create a resource.
+const NO_CONFIGURATION: Bytes = Bytes::from_static(&[0xff; 61]);
 
 impl Registry {
     fn permissions(&self) -> Option<&Permissions> {
@@ -28,15 +35,40 @@ impl Registry {
         (kind.name == open.kind || !kind.is_removed_unused).then_some(resource)
     }
 
-    /// Returns the right that opens a resource, or creates it.
-    fn right_to_open(&self, open: &OpenResource) -> Right {
+    /// Returns the right that creates a resource.
+    fn right_to_create(&self, open: &OpenResource) -> Right {
         match self.kinds.get(open.kind.as_str()) {
-            _ if self.existing(open).is_some() => Right::Read,
             // A subscriber may come before the first publisher. It chooses no settings, and the resource goes with it.
-            Some(kind) if kind.is_removed_unused && open.configuration.is_empty() => Right::Read,
+            Some(kind) if kind.is_removed_unused && !kind.has_settings && open.configuration.is_empty() => {
+                Right::Read
+            }
             Some(kind) => kind.right,
             None => Right::Write,
         }
+    }
+
+    /// Returns whether the resource exists, and an opening with [`NO_CONFIGURATION`] can't create it again if it goes meanwhile.
+    fn can_only_find(&self, open: &OpenResource) -> bool {
+        let creates = |kind: &Kind| matches!(guarded(|| (kind.create)(&NO_CONFIGURATION)), Ok(Ok(_)));
+        self.existing(open).is_some() && !self.kinds.get(open.kind.as_str()).is_some_and(creates)
+    }
+
+    /// Returns whether a client has a right at a path.
+    fn may(&self, client: &str, right: Right, path: &str) -> bool {
+        let (right, path) = if path == PATH { (Right::Manage, "/") } else { (right, path) };
+        self.permissions().is_some_and(|permissions| permissions.prefix_for(client, right, path).is_some())
+    }
+
+    /// Returns the resources that a session has open.
+    fn opened_by(&self, session: SessionId) -> impl Iterator<Item = &Slot> {
+        let opened = self.state.opened.range((session, ResourceId(0), InstanceId(0))..);
+        let opened = opened.take_while(move |(owner, ..)| *owner == session);
+        opened.filter_map(|(_, resource, _)| self.state.resources.get(resource))
+    }
+
+    /// Returns whether the writers of a resource may wait for a client that can't change it.
+    fn is_awaited_reader(&self, client: &str, kind: &str, path: &str) -> bool {
+        self.kinds.get(kind).is_some_and(|kind| kind.confirms_delivery && !self.may(client, kind.right, path))
     }
 
     /// Decides about the body of a command or query. `may` returns whether the client has a right at a path.
@@ -49,7 +81,10 @@ impl Registry {
     ) -> bool {
         match Envelope::decode(body) {
             Ok(Envelope::Open(open)) if open.kind == Permissions::KIND => may(Right::Manage, PATH),
-            Ok(Envelope::Open(open)) => may(self.right_to_open(&open), &open.path),
+            Ok(Envelope::Open(open)) => {
+                may(self.right_to_create(&open), &open.path)
+                    || (may(Right::Read, &open.path) && self.can_only_find(&open))
+            }
             Ok(Envelope::Delete(delete)) => may(Right::Manage, &delete.path),
             Ok(Envelope::Exists(path)) => may(Right::Read, &path),
             Ok(Envelope::Operation(operation, _)) => {
@@ -87,10 +122,7 @@ impl Access for Registry {
 
     fn allows(&self, client: &str, action: Action<'_>) -> bool {
         let Some(permissions) = self.permissions() else { return false };
-        let may = |right, path: &str| {
-            let (right, path) = if path == PATH { (Right::Manage, "/") } else { (right, path) };
-            permissions.prefix_for(client, right, path).is_some()
-        };
+        let may = |right, path: &str| self.may(client, right, path);
         if permissions.rules_of(client).is_empty() {
             return false;
         }
@@ -98,12 +130,7 @@ impl Access for Registry {
             Action::Connect => true,
             Action::Command(session, body) => self.allows_body(may, session, body, false),
             Action::Query(session, body) => self.allows_body(may, session, body, true),
-            Action::Events(session) => {
-                let opened = self.state.opened.range((session, ResourceId(0), InstanceId(0))..);
-                let opened = opened.take_while(|(owner, ..)| *owner == session);
-                let mut slots = opened.filter_map(|(_, resource, _)| self.state.resources.get(resource));
-                slots.all(|slot| may(Right::Read, &slot.path))
-            }
+            Action::Events(session) => self.opened_by(session).all(|slot| may(Right::Read, &slot.path)),
             // `Manage`, and each action of a later version.
             _ => may(Right::Manage, "/"),
         }
@@ -138,5 +165,41 @@ impl Access for Registry {
             counted_prefixes(&below).last().and_then(|prefix| state.below.get(prefix)).copied().unwrap_or(0)
         });
         Some(Usage { handles, resources })
+    }
+
+    fn confine(&self, client: &str, command: &Bytes) -> Option<Bytes> {
+        let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return None };
+        if self.may(client, self.right_to_create(&open), &open.path) {
+            return None;
+        }
+        Some(Envelope::Open(OpenResource { configuration: NO_CONFIGURATION, ..open }).encode())
+    }
+
+    fn is_refusal(&self, reply: &Bytes) -> bool {
+        codec::from_bytes(reply) == Ok(OpenReply::BadConfiguration)
+    }
+
+    fn only_reads(&self, client: &str, scope: Scope<'_>) -> bool {
+        match scope {
+            Scope::Cluster => self.permissions().is_some_and(|permissions| {
+                permissions.rules_of(client).iter().all(|rule| rule.right == Right::Read)
+            }),
+            Scope::Opening(command) => {
+                let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return false };
+                self.may(client, Right::Read, &open.path)
+                    && self.is_awaited_reader(client, &open.kind, &open.path)
+            }
+            Scope::Session(session) => {
+                self.opened_by(session).any(|slot| self.is_awaited_reader(client, slot.kind, &slot.path))
+            }
+            Scope::Instance(instance) => {
+                let resource = self.state.instances.get(&instance).map(|instance| instance.resource);
+                let slot = resource.and_then(|resource| self.state.resources.get(&resource));
+                let needed = slot.and_then(|slot| Some((self.kinds.get(slot.kind)?.right, &*slot.path)));
+                let (right, path) = needed.unwrap_or((Right::Manage, "/"));
+                !self.may(client, right, path)
+            }
+            _ => false,
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! The part of a state machine that knows what clients may do.
 
 use atomix_protocol::access::AccessToken;
-use atomix_protocol::{Index, SessionId};
+use atomix_protocol::{Index, InstanceId, SessionId};
 use bytes::Bytes;
 
 /// Replicated rules and tokens. A server consults them before it logs or answers a request, never while it applies an entry.
@@ -23,6 +23,36 @@ pub trait Access {
 
     /// Returns what a client uses already, if the command opens a resource.
     fn usage(&self, client: &str, session: SessionId, command: &Bytes) -> Option<Usage>;
+
+    /// Returns what to log in place of an allowed command, if the command could exceed the client's rights by the time it is applied.
+    /// The replacement has the same effect while the rights cover it, and no effect otherwise.
+    fn confine(&self, _client: &str, _command: &Bytes) -> Option<Bytes> {
+        None
+    }
+
+    /// Returns whether a reply shows that a replacement from [`Access::confine`] had no effect.
+    fn is_refusal(&self, _reply: &Bytes) -> bool {
+        false
+    }
+
+    /// Returns whether a client may change nothing within a scope.
+    fn only_reads(&self, _client: &str, _scope: Scope<'_>) -> bool {
+        false
+    }
+}
+
+/// The resources for which [`Access::only_reads`] decides.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Scope<'a> {
+    /// All resources.
+    Cluster,
+    /// The resource that a command opens, if its writers may wait for the delivery of events.
+    Opening(&'a Bytes),
+    /// At least one such resource among those that a session has open.
+    Session(SessionId),
+    /// The resource of an instance. A client may change nothing through an instance that is closed.
+    Instance(InstanceId),
 }
 
 /// What a client wants to do.

@@ -43,7 +43,7 @@ pub mod table;
 mod timers;
 mod traced;
 
-pub use access::{Access, Action, Usage};
+pub use access::{Access, Action, Scope, Usage};
 pub use levels::{KindLevel, LEADERSHIPS, Levels};
 pub use outcome::{NotDone, Outcome, SessionError};
 pub use session::{Completion, EventSink, Session, SessionEnd, SessionState, Subscription};

@@ -248,7 +248,8 @@ impl Liveness {
         Some(*check + self.clock?.stalled)
     }
 
-    fn read_clock(&mut self, now: LocalTime) -> Option<LocalTime> {
+    /// Returns the time on the leader's clock without the stalls of its process. `None` while this server is not the leader.
+    pub fn read_clock(&mut self, now: LocalTime) -> Option<LocalTime> {
         self.clock.as_mut().map(|clock| clock.read(now, self.heartbeat))
     }
 }

@@ -39,6 +39,7 @@ type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 pub(crate) struct TlsListener {
     address: String,
+    name: Option<String>,
     accepted: mpsc::Receiver<Accepted>,
     /// Owns the inner listener. `task` only polls it: an aborted task ends later, but a drop must free the address at once.
     serving: Arc<Mutex<Option<Serving>>>,
@@ -48,6 +49,7 @@ pub(crate) struct TlsListener {
 impl TlsListener {
     pub(crate) fn start(inner: Box<dyn Listener>, transport: TlsTransport) -> Self {
         let address = inner.address();
+        let name = transport.store.current().holder().map(|holder| holder.peer.clone());
         let (ready, accepted) = mpsc::channel(16);
         let serving: Serving = Box::pin(async move {
             tokio::select! {
@@ -60,7 +62,7 @@ impl TlsListener {
         let task = tokio::spawn(poll_fn(move |cx| {
             shared.lock().as_mut().map_or(Poll::Ready(()), |serving| serving.as_mut().poll(cx))
         }));
-        TlsListener { address, accepted, serving, task }
+        TlsListener { address, name, accepted, serving, task }
     }
 }
 
@@ -82,6 +84,10 @@ impl Listener for TlsListener {
 
     fn is_exposed(&self) -> Option<bool> {
         Some(false)
+    }
+
+    fn authenticated_name(&self) -> Option<String> {
+        self.name.clone()
     }
 
     fn address(&self) -> String {

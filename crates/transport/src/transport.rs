@@ -58,6 +58,11 @@ pub trait Listener: Send {
     fn is_exposed(&self) -> Option<bool> {
         None
     }
+
+    /// Authenticated name of this end, as other ends find it in [`Connection::peer`]. `None`, the default, if it has none.
+    fn authenticated_name(&self) -> Option<String> {
+        None
+    }
 }
 
 /// One connection. Two tasks may use its two halves.

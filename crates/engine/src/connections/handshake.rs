@@ -2,7 +2,7 @@
 
 use atomix_protocol::access::Denial;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{ACCESS, Hello, Refusal, RefusalReason, Role};
+use atomix_protocol::handshake::{Hello, Refusal, RefusalReason, Role};
 use atomix_protocol::limits::{KINDS, MEMBERS, PATH_BYTES};
 use atomix_protocol::{DecodeError, LinkId, ServerId};
 use atomix_session::Action;
@@ -30,6 +30,7 @@ impl Connections {
         let Some(link) = node.links.link(id) else { return };
         let dialed = link.dialed.is_some();
         match Frame::decode_first(bytes) {
+            Ok(Frame::Hello(hello)) if !dialed && hello.is_plain_probe() => node.send(id, &Frame::Pong(0)),
             Ok(Frame::Hello(hello)) => self.on_hello(node, forming, id, hello),
             Ok(Frame::Refusal(refusal)) if dialed => on_refusal(node, forming, id, &refusal),
             Ok(Frame::Token(token)) if !dialed => access::on_token(node, id, token),
@@ -43,7 +44,7 @@ impl Connections {
 
     fn on_hello(&mut self, node: &mut Node, forming: &mut Forming, id: LinkId, hello: Hello) {
         let Some(link) = node.links.link_mut(id) else { return };
-        link.knows_access = hello.feature_level >= ACCESS;
+        link.feature_level = hello.feature_level;
         let dialed = link.dialed.clone();
         if hello.role == Role::Client
             && let Err(denial) = access::authorize(node, id, Action::Connect)

@@ -34,35 +34,41 @@ impl Connections {
         }
     }
 
-    /// Closes the links of clients that have lost their token, or the right to read what their session has open.
-    ///
-    /// Such a session gets no more events, can't attach again, and expires. An earlier end would free its locks while its client may
-    /// still rely on them.
-    pub(crate) fn follow_rules(&mut self, node: &mut Node, awaits_change: impl Fn(LinkId) -> bool) {
-        let Some(rules) = node.machine.access() else { return };
+    /// Returns whether the links must be compared with the rules, and notes that they are.
+    pub(crate) fn take_new_rules(&mut self, node: &Node) -> bool {
+        let Some(rules) = node.machine.access() else { return false };
         let (version, (applied, _)) = (rules.version(), node.table.applied());
-        if version != self.compared {
-            let last = node.raft.as_ref().map(|raft| raft.last().index);
-            (self.compared, self.again_at) = (version, last.filter(|last| *last > applied));
-        } else if self.again_at.take_if(|at| *at <= applied).is_none() {
-            return;
+        if version == self.compared {
+            return self.again_at.take_if(|at| *at <= applied).is_some();
         }
-        let mut clients = Vec::new();
-        for (id, link) in node.links.iter_mut() {
-            if let Some((token, name)) = &mut link.origin.token {
-                name.take_if(|name| rules.client_of(token) != Some(name));
-            }
-            // A change of members that has begun goes on, so its operator must not get a denial instead of the outcome.
-            if let Stage::Client(client) = &link.stage
-                && (client.session.is_some() || !awaits_change(id))
-            {
-                clients.push((id, client.session.map_or(Action::Connect, Action::Events)));
-            }
+        let last = node.raft.as_ref().map(|raft| raft.last().index);
+        (self.compared, self.again_at) = (version, last.filter(|last| *last > applied));
+        true
+    }
+}
+
+/// Closes the links of clients that have lost their token, the membership of their server, or the right to read what their session
+/// has open.
+///
+/// Such a session gets no more events, can't attach again, and expires. An earlier end would free its locks while its client may
+/// still rely on them.
+pub(crate) fn check_clients(node: &mut Node, awaits_change: impl Fn(LinkId) -> bool) {
+    let rules = node.machine.access();
+    let mut clients = Vec::new();
+    for (id, link) in node.links.iter_mut() {
+        if let Some((token, name)) = &mut link.origin.token {
+            name.take_if(|name| rules.and_then(|rules| rules.client_of(token)) != Some(name));
         }
-        for (id, action) in clients {
-            if let Err(denial) = access::authorize(node, id, action) {
-                access::deny(node, id, denial);
-            }
+        // A change of members that has begun goes on, so its operator must not get a denial instead of the outcome.
+        if let Stage::Client(client) = &link.stage
+            && (client.session.is_some() || !awaits_change(id))
+        {
+            clients.push((id, client.session.map_or(Action::Connect, Action::Events)));
+        }
+    }
+    for (id, action) in clients {
+        if let Err(denial) = access::authorize(node, id, action) {
+            access::deny(node, id, denial);
         }
     }
 }

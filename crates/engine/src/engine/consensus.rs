@@ -6,7 +6,7 @@ use atomix_raft::Role;
 use atomix_session::table::Effect;
 
 use super::Engine;
-use crate::connections::identity;
+use crate::connections::{self, identity};
 use crate::leader::Leader;
 use crate::output::{Notice, Output};
 
@@ -115,7 +115,15 @@ impl Engine {
 
     /// Closes the links that the applied rules of access no longer allow.
     fn follow_rules(&mut self) {
-        self.connections.follow_rules(&mut self.node, |id| self.members.waiting_on(id) > 0);
+        if self.connections.take_new_rules(&self.node) {
+            self.check_clients();
+            self.leader.iter_mut().for_each(|leader| leader.lower_timeouts(&mut self.node));
+        }
+        self.follow_up();
+    }
+
+    fn check_clients(&mut self) {
+        connections::check_clients(&mut self.node, |id| self.members.waiting_on(id) > 0);
         self.follow_up();
     }
 
@@ -152,6 +160,7 @@ impl Engine {
                 identity::check_link(&mut self.node, id);
                 self.follow_up();
             }
+            self.check_clients();
             self.node.update_targets();
             self.members.compare_addresses(&mut self.node);
         }

@@ -7,7 +7,7 @@ use atomix_protocol::{ClientId, Index, LinkId, SessionId, SessionKey};
 use atomix_raft::Refused;
 use atomix_session::table::SessionInfo;
 
-use super::Leader;
+use super::{Leader, readers};
 use crate::node::Node;
 use crate::node::accounts::Amounts;
 use crate::sessions::{self, millis};
@@ -39,7 +39,7 @@ impl Leader {
             Ok(principal) => principal,
             Err(limit) => return access::deny(node, id, Denial::Limit(limit)),
         };
-        let (least, most) = node.options.session_timeouts;
+        let (least, most) = (node.options.session_timeouts.0, readers::longest_timeout(node, id));
         let timeout_ms = open.timeout_ms.clamp(millis(least), millis(most));
         let entry = SessionEntry::Open(Open { client, attempt, key, principal, timeout_ms });
         match node.propose(entry.encode(), None) {
@@ -86,7 +86,7 @@ impl Leader {
             return;
         }
         self.bind(node, id, session, &info);
-        let timeout_ms = millis(info.timeout);
+        let timeout_ms = millis(self.grant_timeout(node, id, session, &info));
         node.respond(id, ClientResponse::Opened(Opened { attempt, session, timeout_ms }));
         self.resume_events(node, session, Index::ZERO);
     }
@@ -99,8 +99,12 @@ impl Leader {
             return node.respond(id, ClientResponse::NotLeader { leader: None, term: self.term });
         }
         let Some(info) = sessions::find(node, id, attach) else { return };
+        if readers::dismiss(node, id, session) {
+            return;
+        }
         self.bind(node, id, session, &info);
-        node.respond(id, sessions::attached(session, &info));
+        let timeout = self.grant_timeout(node, id, session, &info);
+        node.respond(id, sessions::attached(session, &SessionInfo { timeout, ..info }));
         self.resume_events(node, session, attach.last_event);
     }
 

@@ -25,6 +25,13 @@ impl Leader {
             }
         };
         self.acknowledge(node, session, header.acknowledged_event, Some(header.lowest_unanswered));
+        // An earlier leader may have confined the command that the client repeats.
+        if let Some(attachment) = self.attachments.get_mut(&session)
+            && header.sequence <= attachment.logged
+            && body.as_ref().is_some_and(|body| confined(node, id, body).is_some())
+        {
+            attachment.confined.insert(header.sequence);
+        }
         match node.table.lookup(session, header.sequence) {
             Lookup::New => self.log_command(node, id, header, body.as_ref(), payload),
             Lookup::Kept(reply, body, atomic) => {
@@ -43,6 +50,9 @@ impl Leader {
         body: Option<&Bytes>,
         payload: Bytes,
     ) {
+        if body.is_some_and(|body| self.lower_timeout_for(node, id, header.session, body)) {
+            return;
+        }
         let Some(attachment) = self.attachments.get_mut(&header.session) else { return };
         let (sequence, expected) = (header.sequence, attachment.logged.next());
         // An earlier sequence is in this leader's log. Its reply leaves when it is applied.
@@ -58,11 +68,15 @@ impl Leader {
             return;
         }
         attachment.since_gap = None;
+        let replacement = body.and_then(|body| confined(node, id, body));
+        let is_confined = replacement.is_some();
+        let payload = replacement.map_or(payload, |body| SessionEntry::Command(header, body).encode());
         let reason = match admit_command(node, id, header, body) {
             Err(reason) => reason,
             Ok(amounts) => match node.propose(payload, None) {
                 Ok(index) => {
                     attachment.logged = sequence;
+                    attachment.confined.extend(is_confined.then_some(sequence));
                     return amounts.into_iter().for_each(|amounts| self.charge(node, id, index, amounts));
                 }
                 // All links are about to learn of the new role.
@@ -141,6 +155,12 @@ impl Leader {
             }
         }
     }
+}
+
+/// Returns what to log in place of a command that is allowed now, but could exceed the rights of its client when it is applied.
+fn confined(node: &Node, id: LinkId, command: &Bytes) -> Option<Bytes> {
+    let client = access::name_at(node, id);
+    access::rules_for(node, client)?.confine(client, command)
 }
 
 /// Decides whether a command may enter the log, or a skip if there is no body. Returns what it uses of its client's limits.

@@ -48,6 +48,7 @@ impl Leader {
         let refused = self.expire_silent(node).is_err()
             || self.raise_levels(node).is_err()
             || self.give_up_overflowing(node).is_err()
+            || self.give_up_readers(node).is_err()
             || self.log_stops(node).is_err()
             || self.fold_if_wanted(node).is_err()
             || self.log_time(node).is_err();

@@ -1,6 +1,6 @@
 //! Events of resources, as a leader delivers them: when they leave, when acknowledgements are logged, which replies wait for them.
 
-use atomix_protocol::client::{ClientResponse, ReplyHeader};
+use atomix_protocol::client::{ClientResponse, NotLogged, ReplyHeader, ReplyOutcome};
 use atomix_protocol::oversize::ReplyTooLarge;
 use atomix_protocol::session::{Overflow, SessionEntry};
 use atomix_protocol::{Index, Sequence, SessionId};
@@ -8,8 +8,8 @@ use atomix_raft::Refused;
 use atomix_session::table::Table;
 use bytes::Bytes;
 
-use super::Leader;
 use super::held::Held;
+use super::{Leader, readers};
 use crate::node::Node;
 
 impl Leader {
@@ -42,10 +42,21 @@ impl Leader {
     /// Sends a reply, after the events that it refers to.
     fn reply(&mut self, node: &mut Node, session: SessionId, header: ReplyHeader, body: Bytes) {
         self.push_events(node, session, header.event_index);
-        if let Some(id) = self.link_of(session) {
+        let Some(attachment) = self.attachments.get_mut(&session) else { return };
+        let is_confined = attachment.confined.remove(&header.sequence);
+        let Some(id) = attachment.link else { return };
+        if !is_confined || !node.machine.access().is_some_and(|access| access.is_refusal(&body)) {
             let body = ReplyTooLarge::limit(body, node.options.reply_bytes);
-            node.respond(id, ClientResponse::Reply(header, body));
+            return node.respond(id, ClientResponse::Reply(header, body));
         }
+        // The entry had no effect. Clients of all releases know this pair of frames as a forbidden command.
+        node.stats.denied += 1;
+        node.respond(
+            id,
+            ClientResponse::NotLogged { sequence: header.sequence, reason: NotLogged::Forbidden },
+        );
+        let skipped = ReplyHeader { outcome: ReplyOutcome::Skipped, ..header };
+        node.respond(id, ClientResponse::Reply(skipped, Bytes::new()));
     }
 
     /// Answers what waited only for this session to acknowledge the events through `through`.
@@ -100,7 +111,9 @@ impl Leader {
     fn on_acknowledged(&mut self, node: &mut Node, session: SessionId, event: Index, before: Option<Index>) {
         self.release(node, session, event);
         // The contacts of a session do not count while atomic events wait for its acknowledgement.
-        if node.table.session(session).is_some_and(|info| !info.given_up) {
+        if node.table.session(session).is_some_and(|info| !info.given_up)
+            && !self.duties.giving_up.contains(&session)
+        {
             let after = self.deliveries.first_atomic(&node.table, session);
             if after.is_none() || after != before {
                 self.liveness.count_again(node.now, session);
@@ -117,6 +130,7 @@ impl Leader {
     pub(super) fn on_events(&mut self, node: &mut Node, session: SessionId, atomic: bool) {
         if atomic {
             self.liveness.withhold(node.now, session);
+            self.await_readers(node);
         }
         self.push_events(node, session, Index::ZERO);
         if node.is_established()
@@ -127,11 +141,15 @@ impl Leader {
         }
     }
 
-    /// A session was given up for its full outbox. Its contacts count no more, so it expires. No reply waits for its acknowledgements.
+    /// A session was given up for its full outbox, or as a late reader. Its contacts count no more, so it expires. No reply waits for its
+    /// acknowledgements.
     pub(super) fn on_given_up(&mut self, node: &mut Node, session: SessionId) {
         node.stats.overflows += 1;
         self.duties.giving_up.remove(&session);
         self.liveness.withhold(node.now, session);
+        if let Some(id) = self.link_of(session) {
+            readers::dismiss(node, id, session);
+        }
         self.release(node, session, Index(u64::MAX));
     }
 

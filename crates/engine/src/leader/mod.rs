@@ -8,7 +8,9 @@ mod duties;
 mod events;
 mod held;
 mod levels;
+mod readers;
 
+use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -23,6 +25,7 @@ use atomix_session::table::Backlog;
 
 use self::copies::Copies;
 use self::held::HeldReplies;
+use self::readers::Awaited;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
 
@@ -45,6 +48,7 @@ pub(crate) struct Leader {
     /// Events sent to sessions, and those acknowledged.
     deliveries: Deliveries,
     held: HeldReplies,
+    awaited: Awaited,
     /// Queries that have waited for acknowledgements, and can be answered now.
     released_reads: VecDeque<u64>,
     copies: Copies,
@@ -85,6 +89,14 @@ struct Attachment {
     /// Whether a command was dropped during a leadership transfer. Later commands are dropped too, until the transfer ends.
     dropped: bool,
     closing: bool,
+    /// Name of the client at the latest link.
+    client: Option<Box<str>>,
+    /// The timeout that the client was told last.
+    timeout: Duration,
+    /// Whether the client has asked to open a resource whose writers may wait for it, and that it can't change.
+    opens_to_read: bool,
+    /// Unanswered commands whose entries are confined to the rights of the client.
+    confined: BTreeSet<Sequence>,
 }
 
 impl Leader {
@@ -107,6 +119,7 @@ impl Leader {
             liveness,
             deliveries: Deliveries::new(outbox),
             held: HeldReplies::default(),
+            awaited: Awaited::inherited(&node.table, node.now),
             released_reads: VecDeque::new(),
             copies: Copies::default(),
             duties: Duties { last_entry: node.now, ..Duties::default() },

@@ -5,7 +5,7 @@
 use atomix_protocol::change::{Change, ChangeRefused, NewMember};
 use atomix_protocol::{Configuration, LinkId, Member, MemberKind, ServerId};
 
-use super::moved;
+use super::{moved, retired};
 use crate::access;
 use crate::node::Node;
 use crate::node::links::Stage;
@@ -41,12 +41,12 @@ pub(crate) fn on_join(node: &mut Node, id: LinkId, joining: &NewMember) {
     if removed || !node.is_established() || node.unnoted_configuration().is_some() {
         return;
     }
-    let Some(raft) = &mut node.raft else { return };
+    let Some(raft) = &node.raft else { return };
     let (own, configuration) = (raft.server(), raft.configuration());
     let reached = |server| node.peers.reaches(server);
     let Some(change) = step_towards(configuration, joining, own, reached) else { return };
     let (promotes, replaces) = (!change.set_kind.is_empty(), !change.remove.is_empty());
-    match raft.change(node.now, &change) {
+    match retired::change(node, &change) {
         Ok(entry) => {
             node.stats.joins += u64::from(!promotes);
             node.stats.promotions += u64::from(promotes);

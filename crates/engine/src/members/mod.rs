@@ -3,6 +3,7 @@
 pub(crate) mod joins;
 mod moved;
 mod operators;
+pub(crate) mod retired;
 
 use atomix_protocol::client::{ClientResponse, ManageOutcome, Managed};
 use atomix_protocol::{Configuration, Index, LinkId, LocalTime, ServerId, Term};

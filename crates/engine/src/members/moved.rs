@@ -9,7 +9,7 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::{Address, LinkId, Member, ServerId};
 use atomix_raft::Role;
 
-use super::Members;
+use super::{Members, retired};
 use crate::forming::REPEAT;
 use crate::node::Node;
 use crate::output::Notice;
@@ -99,6 +99,9 @@ pub(crate) fn on_new_address(node: &mut Node, server: ServerId, new: &NewMember)
 
 /// Writes the addresses of a member into the configuration. If this leader can't do that now, the member repeats its report.
 fn relocate(node: &mut Node, server: ServerId, new: &NewMember) {
+    if retired::before_move(node, server, &new.peer_address).is_err() {
+        return;
+    }
     let Some(raft) = &mut node.raft else { return };
     if raft.relocate(node.now, server, &new.peer_address, &new.client_address).is_ok() {
         node.notice(Notice::Moved { server, address: new.peer_address.clone() });

@@ -5,7 +5,7 @@ use atomix_protocol::client::{ClientResponse, Manage, ManageAction, ManageOutcom
 use atomix_protocol::{Address, EntryId, LinkId, ServerId, Term};
 use atomix_raft::{Raft, Role};
 
-use super::{Members, Waiting};
+use super::{Members, Waiting, retired};
 use crate::node::Node;
 
 /// Most waiting requests of operators on one link.
@@ -122,9 +122,10 @@ fn start_change(node: &mut Node, change: &Change) -> Result<EntryId, ChangeRefus
     if let Some(index) = node.unnoted_configuration() {
         return Err(ChangeRefused::Pending(index));
     }
-    let (now, departed) = (node.now, node.roster.departed_with(change));
-    let raft = leading(node).map_err(|leader| ChangeRefused::NotLeader { leader })?;
-    departed.map_or_else(|| raft.change(now, change), |id| Err(ChangeRefused::AlreadyMember(id)))
+    leading(node).map_err(|leader| ChangeRefused::NotLeader { leader })?;
+    node.roster
+        .departed_with(change)
+        .map_or_else(|| retired::change(node, change), |id| Err(ChangeRefused::AlreadyMember(id)))
 }
 
 /// Starts a transfer of leadership. Returns the present term.

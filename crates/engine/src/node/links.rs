@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use atomix_protocol::client::{ClientRequest, Seen};
-use atomix_protocol::handshake::Hello;
+use atomix_protocol::handshake::{ACCESS, Hello};
 use atomix_protocol::{Address, BootNonce, Incarnation, LinkId, LocalTime, ServerId, SessionId};
 
 use crate::origin::Origin;
@@ -24,8 +24,8 @@ pub(crate) struct Link {
     pub(crate) origin: Origin,
     /// The account for which the link counts. Links of members count for none.
     pub(crate) account: Option<Arc<str>>,
-    /// Whether the other end understands denials and named limits.
-    pub(crate) knows_access: bool,
+    /// Feature level of the other end. Zero before its handshake.
+    pub(crate) feature_level: u32,
     /// Probes sent since the last frame arrived.
     pub(crate) unanswered: u32,
     deadline: Option<LocalTime>,
@@ -117,9 +117,11 @@ impl Links {
 
     pub(crate) fn insert(&mut self, id: LinkId, dialed: Option<Address>, stage: Stage) {
         self.remove(id);
-        let (origin, account, knows_access) = Default::default();
-        self.map
-            .insert(id, Link { dialed, stage, origin, account, knows_access, unanswered: 0, deadline: None });
+        let (origin, account, feature_level) = Default::default();
+        self.map.insert(
+            id,
+            Link { dialed, stage, origin, account, feature_level, unanswered: 0, deadline: None },
+        );
     }
 
     pub(crate) fn remove(&mut self, id: LinkId) -> Option<Link> {
@@ -180,7 +182,7 @@ impl Links {
 
     /// Returns whether the other end understands denials and named limits.
     pub(crate) fn knows_access(&self, id: LinkId) -> bool {
-        self.link(id).is_some_and(|link| link.knows_access)
+        self.link(id).is_some_and(|link| link.feature_level >= ACCESS)
     }
 
     /// Sets or clears the time at which a link is looked at again. What happens then depends on its stage.

@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
+use atomix_collections::queue::Queue;
+use atomix_coordination::barrier::Barrier;
+use atomix_coordination::latch::Latch;
+use atomix_coordination::semaphore::Semaphore;
 use atomix_engine::{Input, Options, Origin};
+use atomix_messaging::topic::Topic;
 use atomix_protocol::access::{AccessToken, Denial, Right};
 use atomix_protocol::client::Consistency;
 use atomix_protocol::codec::{self, Frame};
@@ -52,7 +57,17 @@ impl World {
     pub(crate) fn without_rules(seed: u64, options: fn(&mut Options)) -> (World, Open) {
         let mut world = World::new(3).seeded(seed);
         world.options = options;
-        world.machine = Some(|| Registry::new().with::<Permissions>().with::<Long>().into());
+        world.start_guarded()
+    }
+
+    /// The same for the servers of this world.
+    pub(crate) fn start_guarded(self) -> (World, Open) {
+        let mut world = self;
+        world.machine = Some(|| {
+            let registry =
+                Registry::new().with::<Permissions>().with::<Long>().with::<Topic>().with::<Queue>();
+            registry.with::<Semaphore>().with::<Barrier>().with::<Latch>().into()
+        });
         world.start_all();
         let operator = world.named("operator");
         world.until("levels", |world| world.engine(0).table().levels().of(Permissions::KIND) > 0);

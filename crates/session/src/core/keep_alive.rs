@@ -22,8 +22,8 @@ pub(super) struct Contacts {
     confirmed: u64,
     /// When the next one is due.
     next_at: Option<LocalTime>,
-    /// Until when the session is certain to be valid. It moves back only by time that the clock has missed, or when
-    /// `counts` becomes `false`.
+    /// Until when the session is certain to be valid. It moves back only by time that the clock has missed, when
+    /// the leader has lowered the timeout, or when `counts` becomes `false`.
     valid_until: LocalTime,
     /// Until this time, a validity that has passed is not renewed, because the servers may have been restored from a
     /// backup.
@@ -99,7 +99,7 @@ impl Contacts {
             let valid =
                 timeout.mul_f64(((1.0 - self.clock_drift) / (1.0 + self.clock_drift)).clamp(0.0, 1.0));
             if self.counts && (sent < self.valid_until || self.settled_at <= sent) {
-                self.valid_until = self.valid_until.max(sent + valid);
+                self.valid_until = sent + valid;
             }
         }
         true
@@ -130,6 +130,17 @@ mod tests {
         assert!(!contacts.confirm(second + 1, TIMEOUT));
         assert!(contacts.confirm(second, TIMEOUT) && !contacts.awaits_confirmation());
         assert_eq!(contacts.valid_until(), at(800 + 1_900));
+    }
+
+    #[test]
+    fn a5_the_validity_follows_a_lowered_timeout() {
+        let at = LocalTime::from_millis;
+        let mut contacts = Contacts::new(0.0);
+        let first = contacts.begin(at(0), Duration::from_hours(24));
+        contacts.confirm(first, Duration::from_hours(24));
+        let second = contacts.begin(at(500), TIMEOUT);
+        contacts.confirm(second, TIMEOUT);
+        assert_eq!(contacts.valid_until(), at(500) + TIMEOUT);
     }
 
     #[test]

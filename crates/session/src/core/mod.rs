@@ -422,7 +422,7 @@ impl Core {
     }
 
     /// Returns the time until which the leader can't have expired the session. It moves back only after the clock has
-    /// missed time, and becomes zero when the client requests to close the session.
+    /// missed time, or the leader has lowered the timeout. It becomes zero when the client requests to close the session.
     #[must_use]
     pub fn valid_until(&self) -> LocalTime {
         self.contacts.valid_until()

@@ -1,0 +1,68 @@
+//! Addresses that have left the cluster. A certificate that names one must not join again by itself, and so regain all rights.
+//!
+//! The replicated levels hold one pseudo kind for each such address. An odd level means that the address has left, and an even one that
+//! it was admitted again. Servers of all releases apply these entries alike, and keep the levels in snapshots and backups.
+//!
+//! The leader logs the level before the configuration. So no removal is committed without it. If the removal is lost, the level does
+//! no harm, because it counts only for certificates that name no member.
+
+use atomix_protocol::change::{Change, ChangeRefused};
+use atomix_protocol::session::{RaiseLevel, SessionEntry};
+use atomix_protocol::{Address, EntryId, Member, ServerId};
+
+use crate::node::Node;
+
+fn kind_of(address: &str) -> String {
+    format!("(retired) {}", address.to_ascii_lowercase())
+}
+
+/// Returns whether a name in a server's certificate is an address or a server id that has left the cluster.
+pub(crate) fn is_retired(node: &Node, name: &str) -> bool {
+    match (name.parse(), node.configuration()) {
+        (Ok(id), Some(known)) => id < known.next_server_id && known.member(ServerId(id)).is_none(),
+        _ => node.table.levels().of(&kind_of(name)) % 2 == 1,
+    }
+}
+
+/// Starts a change of the configuration, after logging which addresses leave and which return.
+pub(super) fn change(node: &mut Node, change: &Change) -> Result<EntryId, ChangeRefused> {
+    let not_leader = ChangeRefused::NotLeader { leader: None };
+    if uses_certificates(node)
+        && let Some(raft) = &node.raft
+        && raft.plan(node.now, change).refused.is_none()
+    {
+        let address_of = |member: &Member| member.peer_address.clone();
+        let (leaving, staying): (Vec<_>, Vec<_>) =
+            raft.configuration().members.iter().partition(|member| change.remove.contains(&member.id));
+        let added: Vec<Address> = change.add.iter().map(|new| new.peer_address.clone()).collect();
+        let kept: Vec<Address> = staying.into_iter().map(address_of).chain(added.clone()).collect();
+        let left: Vec<Address> =
+            leaving.into_iter().map(address_of).filter(|address| !kept.contains(address)).collect();
+        left.iter().try_for_each(|address| record(node, address, true))?;
+        added.iter().try_for_each(|address| record(node, address, false))?;
+    }
+    node.raft.as_mut().ok_or(not_leader)?.change(node.now, change)
+}
+
+/// Logs that a member is about to move to another address. An earlier certificate may name only the address that it leaves.
+pub(super) fn before_move(node: &mut Node, server: ServerId, to: &Address) -> Result<(), ChangeRefused> {
+    let from = node.record(server).map(|record| record.peer_address.clone());
+    let Some(from) = from.filter(|from| from != to && uses_certificates(node)) else { return Ok(()) };
+    record(node, &from, true)?;
+    record(node, to, false)
+}
+
+/// Without TLS, any process can claim any address, so a record would protect nothing.
+fn uses_certificates(node: &Node) -> bool {
+    let has_role = |id| node.links.link(id).is_some_and(|link| link.origin.has_role());
+    node.options.certificate.has_role() || node.links.ids().into_iter().any(has_role)
+}
+
+/// Logs whether an address has left, unless the applied level shows that already.
+fn record(node: &mut Node, address: &Address, has_left: bool) -> Result<(), ChangeRefused> {
+    let kind = kind_of(address.as_str());
+    let level = node.table.levels().of(&kind);
+    let Some(decided_in) = node.leads_in.filter(|_| (level % 2 == 1) != has_left) else { return Ok(()) };
+    let entry = SessionEntry::RaiseLevel(RaiseLevel { kind, level: level.saturating_add(1), decided_in });
+    node.propose(entry.encode(), Some(decided_in)).map(drop).map_err(|_| ChangeRefused::Busy)
+}

@@ -1,0 +1,129 @@
+//! When a token leaves a process.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use atomix::tls::{Authority, Validity};
+use atomix::{AccessToken, Atomix, Credentials, Replica, Right, cluster_status_over, new_token};
+use atomix_protocol::GroupId;
+use atomix_protocol::codec::Frame;
+use atomix_protocol::handshake::{Refusal, RefusalReason};
+use atomix_storage::MemoryStorage;
+use atomix_transport::{Connection, FrameSender, Listener, MemoryNetwork, Transport, TransportError};
+use bytes::Bytes;
+
+type Test<T = ()> = Result<T, Box<dyn std::error::Error>>;
+
+const SERVER: &str = "server:1";
+
+/// A network that keeps what is sent on the connections that were dialled through it.
+#[derive(Clone, Default)]
+struct Recorded {
+    network: Arc<MemoryNetwork>,
+    sent: Arc<Mutex<Vec<Bytes>>>,
+}
+
+impl Recorded {
+    fn has_carried(&self, token: &AccessToken) -> bool {
+        let (sent, secret) = (self.sent.lock().expect("no panic"), token.expose().as_bytes());
+        assert!(!sent.is_empty(), "no connection was made");
+        sent.iter().any(|frame| frame.windows(secret.len()).any(|bytes| bytes == secret))
+    }
+
+    fn replica(&self, address: &str) -> atomix::ReplicaBuilder {
+        Replica::builder(address).transport(Arc::new(self.clone())).storage(Box::new(MemoryStorage::new()))
+    }
+
+    fn with_token(&self, token: &AccessToken) -> Credentials {
+        Credentials::new().over(Arc::new(self.clone())).token(token.clone())
+    }
+}
+
+#[async_trait]
+impl Transport for Recorded {
+    async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
+        let connection = self.network.connect(address).await?;
+        Ok(Connection { sender: Box::new(Recording(connection.sender, self.sent.clone())), ..connection })
+    }
+
+    async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
+        self.network.listen(address).await
+    }
+}
+
+struct Recording(Box<dyn FrameSender>, Arc<Mutex<Vec<Bytes>>>);
+
+#[async_trait]
+impl FrameSender for Recording {
+    async fn send(&mut self, frames: &mut Vec<Bytes>) -> Result<(), TransportError> {
+        self.1.lock().expect("no panic").extend(frames.iter().cloned());
+        self.0.send(frames).await
+    }
+}
+
+#[tokio::test]
+async fn a_token_does_not_leave_for_a_server_with_tls_when_the_ca_is_forgotten() -> Test {
+    let (network, token) = (Recorded::default(), new_token()?);
+    let files = Authority::new("test", Validity::days(1))?.server(&[SERVER], Validity::days(1))?.files();
+    let _server = network.replica(SERVER).tls(files).bootstrap([SERVER]).await?;
+
+    let status = cluster_status_over(network.with_token(&token).transport()?, SERVER).await;
+    assert!(status.expect_err("refused").to_string().contains("--tls-ca"));
+    let builder = Atomix::builder().transport(Arc::new(network.clone())).token(token.clone());
+    let connected = builder.connect_timeout(Duration::from_secs(3)).connect([SERVER]).await;
+    assert!(connected.expect_err("refused").to_string().contains("--tls-ca"));
+    let joiner = network.replica("joiner:1").token(token.clone()).join([SERVER]).await?;
+    joiner.statuses().wait_for(|status| status.notice.contains("--tls-ca")).await.map(drop)?;
+    assert!(!network.has_carried(&token));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_token_does_not_leave_for_another_program() -> Test {
+    let (network, token) = (Recorded::default(), new_token()?);
+    let mut listener = network.listen(SERVER).await?;
+    let answer = async {
+        let mut connection = listener.accept().await?;
+        connection.sender.send(&mut vec![Bytes::from_static(b"400 Bad Request")]).await?;
+        Ok::<_, TransportError>(connection)
+    };
+    let (transport, address) = (network.with_token(&token).transport()?, SERVER.into());
+    let (status, _) =
+        tokio::join!(atomix_client::status(transport, &address, Duration::from_secs(60)), answer);
+    assert!(status.expect_err("no server").to_string().contains("no atomix server"));
+    assert!(!network.has_carried(&token));
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_earlier_server_without_tls_gets_the_token_first_on_a_second_connection() -> Test {
+    let (network, token) = (Recorded::default(), new_token()?);
+    let (mut listener, transport) = (network.listen(SERVER).await?, network.with_token(&token).transport()?);
+    let earlier_server = async {
+        let refusal = Frame::Refusal(Refusal { reason: RefusalReason::WrongRole, detail: String::new() });
+        let mut first = listener.accept().await?;
+        first.sender.send(&mut vec![refusal.encode(GroupId::DEFAULT)]).await?;
+        let mut frames = Vec::new();
+        listener.accept().await?.receiver.receive(&mut frames).await?;
+        Ok::<_, TransportError>(frames)
+    };
+    let (_connection, frames) = tokio::try_join!(transport.connect(SERVER), earlier_server)?;
+    assert_eq!(frames, [Frame::Token(token).encode(GroupId::DEFAULT)]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn without_tls_a_token_serves_clients_and_joining_servers() -> Test {
+    let (network, token) = (Recorded::default(), new_token()?);
+    let first = network.replica(SERVER).bootstrap([SERVER]).await?;
+    first.atomix().permissions().await?.add_token("operator", &token).await?;
+    let operator =
+        Atomix::builder().transport(Arc::new(network.clone())).token(token.clone()).connect([SERVER]).await?;
+    operator.permissions().await?.add("operator", &[Right::Manage], "/").await?;
+    let second = network.replica("second:1").token(token.clone()).join([SERVER]).await?;
+    second.ready().await?;
+    assert_eq!(second.atomix().long("/number").await?.increment_and_get().await?, 1);
+    assert!(network.has_carried(&token));
+    Ok(())
+}
