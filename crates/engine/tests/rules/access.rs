@@ -289,3 +289,15 @@ fn a2_the_client_of_another_cluster_is_not_told_to_give_up() {
         matches!(&heard[..], [Frame::Refusal(refusal)] if refusal.reason == RefusalReason::ForeignCluster)
     );
 }
+
+#[test]
+fn a7_a_probe_is_answered_and_leaves_room_for_the_token() {
+    let (mut world, permissions) = World::with_rules(1, |_| ());
+    world.add_token(permissions, "operator");
+    let token = Frame::Token(world.tokens[&(CLIENTS + 1)].clone());
+    let (link, heard) = world.exchange(None, &[Frame::Hello(Hello::plain_probe())]);
+    assert_eq!(heard, [Frame::Pong(0)]);
+    let heard = world.go_on(link, &[token, Frame::Hello(client(None))]);
+    assert!(matches!(heard[..], [Frame::Hello(_), ..]), "{heard:?}");
+    assert_eq!(world.counter("requests_denied_total"), 0);
+}
