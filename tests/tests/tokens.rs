@@ -82,13 +82,14 @@ async fn a_token_does_not_leave_for_a_server_with_tls_when_the_ca_is_forgotten()
 #[tokio::test]
 async fn a_token_does_not_leave_for_another_program() -> Test {
     let (network, token) = (Recorded::default(), new_token()?);
-    let mut listener = network.listen(SERVER).await?;
+    // A client dials a host name several times, and this program answers once.
+    let mut listener = network.listen("127.0.0.1:1").await?;
     let answer = async {
         let mut connection = listener.accept().await?;
         connection.sender.send(&mut vec![Bytes::from_static(b"400 Bad Request")]).await?;
         Ok::<_, TransportError>(connection)
     };
-    let (transport, address) = (network.with_token(&token).transport()?, SERVER.into());
+    let (transport, address) = (network.with_token(&token).transport()?, "127.0.0.1:1".into());
     let (status, _) =
         tokio::join!(atomix_client::status(transport, &address, Duration::from_secs(60)), answer);
     assert!(status.expect_err("no server").to_string().contains("no atomix server"));
