@@ -91,6 +91,9 @@ pub(crate) struct Settings {
     /// restore the longest timeout in the copy, at least 5s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) longest_session_timeout: Option<Duration>,
+    /// Longest session timeout of a client that may only read. Writers of topics and groups wait at most this long for it [default: 5s]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) reader_session_timeout: Option<Duration>,
     /// Take a snapshot when the log since the last snapshot is longer than this, and longer than that snapshot [default: 64MiB]
     #[arg(long, value_name = "BYTES", value_parser = size)]
     pub(crate) snapshot_log_bytes: Option<u64>,
@@ -109,7 +112,7 @@ pub(crate) struct Settings {
     /// Key of that certificate
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub(crate) tls_key: Option<PathBuf>,
-    /// File with a manager's token, to join a cluster with rules and without TLS. Without it, ATOMIX_TOKEN may contain the token
+    /// File with a manager's token, to join with rules and without TLS, or at a removed address. Without it, ATOMIX_TOKEN may contain the token
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub(crate) token_file: Option<PathBuf>,
     /// Refuse to listen beyond loopback without TLS. Otherwise the server only warns

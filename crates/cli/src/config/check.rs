@@ -91,9 +91,15 @@ impl Layers {
 
     fn check_times(&self, settings: &Settings) -> Result {
         let Settings { heartbeat, election_timeout: (shortest, _), lease, .. } = *settings;
-        if settings.longest_session_timeout.is_some_and(|longest| longest < SESSION_TIMEOUT_MIN) {
-            let problem = format!("no session can be that short: choose at least {SESSION_TIMEOUT_MIN:?}");
-            return Err(self.refuse(&["longest-session-timeout"], &problem));
+        for (name, timeout) in [
+            ("longest-session-timeout", settings.longest_session_timeout),
+            ("reader-session-timeout", settings.reader_session_timeout),
+        ] {
+            if timeout.is_some_and(|timeout| timeout < SESSION_TIMEOUT_MIN) {
+                let problem =
+                    format!("no session can be that short: choose at least {SESSION_TIMEOUT_MIN:?}");
+                return Err(self.refuse(&[name], &problem));
+            }
         }
         let (name, rule, most) = match lease {
             _ if heartbeat.is_zero() => {
