@@ -43,8 +43,11 @@ async fn a_fourth_server_joins_a_cluster_that_is_written_to() {
         (free_addresses(1).expect("a port").remove(0), tempfile::tempdir().expect("a folder"));
     let builder = || Replica::builder(address.as_str()).data_dir(folder.path()).segment_bytes(1 << 20);
     let fourth = builder().join(cluster.addresses()).await.expect("it starts");
-    let status = until(&fourth, "vote", |status| status.votes && !status.joint).await;
-    assert_eq!((status.members.len(), status.notice.as_str()), (4, ""));
+    let status = until(&fourth, "vote", Status::is_ready).await;
+    assert_eq!(
+        (status.members.len(), status.votes, status.joint, status.notice.as_str()),
+        (4, true, false, "")
+    );
     assert_eq!(status.cluster, cluster.replica(0).status().cluster);
     timeout(LIMIT, fourth.ready()).await.expect("in time").expect("it runs");
 
@@ -122,7 +125,7 @@ async fn a_learner_holds_the_state_and_never_votes() {
     let builder = Replica::builder("learner").transport(cluster.transport()).storage(storage);
     let learner =
         builder.member_kind(MemberKind::Learner).join(cluster.addresses()).await.expect("it starts");
-    let status = until(&learner, "leader", |status| status.leader.is_some()).await;
+    let status = until(&learner, "readiness", Status::is_ready).await;
     assert_eq!((status.votes, status.notice.as_str()), (false, ""));
     let through: Map = learner.atomix().map("/numbers").await.expect("the map opens");
     assert_eq!(through.get(&1).await.expect("answered"), Some(1));

@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::lock::cluster;
+use crate::lock::{cluster, gone};
 use crate::run::{WAIT, run};
 use crate::running::{Running, start};
 
@@ -25,7 +25,7 @@ enum Strike {
     Kill,
     /// Only `election run` stands still, not the command.
     Freeze,
-    /// All of its processes stand still, and the command goes on first.
+    /// All of its processes stand still. The supervisor continues by itself, and ends the command.
     FreezeAll,
 }
 
@@ -35,8 +35,6 @@ struct Race {
     port: String,
     writes: mpsc::UnboundedReceiver<(Leader, bool)>,
     candidates: Vec<Running>,
-    /// Epochs whose command stood still too long to be ended in time.
-    frozen: Vec<u64>,
 }
 
 /// Who wrote last, and with which epoch.
@@ -97,8 +95,7 @@ impl Race {
     async fn next_leader(&mut self, epoch: u64) -> Leader {
         loop {
             let (leader, refused) = self.write().await;
-            let late = refused && !self.frozen.contains(&leader.epoch);
-            assert!(!late, "{leader:?} writes when another command has begun");
+            assert!(!refused, "{leader:?} writes when another command has begun");
             if leader.epoch > epoch {
                 return leader;
             }
@@ -118,13 +115,10 @@ impl Race {
             Strike::Kill => self.candidates[old.candidate] = self.candidate(old.candidate),
             Strike::Freeze => signal(run, Signal::CONT),
             Strike::FreezeAll => {
-                let (atomix, command): (Vec<u32>, Vec<u32>) =
-                    started.iter().partition(|pid| is_supervisor(**pid));
-                command.into_iter().for_each(|pid| signal(pid, Signal::CONT));
-                let late = async { while self.write().await != (old, true) {} };
-                timeout(WAIT, late).await.expect("its late write is refused");
-                atomix.into_iter().chain([run]).for_each(|pid| signal(pid, Signal::CONT));
-                self.frozen.push(old.epoch);
+                for pid in started {
+                    gone(&pid.to_string()).await;
+                }
+                signal(run, Signal::CONT);
             }
         }
         new
@@ -147,17 +141,13 @@ fn descendants(pid: u32) -> Vec<u32> {
     children.into_iter().flat_map(|child| [vec![child], descendants(child)].concat()).collect()
 }
 
-fn is_supervisor(pid: u32) -> bool {
-    fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim_end() == "supervise")
-}
-
 /// `ATOMIX_ROUNDS` sets how often the leading process is struck. Three is once in each way.
 #[tokio::test]
 async fn one_command_runs_whatever_happens_to_the_leading_process() {
     let rounds = std::env::var("ATOMIX_ROUNDS").map_or(3, |rounds| rounds.parse().expect("a number"));
     let (cluster, all) = cluster(3).await;
     let (port, writes) = guarded().await;
-    let mut race = Race { all: all.clone(), port, writes, candidates: Vec::new(), frozen: Vec::new() };
+    let mut race = Race { all: all.clone(), port, writes, candidates: Vec::new() };
     race.candidates = (0..3).map(|number| race.candidate(number)).collect();
     let mut leader = race.next_leader(0).await;
     for strike in [Strike::Kill, Strike::Freeze, Strike::FreezeAll].into_iter().cycle().take(rounds) {

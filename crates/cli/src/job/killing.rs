@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, kill_proce
 use super::children::{self, ID_LIMIT};
 use super::processes::{Started, own_group};
 
-/// Number of ids that one round searches. All ids together take about a second.
+/// Number of ids that one round searches. All ids together take seconds.
 const SLICE: i32 = 1 << 12;
 /// Number of ids that are searched below the newest one.
 const RECENT: i32 = 256;
