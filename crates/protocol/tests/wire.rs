@@ -4,6 +4,7 @@
 //! If a golden text changes, servers of earlier versions no longer understand this one. Formats may only be extended.
 //! After a deliberate addition, `UPDATE=1 cargo test -p atomix-protocol --test wire` records the texts again.
 
+mod damage;
 mod membership;
 
 use std::fmt::Write as _;
@@ -35,7 +36,6 @@ use atomix_protocol::{
     ServerId, SessionId, SessionKey, Term,
 };
 use bytes::Bytes;
-use proptest::prelude::*;
 
 const LEADERSHIP: Leadership = Leadership { since: Index(280), nonce: 0xB1 };
 const GROUP: GroupId = GroupId::DEFAULT;
@@ -547,25 +547,4 @@ fn parts_are_taken_as_they_were_put() {
     assert_eq!(codec::take_part(&mut rest), Ok(Bytes::new()));
     assert_eq!(codec::take_part(&mut rest), Err(DecodeError::Truncated));
     assert_eq!(codec::take_part(&mut Bytes::from_static(&[0xFF; 9])), Err(DecodeError::Truncated));
-}
-
-proptest! {
-    #[test]
-    fn decoding_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-        let bytes = Bytes::from(bytes);
-        let _ = Frame::decode(&bytes);
-        let _ = SessionEntry::decode(&bytes);
-        let _ = Envelope::decode(&bytes);
-        let _ = codec::take_part(&mut bytes.clone());
-    }
-
-    #[test]
-    fn a_flipped_byte_never_panics(which in 0usize..64, at in any::<prop::sample::Index>(), flip in 1u8..) {
-        let frames = frames();
-        let (_, frame) = &frames[which % frames.len()];
-        let mut bytes = frame.encode(GROUP).to_vec();
-        let at = at.index(bytes.len());
-        bytes[at] ^= flip;
-        let _ = Frame::decode(&Bytes::from(bytes));
-    }
 }

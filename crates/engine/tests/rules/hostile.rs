@@ -168,31 +168,44 @@ fn solo_in(state: u8) -> (Solo, LinkId) {
 
 const STATES: u8 = 9;
 
+/// Bytes before the header of a frame.
+const FIXED: usize = 9;
+
+/// Random bytes fail before the engine sees a frame. So this changes one byte of a valid header, which often gives another valid frame.
+#[test]
+fn broken_frames_never_panic() {
+    for frame in frames(2, 1) {
+        let bytes = frame.encode(GroupId::DEFAULT);
+        let mut decoded = 0;
+        for (at, flip) in (FIXED..bytes.len()).flat_map(|at| [(at, 0x01), (at, 0x40)]) {
+            let mut broken = bytes.to_vec();
+            broken[at] ^= flip;
+            decoded += usize::from(Frame::decode(&broken.clone().into()).is_ok());
+            for (mut solo, link) in (0..STATES).map(solo_in) {
+                solo.hear_bytes(link, &broken);
+                solo.write();
+                solo.wait(Duration::from_secs(2));
+            }
+        }
+        assert!(decoded > 0 || bytes.len() == FIXED, "no broken copy of {frame:?} has reached the engine");
+    }
+}
+
+#[test]
+fn bytes_that_are_no_frame_close_their_link() {
+    let ping = Frame::Ping(300).encode(GroupId::DEFAULT);
+    let (cut, of_another_group) = (&ping[..ping.len() - 1], Frame::Ping(300).encode(GroupId(1)));
+    for bytes in [&[][..], &[0xff; FIXED], cut, &[&ping[..], &[0]].concat(), &of_another_group] {
+        for state in 0..STATES {
+            let (mut solo, link) = solo_in(state);
+            solo.hear_bytes(link, bytes);
+            assert!(solo.is_closed(link), "state {state}: {bytes:?}");
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
-
-    #[test]
-    fn random_bytes_never_panic(state in 0..STATES, bytes in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..80), 1..8)) {
-        let (mut solo, link) = solo_in(state);
-        for bytes in bytes {
-            solo.hear_bytes(link, &bytes);
-        }
-        solo.write();
-        solo.wait(Duration::from_secs(2));
-    }
-
-    #[test]
-    fn broken_frames_never_panic(state in 0..STATES, which in any::<prop::sample::Index>(), at in any::<prop::sample::Index>(), byte in any::<u8>(), cut in any::<prop::sample::Index>()) {
-        let (mut solo, link) = solo_in(state);
-        let frames = frames(2, 1);
-        let mut bytes = which.get(&frames).encode(GroupId::DEFAULT).to_vec();
-        let at = at.index(bytes.len());
-        bytes[at] = byte;
-        bytes.truncate(cut.index(bytes.len()) + 1);
-        solo.hear_bytes(link, &bytes);
-        solo.write();
-        solo.wait(Duration::from_secs(2));
-    }
 
     #[test]
     fn valid_frames_where_they_do_not_belong_never_panic(

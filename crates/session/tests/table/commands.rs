@@ -417,14 +417,6 @@ fn no_damaged_snapshot_is_taken_for_another() {
     check_damage(&furnished().bytes(), Replica::small);
 }
 
-proptest! {
-    #[test]
-    fn hostile_snapshots_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-        let mut replica = Replica::small();
-        let _ = replica.table.restore(&Bytes::from(bytes), &mut replica.machine);
-    }
-}
-
 // --- reference model
 // ----------------------------------------------------------------------------------------------------
 
