@@ -1,9 +1,10 @@
 //! Checks the dependencies between the crates, and on outside crates.
 
-use super::{Ours, Outside, row_of, short};
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Ours, Outside, Rule, TABLE, Violation, row_of, short};
 use crate::command::words;
 use crate::metadata::{Dependency, Metadata, Package};
-use crate::task::Result;
 
 /// Returns the number of dependencies between the crates.
 pub(super) fn count(metadata: &Metadata) -> usize {
@@ -11,7 +12,7 @@ pub(super) fn count(metadata: &Metadata) -> usize {
 }
 
 /// Compares the metadata with the table, and returns the violations.
-pub(super) fn check(metadata: &Metadata) -> Vec<String> {
+pub(super) fn check(metadata: &Metadata) -> Vec<Violation> {
     let mut violations = Vec::new();
     let is_in =
         |package: &Package, folder| package.folder().starts_with(metadata.workspace_root.join(folder));
@@ -19,15 +20,18 @@ pub(super) fn check(metadata: &Metadata) -> Vec<String> {
     for package in metadata.ours().filter(|package| !is_in(package, "tests")) {
         let name = &package.name;
         let Some(row) = row_of(name) else {
-            violations.push(format!("{name} is not in the crate table (xtask/src/layers.rs)"));
+            violations.push((Rule::Row, format!("{name} is not in the crate table (xtask/src/layers.rs)")));
             continue;
         };
-        let problems = package.shipped().filter_map(|used| check_edge(metadata, row, used).err());
-        violations.extend(problems.map(|problem| format!("{name} -> {problem}")));
+        let problems = package.shipped().filter_map(|used| check_edge(metadata, row, used));
+        violations.extend(problems.map(|(rule, problem)| (rule, format!("{name} -> {problem}"))));
         // With one binary in `crates/`, `cargo run` works without arguments.
         for binary in package.binaries() {
             if is_in(package, "crates") && (name != "atomix-cli" || binary != "atomix") {
-                violations.push(format!("{name} has the binary `{binary}`: the only one is `atomix`"));
+                violations.push((
+                    Rule::OneBinary,
+                    format!("{name} has the binary `{binary}`: the only one is `atomix`"),
+                ));
             }
         }
     }
@@ -39,24 +43,81 @@ fn is_ours(metadata: &Metadata, name: &str) -> bool {
         || (name.starts_with("atomix") && row_of(name).is_some())
 }
 
-fn check_edge(metadata: &Metadata, (ours, outside): (Ours, Outside), used: &Dependency) -> Result<()> {
+fn check_edge(metadata: &Metadata, (ours, outside): (Ours, Outside), used: &Dependency) -> Option<Violation> {
     let name = used.name.as_str();
     if is_ours(metadata, name) {
         let allowed = match ours {
             Ours::Only(names) => words(names).contains(&short(name)),
             Ours::AllBut(names) => !words(names).contains(&short(name)),
         };
-        ensure!(allowed, "{name}: not an edge of the crate table");
-    } else if let Outside::Small(names) | Outside::Full(names) = outside {
-        ensure!(words(names).contains(&name), "{name}: not in its list of outside crates");
+        return (!allowed).then(|| (Rule::Edge, format!("{name}: not an edge of the crate table")));
+    }
+    if list_of(outside).is_some_and(|names| !words(names).contains(&name)) {
+        return Some((Rule::OutsideCrate, format!("{name}: not in its list of outside crates")));
     }
     if matches!(outside, Outside::Small(_)) && name == "tokio" {
-        for feature in &used.features {
-            ensure!(feature == "sync", "tokio with feature `{feature}`: at most `sync`");
-        }
-        ensure!(!used.uses_default_features, "tokio with default features: at most `sync`");
+        let named = used.features.iter().map(String::as_str).find(|feature| *feature != "sync");
+        let feature = named.or(used.uses_default_features.then_some("default"))?;
+        return Some((Rule::TokioFeature, format!("tokio with feature `{feature}`: at most `sync`")));
     }
-    Ok(())
+    None
+}
+
+fn list_of(outside: Outside) -> Option<&'static str> {
+    match outside {
+        Outside::Small(names) | Outside::Full(names) => Some(names),
+        Outside::Any => None,
+    }
+}
+
+/// Returns the rows of the table without a crate, and the permissions that no crate uses.
+pub(super) fn unmatched(metadata: &Metadata) -> Vec<Violation> {
+    let package = |row: &str| metadata.ours().find(|package| short(&package.name) == row);
+    let uses = |row: &str, name: &str| {
+        package(row).is_some_and(|it| it.shipped().any(|used| short(&used.name) == name))
+    };
+    let mut stale = BTreeSet::new();
+    for (row, ours, outside) in TABLE {
+        if package(row).is_none() {
+            stale.insert(format!("the row `{row}` has no crate"));
+        }
+        if let Ours::Only(names) = ours {
+            let unused = words(names).into_iter().filter(|name| !uses(row, name));
+            stale.extend(unused.map(|name| format!("{row} may use {name}, but does not")));
+        }
+        let sharing = TABLE.iter().filter(|(_, _, other)| list_of(*other) == list_of(*outside));
+        let sharing = Vec::from_iter(sharing.map(|(row, ..)| *row));
+        for name in words(list_of(*outside).unwrap_or_default()) {
+            if !sharing.iter().any(|row| uses(row, name)) {
+                stale.insert(format!("{} may use {name}, but does not", sharing.join(" or ")));
+            }
+        }
+    }
+    stale
+        .iter()
+        .map(|stale| (Rule::Unmatched, format!("{stale}; remove that from xtask/src/layers.rs")))
+        .collect()
+}
+
+/// Checks the features of tokio in the trees of the small crates.
+pub(super) fn tokio(trees: &BTreeMap<String, String>) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    let mut has_sync = false;
+    for (name, tree) in trees {
+        let features =
+            tree.lines().filter_map(|line| line.trim().strip_prefix("tokio feature \"")?.split('"').next());
+        for feature in BTreeSet::from_iter(features) {
+            has_sync |= feature == "sync";
+            if !["sync", "default"].contains(&feature) {
+                let message = format!("{name} brings tokio's feature `{feature}`; at most `sync` is allowed");
+                violations.push((Rule::IndirectTokioFeature, message));
+            }
+        }
+    }
+    if !has_sync {
+        violations.push((Rule::Unmatched, "no output of `cargo tree` names tokio's feature `sync`".into()));
+    }
+    violations
 }
 
 #[cfg(test)]
@@ -99,10 +160,10 @@ mod tests {
     fn check_one(package: &str, dependency: Edge<'_>, expected: Option<&str>) {
         let found = check(&metadata(&[(package, &[dependency])]));
         match expected {
-            None => assert_eq!(found, Vec::<String>::new()),
+            None => assert_eq!(found, []),
             Some(words) => {
                 assert_eq!(found.len(), 1, "{found:?}");
-                assert!(found[0].contains(words), "{found:?}");
+                assert!(found[0].1.contains(words), "{found:?}");
             }
         }
     }

@@ -1,93 +1,139 @@
 //! Checks the sources: `no_std`, the ban list, the length of files, and the common lints.
 
-use std::fs;
+use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{DECIDERS, WITHOUT_STD, short};
+use super::{Rule, Violation, Workspace};
 use crate::copy;
-use crate::metadata::{Metadata, Package};
-use crate::task::Result;
+use crate::metadata::Metadata;
+use crate::task::{Context as _, Result};
 
-const BAN_LIST: &str = "#![deny(clippy::disallowed_methods, clippy::disallowed_types)]";
-const NO_STD: &str = "#![no_std]";
+pub(super) const BAN_LIST: &str = "#![deny(clippy::disallowed_methods, clippy::disallowed_types)]";
+pub(super) const NO_STD: &str = "#![no_std]";
 
-/// Most lines of a file, without its tests.
-const FILE_LINES: usize = 500;
-/// The same in the consensus core.
-const RAFT_FILE_LINES: usize = 350;
+/// Files that decide. They need the ban list: no I/O, clocks or threads. `*` stands for any text.
+const DECIDERS: [&str; 6] = [
+    "crates/protocol/src/*",
+    "crates/raft/src/*",
+    "crates/session/src/*",
+    "crates/engine/src/*",
+    "crates/*/state.rs",
+    "crates/storage-file/src/recovery/*",
+];
+/// Roots of the crates that decide without an operating system.
+const WITHOUT_STD: [&str; 2] = ["crates/protocol/src/lib.rs", "crates/raft/src/lib.rs"];
+/// Most lines of a file, without its tests. The first pattern that matches counts.
+const LENGTHS: [(&str, usize); 2] = [("crates/raft/src/*", 350), ("*", 500)];
+/// Files that hold only tests, by their paths below `src`. They may have any length.
+const TESTS: [&str; 2] = ["*/tests.rs", "*/tests/*"];
 
-#[derive(Debug, Default)]
-pub(crate) struct Source {
-    pub(crate) files: usize,
-    /// Lines and path of the longest files.
-    pub(crate) longest_in_raft: (usize, String),
-    pub(crate) longest: (usize, String),
-    pub(crate) violations: Vec<String>,
-}
-
-/// Reads the sources of all members.
-pub(crate) fn check(metadata: &Metadata) -> Result<Source> {
-    let mut found = Source::default();
+/// Reads the manifests and sources of all members.
+pub(super) fn read(metadata: &Metadata) -> Result<BTreeMap<String, String>> {
+    let root = &metadata.workspace_root;
+    let mut files = BTreeMap::new();
     for package in metadata.ours() {
-        check_package(metadata, package, &mut found)?;
-    }
-    Ok(found)
-}
-
-fn check_package(metadata: &Metadata, package: &Package, found: &mut Source) -> Result<()> {
-    if !inherits_lints(&fs::read_to_string(&package.manifest_path)?) {
-        found.violations.push(format!("{} does not inherit the workspace's lints", package.name));
-    }
-    let root = fs::read_to_string(package.folder().join("src/lib.rs")).unwrap_or_default();
-    for (crates, line) in [(&WITHOUT_STD[..], NO_STD), (&DECIDERS, BAN_LIST)] {
-        if crates.contains(&short(&package.name)) && !has_line(&root, line) {
-            found.violations.push(format!("{} lacks {line} in its root", package.name));
+        let folder = package.folder().strip_prefix(root)?.display();
+        for (path, bytes) in
+            copy::read_some(root, &[&format!("{folder}/Cargo.toml"), &format!("{folder}/src")])?
+        {
+            if path.ends_with(".rs") || path.ends_with(".toml") {
+                let text = String::from_utf8(bytes).context(&path)?;
+                files.insert(path, text);
+            }
         }
     }
-    let sources = package.folder().join("src");
-    let files = if sources.is_dir() { copy::read(&sources)? } else { copy::Files::new() };
-    for (path, text) in files.into_iter().filter(|(path, _)| path.ends_with(".rs")) {
-        let (path, text) = (sources.join(path), String::from_utf8(text)?);
-        let name = path.strip_prefix(&metadata.workspace_root).unwrap_or(&path).display().to_string();
-        found.files += 1;
-        if decides(package, &path) && !has_line(&root, BAN_LIST) && !has_line(&text, BAN_LIST) {
-            found.violations.push(format!("{name} decides, so it or its root needs {BAN_LIST}"));
-        }
-        if !path.iter().any(|part| part == "tests" || part == "tests.rs") {
-            check_length(package, name, lines_without_tests(&text), found);
+    Ok(files)
+}
+
+pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
+    let mut violations = unmatched(workspace);
+    for (path, text) in &workspace.files {
+        if path.ends_with("/Cargo.toml") && !inherits_lints(text) {
+            violations.push((Rule::Lints, format!("{path} does not inherit the workspace's lints")));
         }
     }
-    Ok(())
-}
-
-fn check_length(package: &Package, name: String, lines: usize, found: &mut Source) {
-    let raft = package.name == "atomix-raft";
-    let (most, longest) =
-        if raft { (RAFT_FILE_LINES, &mut found.longest_in_raft) } else { (FILE_LINES, &mut found.longest) };
-    if lines > most {
-        found.violations.push(format!("{name} has {lines} lines without its tests; at most {most}"));
+    for (path, text) in sources(workspace) {
+        if WITHOUT_STD.contains(&path) && !has_line(text, NO_STD) {
+            violations.push((Rule::NoStd, format!("{path} lacks {NO_STD}")));
+        }
+        if DECIDERS.iter().any(|pattern| matches(pattern, path)) && !is_under_ban(workspace, path) {
+            violations.push((
+                Rule::BanList,
+                format!("{path} decides, so it or a module around it needs {BAN_LIST}"),
+            ));
+        }
+        let (lines, (_, most)) = (lines_without_tests(text), length_of(path));
+        if lines > most && !holds_only_tests(path) {
+            violations
+                .push((Rule::Length, format!("{path} has {lines} lines without its tests; at most {most}")));
+        }
     }
-    if lines > longest.0 {
-        *longest = (lines, name);
-    }
+    violations
 }
 
-/// Whether a file decides, in a crate that also does I/O: the state of a resource, or the recovery of the log.
-fn decides(package: &Package, path: &Path) -> bool {
-    let file = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let in_folder = path.parent().is_some_and(|folder| folder != package.folder().join("src"));
-    let resource = package.folder().parent().is_some_and(|crates| crates.ends_with("crates"));
-    let recovery = package.name == "atomix-storage-file" && file.starts_with("recover");
-    (resource && in_folder && file == "state.rs") || recovery
+/// Returns pattern, lines and path of the longest file under each limit.
+pub(super) fn longest(workspace: &Workspace) -> impl Iterator<Item = (&str, usize, &str)> {
+    LENGTHS.into_iter().filter_map(|limit| {
+        let files =
+            sources(workspace).filter(|(path, _)| length_of(path) == limit && !holds_only_tests(path));
+        files.map(|(path, text)| (limit.0, lines_without_tests(text), path)).max()
+    })
 }
 
-/// Lines before the first test module.
+/// Returns the patterns that match no file.
+fn unmatched(workspace: &Workspace) -> Vec<Violation> {
+    let is_unmatched = |pattern: &&str| !sources(workspace).any(|(path, _)| matches(pattern, path));
+    let patterns = [&DECIDERS[..], &WITHOUT_STD, &LENGTHS.map(|(pattern, _)| pattern), &TESTS].concat();
+    let message = |pattern| format!("`{pattern}` matches no file; correct it in {}", file!());
+    patterns.into_iter().filter(is_unmatched).map(|pattern| (Rule::Unmatched, message(pattern))).collect()
+}
+
+fn sources(workspace: &Workspace) -> impl Iterator<Item = (&str, &str)> {
+    let sources = workspace.files.iter().filter(|(path, _)| path.ends_with(".rs"));
+    sources.map(|(path, text)| (path.as_str(), text.as_str()))
+}
+
+fn matches(pattern: &str, path: &str) -> bool {
+    let Some((beginning, pattern)) = pattern.split_once('*') else { return pattern == path };
+    let Some(rest) = path.strip_prefix(beginning) else { return false };
+    (0..=rest.len()).any(|skipped| rest.get(skipped..).is_some_and(|rest| matches(pattern, rest)))
+}
+
+fn length_of(path: &str) -> (&'static str, usize) {
+    LENGTHS.into_iter().find(|(pattern, _)| matches(pattern, path)).unwrap_or_default()
+}
+
+fn holds_only_tests(path: &str) -> bool {
+    path.split_once("/src").is_some_and(|(_, below)| TESTS.iter().any(|pattern| matches(pattern, below)))
+}
+
+/// Whether a file, or a module that contains it, denies what the ban list names.
+fn is_under_ban(workspace: &Workspace, path: &str) -> bool {
+    let folders = Path::new(path).ancestors().skip(1).map(Path::display);
+    let modules =
+        folders.flat_map(|folder| [".rs", "/mod.rs", "/lib.rs"].map(|end| format!("{folder}{end}")));
+    let has_ban = |path: String| workspace.files.get(&path).is_some_and(|text| has_line(text, BAN_LIST));
+    modules.chain([path.to_owned()]).any(has_ban)
+}
+
+/// Counts all lines but those of items that only tests compile. It relies on rustfmt: an item ends at the indentation of its attribute.
 fn lines_without_tests(text: &str) -> usize {
-    text.lines().take_while(|line| line.trim() != "#[cfg(test)]").count()
+    let indentation = |line: &str| line.len() - line.trim_start().len();
+    let (mut lines, mut count) = (text.lines(), 0);
+    while let Some(line) = lines.next() {
+        if line.trim() == "#[cfg(test)]" || line.trim_start().starts_with("#[cfg(all(test,") {
+            let code = |line: &str| line.split("//").next().unwrap_or_default().trim_end().to_owned();
+            lines
+                .find(|last| indentation(last) <= indentation(line) && code(last).ends_with([';', '}', ',']));
+        } else {
+            count += 1;
+        }
+    }
+    count
 }
 
 fn has_line(text: &str, wanted: &str) -> bool {
-    text.lines().any(|line| line.trim() == wanted)
+    text.lines().any(|line| line == wanted)
 }
 
 fn inherits_lints(manifest: &str) -> bool {
@@ -100,9 +146,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_counted_up_to_the_tests() {
-        assert_eq!(lines_without_tests("a\nb\n    #[cfg(test)]\nmod tests {\n}\n"), 2);
-        assert_eq!(lines_without_tests("a\nb\n"), 2);
+    fn lines_are_counted_before_and_after_each_item_of_tests() {
+        for item in [
+            "#[cfg(test)]\nmod tests;",
+            "#[cfg(test)]\nmod tests; // Tables.",
+            "#[cfg(test)]\nmod tests {\n    use super::*;\n\n    fn a() {\n    }\n}",
+            "#[cfg(all(test, feature = \"a\"))]\n/// One, two,\n#[path = \"a.rs\"]\nmod tests {\n}",
+            "    #[cfg(test)]\n    fn a(\n        b: u8,\n    ) -> u8 {\n        b;\n    }",
+            "    #[cfg(test)]\n    calls: u8,",
+            "#[cfg(test)]\nuse a::{\n    b,\n};",
+        ] {
+            assert_eq!(lines_without_tests(&format!("a;\n{item}\nb;\n{item}\nc;\n")), 3, "{item}");
+        }
+        assert_eq!(lines_without_tests("#[cfg(any(test, feature = \"a\"))]\nmod shipped;\n"), 2);
     }
 
     #[test]
@@ -113,45 +169,8 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_too_long_is_found() {
-        let package = |name: &str| Package {
-            id: name.into(),
-            name: name.into(),
-            version: "0.1.0".into(),
-            license: None,
-            manifest_path: format!("/w/crates/{name}/Cargo.toml").into(),
-            dependencies: Vec::new(),
-            targets: Vec::new(),
-        };
-        for (name, lines, violations) in [
-            ("atomix-raft", 350, 0),
-            ("atomix-raft", 351, 1),
-            ("atomix-engine", 500, 0),
-            ("atomix-engine", 501, 1),
-        ] {
-            let mut found = Source::default();
-            check_length(&package(name), "x.rs".into(), lines, &mut found);
-            assert_eq!(found.violations.len(), violations, "{name} {lines}");
-        }
-    }
-
-    #[test]
-    fn states_of_resources_and_the_recovery_decide() {
-        let package = |name: &str| Package {
-            id: name.into(),
-            name: name.into(),
-            version: "0.1.0".into(),
-            license: None,
-            manifest_path: format!("/w/crates/{}/Cargo.toml", name.trim_start_matches("atomix-")).into(),
-            dependencies: Vec::new(),
-            targets: Vec::new(),
-        };
-        let collections = package("atomix-collections");
-        assert!(decides(&collections, Path::new("/w/crates/collections/src/map/state.rs")));
-        assert!(!decides(&collections, Path::new("/w/crates/collections/src/map/handle.rs")));
-        assert!(decides(
-            &package("atomix-storage-file"),
-            Path::new("/w/crates/storage-file/src/recovery.rs")
-        ));
+    fn only_a_path_below_src_makes_a_file_of_tests() {
+        assert!(holds_only_tests("crates/a/src/tests.rs") && holds_only_tests("crates/a/src/b/tests/c.rs"));
+        assert!(!holds_only_tests("tests/src/cluster.rs") && !holds_only_tests("crates/a/src/contests.rs"));
     }
 }
