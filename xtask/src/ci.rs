@@ -106,7 +106,12 @@ fn step(mut command: Command, reads: Reads, counts: &mut Counts) -> Result<End> 
             (_, None) => {}
         }
     }
-    Ok(if child.wait()?.success() { end } else { End::Failed })
+    let is_vacuous =
+        (reads == Tests && counts.tests.is_zero()) || (reads == Doctests && counts.doctests.is_zero());
+    if is_vacuous {
+        println!("no test has passed, or the runner's summary can't be read");
+    }
+    Ok(if child.wait()?.success() && !is_vacuous { end } else { End::Failed })
 }
 
 /// Returns why a task was skipped, from a line such as `powercut: skipped: needs root`.
@@ -172,6 +177,17 @@ mod tests {
                 expected,
                 "{script}"
             );
+        }
+    }
+
+    #[test]
+    fn a_step_without_tests_has_not_passed() {
+        for reads in [Tests, Doctests] {
+            for (passed, expected) in [(0, End::Failed), (1, End::Passed)] {
+                let mut command = Command::new("echo");
+                command.arg(format!("test result: ok. {passed} passed; 0 failed; 2 ignored;"));
+                assert_eq!(step(command, reads, &mut Counts::default()).expect("it starts"), expected);
+            }
         }
     }
 

@@ -6,10 +6,11 @@ use crate::metadata::{Metadata, Package};
 use crate::task::{End, Result};
 
 /// Licences that require no more than attribution.
-const ALLOWED: &[&str] = &["Apache-2.0", "BSD-2-Clause", "BSD-3-Clause", "ISC", "MIT", "Unicode-3.0", "Zlib"];
+const ALLOWED: &[&str] =
+    &["Apache-2.0", "BSD-2-Clause", "BSD-3-Clause", "ISC", "MIT", "NCSA", "Unicode-3.0", "Zlib"];
 
 /// A licence with copyleft for single files, and the only packages that may have it: the persistent maps.
-const MPL: (&str, &[&str]) = ("MPL-2.0", &["bitmaps", "imbl", "imbl-sized-chunks"]);
+const MPL: (&str, &[&str]) = ("MPL-2.0", &["imbl", "imbl-sized-chunks"]);
 
 /// Old manifests have a slash for `OR`, and names that SPDX has replaced since.
 const SYNTAX: ParseMode =
@@ -21,6 +22,17 @@ pub(crate) fn run() -> Result<End> {
     let refused: Vec<&Package> = others.clone().filter(|package| !is_allowed(package)).collect();
     for Package { name, version, license, .. } in &refused {
         println!("licences: VIOLATION {name} {version}: {}", license.as_deref().unwrap_or("no licence"));
+    }
+    for name in MPL.1 {
+        let is_needed = others
+            .clone()
+            .any(|it| it.name == *name && it.license.as_ref().is_some_and(|it| it.contains(MPL.0)));
+        ensure!(
+            is_needed,
+            "no package {name} has the licence {}; remove the exception in {}",
+            MPL.0,
+            file!()
+        );
     }
     println!("licences: {} crates of others, {} refused", others.count(), refused.len());
     Ok(refused.is_empty().into())

@@ -29,6 +29,7 @@ const THREATS: &str = "docs/security.md";
 /// Checks all rules, or prints some in full.
 pub(crate) fn run(rules: &[String]) -> Result<End> {
     let spec = Spec::read(crate::task::root())?;
+    spec.check_read()?;
     if rules.is_empty() { Ok(spec.report().into()) } else { spec.print(rules) }
 }
 
@@ -63,6 +64,22 @@ impl Spec {
             rows,
             tree,
         })
+    }
+
+    /// Fails if a page has yielded nothing. After a change of its layout, the checks of that page would pass without reading it.
+    fn check_read(&self) -> Result<()> {
+        let pages = [
+            (RULES, self.rules.len()),
+            (CHECKERS, self.checkers.len()),
+            (THREATS, self.threats.len()),
+            (bugs::PAGE, self.bugs.len()),
+            (bugs::TESTS, self.tree.tests_below(bugs::TESTS).len()),
+        ];
+        let ledgers = LEDGERS.iter().zip(&self.rows).map(|((path, _), (_, rows))| (*path, rows.len()));
+        for (path, found) in pages.into_iter().chain(ledgers) {
+            ensure!(found > 0, "nothing was found in {path}; correct its layout, or the code that reads it");
+        }
+        Ok(())
     }
 
     /// Returns the rows of all ledgers.
@@ -186,6 +203,12 @@ mod tests {
         }
         let unknown = spec(&GOOD.replace("B01", "B02")).problems();
         assert_eq!(unknown, ["R1: there is no mutant B02", "B01: no rule names this mutant"]);
+    }
+
+    #[test]
+    fn a_page_that_yields_nothing_is_found() {
+        let problem = spec(GOOD).check_read().expect_err("it has no checkers").to_string();
+        assert!(problem.starts_with("nothing was found in docs/testing.md"), "{problem}");
     }
 
     #[test]

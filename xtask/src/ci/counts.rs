@@ -20,6 +20,11 @@ pub(super) struct Counts {
 }
 
 impl Count {
+    /// Whether no test has passed.
+    pub(super) fn is_zero(self) -> bool {
+        self.passed == 0
+    }
+
     /// Adds the counts of a runner. Libtest prints a line for each binary: `test result: ok. 3 passed; 0 failed; 1 ignored; …`. Nextest
     /// prints one summary: `Summary [ 1.2s] 12 tests run: 11 passed (1 slow), 1 failed, 2 skipped`.
     pub(super) fn add(&mut self, line: &str) {

@@ -4,7 +4,7 @@ use super::tree::Tree;
 
 pub(super) const PAGE: &str = "docs/known-bugs.md";
 /// Folder of tests, each of which the page must name.
-const TESTS: &str = "crates/raft/tests/known_bugs";
+pub(super) const TESTS: &str = "crates/raft/tests/known_bugs";
 /// Marks a row whose bug nothing catches so far.
 const NOT_YET: &str = "not built yet";
 

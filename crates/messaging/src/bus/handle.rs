@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::hash::{BuildHasher, RandomState};
+use std::hash::BuildHasher;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,7 +91,9 @@ impl DistributedMessageBus {
         let listener = listener.map_err(|error| BusError::CannotListen(error.to_string()))?;
         let view = View::new(handle.clone()).await?;
         let (orders, received) = mpsc::unbounded_channel();
-        let (identity, consumers) = (RandomState::new().hash_one(address), Arc::<Consumers>::default());
+        #[expect(clippy::disallowed_types, reason = "a client draws its identity; no server runs this")]
+        let identity = std::hash::RandomState::new().hash_one(address);
+        let consumers = Arc::<Consumers>::default();
         let place = Arc::new(Opened {
             handle: handle.clone(),
             address: listener.address(),
