@@ -126,7 +126,7 @@ pub enum Slice {
 
 /// Why a snapshot can't be restored.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("this server can't read the snapshot: {0}")]
+#[error("this server can't read the snapshot: {}", atomix_protocol::text::brief(.0))]
 pub struct RestoreError(pub String);
 
 /// Events that a state machine has published in one call.
