@@ -14,6 +14,7 @@ mod examples;
 mod faults;
 #[cfg(feature = "servers")]
 mod flips;
+mod fuzz;
 mod layers;
 mod licences;
 #[cfg(feature = "servers")]
@@ -46,7 +47,7 @@ enum Task {
     Fix,
     /// Check the crate table, outside crates, purity and the length of files
     Layers {
-        /// Add a forbidden edge, and check that it is found
+        /// Plant violations of each rule, and check that each is found
         #[arg(long)]
         plant: bool,
     },
@@ -63,6 +64,8 @@ enum Task {
     Sim(sim::Asked),
     /// Search for deliberate bugs, each of which a checker must find
     Mutants(mutants::Asked),
+    /// Fuzz the decoders of frames, values, keys, snapshots and backups (needs a C++ compiler)
+    Fuzz(fuzz::Asked),
     /// Print exit codes and messages of the real binary for bad input
     BadInput,
     #[cfg(feature = "servers")]
@@ -131,6 +134,7 @@ fn run(task: Task) -> Result<End> {
         Task::Spec { rules } => spec::run(&rules),
         Task::Sim(asked) => sim::run(&asked),
         Task::Mutants(asked) => mutants::run(&asked),
+        Task::Fuzz(asked) => fuzz::run(&asked),
         Task::BadInput => bad_input(),
         #[cfg(feature = "servers")]
         Task::WithServers(task) => match task {
