@@ -4,11 +4,14 @@ mod cancellation;
 mod cluster;
 #[expect(unreachable_pub, reason = "the handle of a resource is public, and needs a public state")]
 mod disagreement;
+mod effects;
 mod errors;
 #[cfg(unix)]
 mod executions;
 #[cfg(unix)]
 mod extremes;
+#[expect(unreachable_pub, reason = "the handle of a resource is public, and needs a public state")]
+mod fencing;
 #[cfg(unix)]
 mod frozen;
 mod lease;

@@ -1,7 +1,7 @@
 //! Commands for sets, multimaps, queues and variables.
 
 use crate::lock::cluster;
-use crate::run::run;
+use crate::run::{command, ended, run};
 use crate::running::start;
 
 /// Runs commands one after the other: each with its exit code and what it prints.
@@ -141,4 +141,23 @@ async fn a_worker_sets_the_attempts_and_names_a_task_that_it_can_not_pass_on() {
     let dead: serde_json::Value = serde_json::from_str(&dead).expect("JSON");
     assert_eq!([&dead["reason"], &dead["task"]], ["failed", "a\0"]);
     cluster.stop().await.expect("stopped");
+}
+
+/// Exit code 1 promises that nothing was changed.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_change_whose_result_can_not_be_printed_is_not_called_refused() {
+    let (_cluster, all) = cluster(1).await;
+    check(&all, &[(&["queue", "push", "/jobs", "one"], 0, "")]).await;
+    for (arguments, code) in [
+        (&["queue", "peek", "/jobs"][..], 1),
+        (&["queue", "pop", "/jobs"], 4),
+        (&["long", "add", "/n", "1"], 4),
+    ] {
+        let full =
+            std::fs::File::options().write(true).open("/dev/full").expect("a device that is always full");
+        let child = command(&[arguments, &["--cluster", &all]].concat()).stdout(full).spawn();
+        ended(child.expect("the binary starts")).await.check(code, &["can't write to standard output"]);
+    }
+    check(&all, &[(&["queue", "peek", "/jobs"], 1, ""), (&["long", "get", "/n"], 0, "1\n")]).await;
 }

@@ -16,6 +16,10 @@ use crate::token::Token;
 /// A request of a former holder can arrive after the next holder has begun. The receiver checks the token of each request. So it refuses
 /// the former holder as soon as it has had a request of the next one.
 ///
+/// **Reads must pass the fence too.** Otherwise the next holder can read, the former holder's late write can then pass, and the next
+/// holder overwrites it. A fence can't ask the lock, so it also accepts a number that the lock never granted. For data in the cluster, use the
+/// `fenced` handles instead, which ask the lock.
+///
 /// No other request may come between the check and the effect. So keep the fence with the data that it
 /// protects, behind the same mutex or in the same task. Use one fence for each lock, because tokens of
 /// different locks can't be compared.

@@ -240,6 +240,12 @@ impl Writer<'_> {
                 #(#methods)*
             }
 
+            impl #atomix::fencing::FencedHandle for #handle {
+                fn fenced(&self, guard: &impl #atomix::fencing::Fencing) -> Self {
+                    Self { handle: self.handle.fenced(guard), consistency: self.consistency }
+                }
+            }
+
             impl #atomix::ResourceHandle for #handle {
                 #state_type
 

@@ -13,6 +13,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use serde::{Deserialize, Serialize};
 
 use crate::encoding::Encoding;
+use crate::fencing::Checked;
 
 /// The receivers of an event.
 type Instances = Vec<(SessionId, InstanceId)>;
@@ -92,6 +93,10 @@ pub struct Context<'a> {
     pub(crate) ending: &'a OrdMap<SessionId, Option<ResourceId>>,
     /// Set to `true` if the resource is to be deleted after this call.
     pub(crate) finished: &'a mut bool,
+    /// Set to `true` if the resource grants a fencing token in this call.
+    pub(crate) has_granted: &'a mut bool,
+    /// The lock's answer about the token of the command, if the registry has asked.
+    pub(crate) checked: Option<Checked>,
 }
 
 impl Context<'_> {
@@ -99,6 +104,14 @@ impl Context<'_> {
     #[must_use]
     pub fn index(&self) -> Index {
         self.entry.index()
+    }
+
+    /// Returns the fencing token for a grant that this resource makes now: the index of the entry. From then on,
+    /// [fenced](crate::fencing) commands with its earlier tokens are refused, unless
+    /// [`Resource::held_tokens`](crate::Resource::held_tokens) lists them. [`Grants`](crate::grant::Grants) calls this by itself.
+    pub fn grant_token(&mut self) -> Index {
+        *self.has_granted = true;
+        self.index()
     }
 
     /// Returns the cluster time of that entry.

@@ -121,6 +121,9 @@ pub enum ResourceError {
     /// The call has changed nothing. The text names the reason, for which this type has no other variant.
     #[error("{0}")]
     Declined(String),
+    /// The servers refused the token of a [fenced](crate::Handle::fenced) command. Nothing was changed.
+    #[error("refused: {0}")]
+    Fenced(FenceRefusal),
 }
 
 fn bad_path(path: &str) -> String {
@@ -216,7 +219,8 @@ impl HasEffect for ResourceError {
             | ResourceError::InUse(_)
             | ResourceError::NotOpen
             | ResourceError::NotUnderstood { .. }
-            | ResourceError::Declined(_) => Effect::NotDone,
+            | ResourceError::Declined(_)
+            | ResourceError::Fenced(_) => Effect::NotDone,
             ResourceError::Unknown(_) | ResourceError::PartlyDone(_) => Effect::Unknown,
             ResourceError::Unconfirmed(_)
             | ResourceError::Undecodable
@@ -317,7 +321,8 @@ impl HasEffect for FenceRefusal {
             FenceRefusal::OutOfDate { .. }
             | FenceRefusal::NoSuchLock
             | FenceRefusal::NotAToken
-            | FenceRefusal::TooManyLocks => Effect::NotDone,
+            | FenceRefusal::TooManyLocks
+            | FenceRefusal::LockDoesNotTell => Effect::NotDone,
         }
     }
 }

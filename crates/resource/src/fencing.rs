@@ -3,9 +3,25 @@
 //! If the holder of a lock is paused, its session can expire, and the lock passes to another session. When
 //! the old holder resumes, it may not know this yet. Its writes must then be refused.
 //!
-//! So the guard of a lock has a fencing token ([`Fencing`]), and fenced operations carry it ([`Fenced`]). A
-//! guarded resource stores the greatest token that it has seen of each lock ([`Fences`]), and refuses smaller
-//! ones. It checks the token and applies the operation in the same log entry.
+//! So the guard of a lock has a fencing token ([`Fencing`]), and fenced commands carry it. The servers ask the lock about the token, and
+//! apply the command in the same log entry:
+//!
+//! | token | result |
+//! |---|---|
+//! | It is held now, or it is the latest that the lock has granted. | The command is applied. |
+//! | The lock has had a later holder, even one that only read or did nothing. | [`FenceRefusal::OutOfDate`] |
+//! | The lock never granted the number. | [`FenceRefusal::NotAToken`], or `OutOfDate` if it is below the latest token. The holder is not affected. |
+//! | The lock was deleted, or was removed because no client had it open. | [`FenceRefusal::NoSuchLock`] |
+//!
+//! Reads need no token: once the next holder can read, no write of an earlier holder passes any more.
+//!
+//! **Guarding a resource of your own.** [`Handle::fenced`](crate::Handle::fenced) works for every kind, and handles that
+//! [`#[resource]`](crate::resource) writes have it as [`FencedHandle::fenced`]. It needs servers of this version.
+//!
+//! **Earlier versions.** Earlier servers and clients know only [`Fenced`] operations. For these, the guarded resource stores the greatest
+//! token that it has seen of each lock ([`Fences`]), and refuses smaller ones.
+//! [`Handle::command_fenced`](crate::Handle::command_fenced) works with servers of both versions, and excludes clients of both. It asks
+//! the lock as soon as all servers can. Maps, sets, multimaps and values use it. A kind lists such operations like this:
 //!
 //! ```
 //! use atomix_resource::{Operation, operations};
@@ -26,19 +42,24 @@
 //! // `Apply<Fenced<Add>>` then follows from `Apply<Add>`.
 //! ```
 
+mod check;
+mod sending;
+pub(crate) mod wire;
+
 use atomix_protocol::{Index, ResourceId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+pub(crate) use self::check::{Checked, Tokens};
+pub(crate) use self::sending::{Announcement, Form};
 use crate::context::{CommandContext, Context};
 use crate::operation::{Apply, Operation};
 
 /// Most locks whose tokens one resource stores.
 const MOST_LOCKS: usize = 1_024;
 
-/// Proof that its bearer was granted a lock. A guarded resource accepts the token until it has seen a greater
-/// one of the same lock.
+/// Proof that its bearer was granted a lock. The servers accept the token until the lock has a later holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FencingToken {
     /// Id of the lock.
@@ -60,6 +81,14 @@ impl Fencing for FencingToken {
     }
 }
 
+/// A handle whose commands can carry a fencing token. [`#[resource]`](crate::resource) implements this trait.
+pub trait FencedHandle {
+    /// Returns the same resource, but with commands that are refused once the lock has a later holder. See
+    /// [`Handle::fenced`](crate::Handle::fenced).
+    #[must_use]
+    fn fenced(&self, guard: &impl Fencing) -> Self;
+}
+
 /// An operation that has a fenced form. [`operations!`](crate::operations) implements this trait.
 pub trait Fenceable: Operation {
     /// Number of the fenced form.
@@ -67,6 +96,9 @@ pub trait Fenceable: Operation {
 }
 
 /// An operation that is carried out only if its fencing token is not out of date.
+///
+/// Submit it with [`Handle::command_fenced`](crate::Handle::command_fenced). As a plain command it does not ask the lock, and is refused
+/// only after a later holder has used its token at the same resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fenced<O> {
     /// Token of the lock that guards the resource.
@@ -97,23 +129,28 @@ impl<S: Guarded + Apply<O>, O: Fenceable> Apply<Fenced<O>> for S {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum FenceRefusal {
-    /// The resource has already seen a greater token, from a later holder of the lock.
-    #[error("token {token} is out of date: a later holder has already used token {greatest} here")]
+    /// The lock has had a later holder.
+    #[error("token {token} is out of date: a later holder of the lock has token {greatest}")]
     OutOfDate {
         /// Token of the refused operation.
         token: Index,
-        /// Greatest token seen.
+        /// Token of the later holder.
         greatest: Index,
     },
     /// The lock was deleted, so it has no holder.
     #[error("the lock was deleted")]
     NoSuchLock,
-    /// The lock can't have granted this token.
+    /// The lock has not granted this token.
     #[error("the lock has not granted this token")]
     NotAToken,
     /// Too many locks guard this resource.
     #[error("too many locks guard this resource")]
     TooManyLocks,
+    /// The lock is a program's own resource that does not tell its tokens, and the command has no [`Fenced`] form.
+    #[error(
+        "the lock does not tell which tokens it has granted: its code must get them from `Context::grant_token`"
+    )]
+    LockDoesNotTell,
 }
 
 /// The greatest token seen of each lock. Keep it in the state of the guarded resource.
@@ -128,9 +165,15 @@ pub struct Fences {
 impl Fences {
     /// Accepts a token, and from then on refuses all smaller ones of the same lock.
     ///
+    /// If the command came from [`Handle::command_fenced`](crate::Handle::command_fenced) and the lock was asked, its answer decides.
+    ///
     /// # Errors
     /// See [`FenceRefusal`].
     pub fn pass(&mut self, cx: &Context<'_>, token: FencingToken) -> Result<(), FenceRefusal> {
+        if let Some(checked) = cx.checked.filter(|checked| checked.token == token) {
+            checked.answer?;
+            return self.record(cx, token);
+        }
         let FencingToken { lock, token } = token;
         if !cx.exists(lock) {
             self.greatest.remove(&lock);
@@ -143,6 +186,22 @@ impl Fences {
             Some(greatest) if token < greatest => {
                 return Err(FenceRefusal::OutOfDate { token, greatest });
             }
+            Some(_) => {}
+            None => self.make_room(cx)?,
+        }
+        self.greatest.insert(lock, token);
+        Ok(())
+    }
+
+    /// Records a token that the lock has confirmed. A greater one may be here: from another present holder, or from a command that did not
+    /// ask the lock.
+    fn record(
+        &mut self,
+        cx: &Context<'_>,
+        FencingToken { lock, token }: FencingToken,
+    ) -> Result<(), FenceRefusal> {
+        match self.greatest.get(&lock) {
+            Some(greatest) if token <= *greatest => return Ok(()),
             Some(_) => {}
             None => self.make_room(cx)?,
         }

@@ -24,6 +24,7 @@ use serde::de::DeserializeOwned;
 
 use crate::encoding::{Encoder, Encoding, EncodingError};
 use crate::error::ResourceError;
+use crate::fencing::{FenceRefusal, Fenceable, Fenced, Fencing, FencingToken, Form, wire};
 use crate::opening::{LEVEL_PATIENCE, Opening};
 use crate::operation::{Answer, Apply, Operation};
 use crate::place::{Checking, Missing, Opened, Place};
@@ -80,6 +81,8 @@ pub struct Handle<R> {
     client: Option<Arc<Sessions>>,
     path: Arc<str>,
     encoder: Encoder,
+    /// The token that commands carry.
+    fence: Option<FencingToken>,
     state: PhantomData<fn() -> R>,
 }
 
@@ -105,7 +108,7 @@ impl<R: Resource> Handle<R> {
 
     pub(crate) fn new(opened: Opened, client: Option<Arc<Sessions>>, path: Arc<str>) -> Self {
         let encoder = Encoder::new(opened.place().session.command_bytes());
-        Handle { opened, client, path, encoder, state: PhantomData }
+        Handle { opened, client, path, encoder, fence: None, state: PhantomData }
     }
 
     /// Returns this handle in the client's present session. It ends with that session.
@@ -121,13 +124,26 @@ impl<R: Resource> Handle<R> {
         Handle { client: None, ..self.present() }
     }
 
+    /// Returns this handle with commands that carry the token of a lock's guard. Once the lock has a later holder, they fail with
+    /// [`ResourceError::Fenced`]: see [`fencing`](crate::fencing). Queries are not affected.
+    /// The returned handle ends with the present session.
+    ///
+    /// While a server has an earlier version, the commands fail with [`ResourceError::NotUnderstood`].
+    #[must_use]
+    pub fn fenced(&self, guard: &impl Fencing) -> Self {
+        Handle { fence: Some(guard.fencing_token()), ..self.pinned() }
+    }
+
     /// Returns this handle as that of another kind, which has the same operations and events.
     #[must_use]
     pub fn as_kind<Q>(&self) -> Handle<Q>
     where
         Q: Resource<Operations = R::Operations, Event = R::Event>,
     {
-        Handle::new(self.opened.clone(), self.client.clone(), self.path.clone())
+        Handle {
+            fence: self.fence,
+            ..Handle::new(self.opened.clone(), self.client.clone(), self.path.clone())
+        }
     }
 
     /// Waits until the resource is open in a session that goes on. Returns `false` if no later session will follow.
@@ -184,7 +200,34 @@ impl<R: Resource> Handle<R> {
     where
         R: Apply<O>,
     {
-        self.call(command, |session, encoded| session.submit(encoded, &mut numbered))
+        self.call(command, |session, encoded| {
+            session.submit(self.in_form(self.fence.map(Form::Wrapped), encoded), &mut numbered)
+        })
+    }
+
+    /// Submits the fenced form of a command immediately. It is refused once the lock has a later holder.
+    ///
+    /// While a server has an earlier version, it is refused only after a later holder has used its token at this resource.
+    pub fn command_fenced<O: Fenceable>(
+        &self,
+        guard: &impl Fencing,
+        operation: O,
+    ) -> Call<Result<O::Reply, FenceRefusal>>
+    where
+        R: Apply<Fenced<O>>,
+    {
+        let command = Fenced { token: guard.fencing_token(), operation };
+        self.call(&command, |session, encoded| {
+            session.submit(self.in_form(Some(Form::Marked), encoded), &mut |_| ())
+        })
+    }
+
+    /// Prepares an encoded command that is about to be submitted.
+    fn in_form(&self, form: Option<Form>, command: Bytes) -> Bytes {
+        let Some(form) = form else { return command };
+        let place = self.opened.place();
+        place.announcement.submit(&*place.session, &self.path);
+        form.of(command)
     }
 
     /// Submits a command immediately. The future completes when, besides, all live clients to which the
@@ -237,7 +280,9 @@ impl<R: Resource> Handle<R> {
     {
         let place = self.opened.place();
         if let Ok(encoded) = self.encode(place.instance, command) {
-            place.session.submit_detached(encoded);
+            // A former holder must still be able to end its watches, and to give back what it has.
+            let fence = self.fence.filter(|_| !R::COMMANDS_OF_READERS.contains(&O::NUMBER));
+            place.session.submit_detached(self.in_form(fence.map(Form::Wrapped), encoded));
         }
     }
 
@@ -379,6 +424,9 @@ impl<T: DeserializeOwned> Future for Call<T> {
             Ok((OperationStatus::UnknownOperation | OperationStatus::Malformed, _)) => Err(not_understood),
             Err(_) if let Some(ReplyTooLarge { bytes, most }) = ReplyTooLarge::decode(&outcome.body) => {
                 Err(ResourceError::ReplyTooLarge { bytes, most })
+            }
+            Err(_) if let Some(refusal) = wire::refusal_in(&outcome.body) => {
+                Err(ResourceError::Fenced(refusal))
             }
             Err(_) => {
                 Err(stop_reason(&outcome.body).map_or(ResourceError::Undecodable, ResourceError::Stopped))

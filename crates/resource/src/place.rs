@@ -10,6 +10,7 @@ use atomix_session::{NotDone, Renewal, Renewing, Session, Sessions};
 use bytes::Bytes;
 
 use crate::error::ResourceError;
+use crate::fencing::Announcement;
 use crate::management::exists;
 
 /// The opening of a resource in one session. Dropping it closes the instance, if handles of this kind can be closed.
@@ -19,6 +20,8 @@ pub(crate) struct Place {
     pub(crate) resource: ResourceId,
     /// Why this session could not open the resource. Then `instance` is that of an earlier session.
     pub(crate) missing: Option<Missing>,
+    /// Precedes the fenced commands of this opening.
+    pub(crate) announcement: Announcement,
     close: Option<Bytes>,
 }
 
@@ -38,13 +41,27 @@ impl Place {
     ) -> Arc<Self> {
         let close = close
             .and_then(|number| Envelope::encode_operation(&envelope::Operation { instance, number }, &()));
-        Arc::new(Place { session, instance, resource, missing: None, close })
+        Arc::new(Place {
+            session,
+            instance,
+            resource,
+            missing: None,
+            announcement: Announcement::default(),
+            close,
+        })
     }
 
     /// Returns the place in a later session that could not open the resource.
     fn missing_in(&self, session: &Arc<dyn Session>, why: Missing) -> Arc<Self> {
         let Place { instance, resource, .. } = *self;
-        Arc::new(Place { session: session.clone(), instance, resource, missing: Some(why), close: None })
+        Arc::new(Place {
+            session: session.clone(),
+            instance,
+            resource,
+            missing: Some(why),
+            announcement: Announcement::default(),
+            close: None,
+        })
     }
 
     pub(crate) fn can_be_closed(&self) -> bool {

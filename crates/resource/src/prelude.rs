@@ -57,6 +57,7 @@ pub use atomix_macros::resource;
 
 pub use crate::context::{Caller, CommandContext, Context, QueryContext};
 pub use crate::error::{CallError, ResourceError};
+pub use crate::fencing::FencedHandle;
 pub use crate::opaque::Opaque;
 pub use crate::parts::{Deadlines, WaitQueue, Watchers};
 pub use crate::registry::Registry;

@@ -20,6 +20,7 @@ use atomix_session::{
 use bytes::Bytes;
 
 use crate::context::{Caller, CommandContext, QueryContext};
+use crate::fencing::{Checked, wire};
 use crate::machine::Kind;
 use crate::operation::Reply;
 use crate::path::is_valid_path;
@@ -47,6 +48,8 @@ const STEPS_PER_SLICE: usize = 128;
 pub struct Registry {
     pub(crate) kinds: BTreeMap<&'static str, Kind>,
     pub(crate) state: State,
+    /// Set by [`Registry::as_of`]: the registry is that of a binary whose fenced commands do not ask locks.
+    is_before_fencing: bool,
 }
 
 impl Registry {
@@ -75,11 +78,17 @@ impl Registry {
     pub fn as_of(mut self, kind: &str, level: u16) -> Self {
         if level == 0 {
             self.kinds.remove(kind);
+            self.is_before_fencing |= kind == wire::LEVEL;
         }
         if let Some(kind) = self.kinds.get_mut(kind) {
             kind.level = level.min(kind.level);
         }
         self
+    }
+
+    /// Returns whether this registry offers the level at which fenced commands ask locks.
+    pub(crate) fn can_ask_locks(&self) -> bool {
+        !self.is_before_fencing && !self.kinds.is_empty()
     }
 
     fn open(&mut self, cx: &EntryContext<'_>, session: SessionId, open: &OpenResource) -> OpenReply {
@@ -130,12 +139,13 @@ impl Registry {
         self.kinds.get(kind).is_some_and(|kind| kind.close == Some(number))
     }
 
-    fn command(
+    pub(crate) fn command(
         &mut self,
         cx: &mut EntryContext<'_>,
         session: SessionId,
         operation: envelope::Operation,
         body: &Bytes,
+        checked: Option<Checked>,
     ) -> Reply {
         let envelope::Operation { instance, number } = operation;
         let Some(resource) = self.state.instance_of(session, instance) else {
@@ -153,7 +163,8 @@ impl Registry {
             }
         }
         let caller = Caller { session, instance, sequence: cx.sequence() };
-        let reply = self.state.change(cx, resource, |machine, context| {
+        let reply = self.state.change(cx, resource, |machine, mut context| {
+            context.checked = checked;
             machine.command(&mut CommandContext { context, caller }, number, body)
         });
         let reply = match reply {
@@ -242,9 +253,10 @@ impl StateMachine for Registry {
             return Reply::refused(OperationStatus::UnknownInstance).into_bytes();
         };
         match Envelope::decode(command) {
+            Ok(envelope) if let Some(reply) = self.apply_fenced(cx, session, command, &envelope) => reply,
             Ok(Envelope::Open(open)) => codec::to_bytes(&self.open(cx, session, &open)),
             Ok(Envelope::Operation(operation, body)) => {
-                self.command(cx, session, operation, &body).into_bytes()
+                self.command(cx, session, operation, &body, None).into_bytes()
             }
             Ok(Envelope::Delete(delete)) => codec::to_bytes(&self.delete(cx, &delete)),
             // `Exists` is a query, not a command.
@@ -276,7 +288,8 @@ impl StateMachine for Registry {
             Ok(Envelope::Operation(operation, body)) => {
                 let resource = self.state.instance_of(session, operation.instance);
                 let slot = resource.and_then(|resource| self.state.resources.get(&resource));
-                (slot.and_then(|slot| self.kinds.get(slot.kind)), Some(operation.number), body)
+                let (number, body) = wire::innermost(operation.number, body);
+                (slot.and_then(|slot| self.kinds.get(slot.kind)), Some(number), body)
             }
             _ => return true,
         };
@@ -333,8 +346,9 @@ impl StateMachine for Registry {
         let revision = |kind: &Kind| Some(KindLevel { kind: revision_of(kind.name), level: kind.revision? });
         let revisions: Vec<_> = self.kinds.values().filter_map(revision).collect();
         let agreement = (!revisions.is_empty()).then(|| KindLevel { kind: AGREEMENT.into(), level: 1 });
+        let fencing = self.can_ask_locks().then(|| KindLevel { kind: wire::LEVEL.into(), level: 1 });
         let events = (!revisions.is_empty()).then(|| KindLevel { kind: LARGE_EVENTS.into(), level: 1 });
-        revisions.into_iter().chain(agreement).chain(events).collect()
+        revisions.into_iter().chain(agreement).chain(events).chain(fencing).collect()
     }
 
     fn access(&self) -> Option<&dyn Access> {
@@ -355,7 +369,7 @@ impl StateMachine for Registry {
     }
 
     fn fresh(&self) -> Option<Box<dyn StateMachine>> {
-        Some(Box::new(Registry { kinds: self.kinds.clone(), state: State::default() }))
+        Some(Box::new(Registry { kinds: self.kinds.clone(), state: State::default(), ..*self }))
     }
 }
 

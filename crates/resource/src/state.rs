@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::context::{Context, Spent};
+use crate::fencing::Tokens;
 use crate::machine::{AnyMachine, Kind, Machine, unshared};
 use crate::ordered::Ordered;
 use crate::path::{counted_prefixes, is_valid_path};
@@ -66,6 +67,8 @@ pub(crate) struct State {
     pub(crate) ending: OrdMap<SessionId, Option<ResourceId>>,
     /// Resources that have stopped.
     pub(crate) stopped: OrdMap<ResourceId, Stopped>,
+    /// What the registry keeps to check fencing tokens.
+    pub(crate) tokens: Tokens,
     /// What servers compare. Not replicated.
     pub(crate) tracer: Tracer,
 }
@@ -122,6 +125,7 @@ impl State {
             }
             self.permissions.take_if(|permissions| *permissions == resource);
             self.stopped.remove(&resource);
+            self.tokens.forget(resource);
             self.tracer.forget(resource);
         }
     }
@@ -199,7 +203,7 @@ impl State {
         }
         let before =
             is_guarded(slot.kind).then(|| (slot.machine.clone(), self.timers.clone(), entry.savepoint()));
-        let mut finished = false;
+        let (mut finished, mut has_granted) = (false, false);
         let context = Context {
             entry: &mut *entry,
             encoding: slot.machine.encoding(),
@@ -209,6 +213,8 @@ impl State {
             timers: &mut self.timers,
             ending: &self.ending,
             finished: &mut finished,
+            has_granted: &mut has_granted,
+            checked: None,
         };
         let machine = &mut slot.machine;
         let call = || change(unshared(machine), context);
@@ -237,6 +243,9 @@ impl State {
                 }
             },
         };
+        if has_granted {
+            self.tokens.record(entry, resource);
+        }
         if finished {
             self.remove(resource);
         }
@@ -263,6 +272,7 @@ const RESOURCE: &str = "resource";
 // The last parts. Each is absent if it would be empty, so that the first release can read the snapshot.
 const OPENINGS: &str = "openings";
 const STOPPED: &str = "stopped";
+const TOKENS: &str = "tokens";
 /// Version of all parts but `resource`, which has the version of the resource's state.
 const VERSION: u16 = 1;
 
@@ -300,6 +310,9 @@ impl SnapshotSource for State {
         if !self.stopped.is_empty() {
             write_one(STOPPED, &Ordered(self.stopped.clone()), out)?;
         }
+        if self.tokens != Tokens::default() {
+            write_one(TOKENS, &self.tokens, out)?;
+        }
         Ok(())
     }
 }
@@ -320,6 +333,9 @@ impl State {
         }
         if has_next(STOPPED, &bytes) {
             Ordered(state.stopped) = read_one(STOPPED, &mut bytes)?;
+        }
+        if has_next(TOKENS, &bytes) {
+            state.tokens = read_one(TOKENS, &mut bytes)?;
         }
         if !bytes.is_empty() {
             return Err(RestoreError("bytes are left over after the last part".into()));

@@ -777,6 +777,7 @@ impl Registry {
             handles,
             below: _,
             permissions: _,
+            tokens: _,
         } = &self.state;
         instances.is_empty()
             && openings.is_empty()

@@ -127,30 +127,27 @@ let mut changes = map.with_queue(16).watch().await?;
         DistributedMap { queue: changes.max(1), ..self.clone() }
     }
 
-    /// Returns the same map, but with writes that carry the fencing token of a lock's guard. Once the map has
-    /// seen a greater token of that lock, it refuses them with [`MapError::Fenced`]. This holds even if the
-    /// earlier holder does not know yet that it has lost the lock. Reads are not affected. The returned map ends with
-    /// the present session, also if the client recovers.
+    /// Returns the same map, but with writes that carry the fencing token of a lock's guard. Once the lock has
+    /// a later holder, the servers refuse them with [`MapError::Fenced`]. This holds even if the earlier holder
+    /// does not know yet that it has lost the lock: see [`fencing`](atomix_resource::fencing). Reads are not
+    /// affected. The returned map ends with the present session, also if the client recovers.
     ///
     #[doc = example!(r#"
-# use atomix_collections::{Fencing, FencingToken};
-# struct Guard(FencingToken);
-# impl Fencing for Guard { fn fencing_token(&self) -> FencingToken { self.0 } }
-# let lock = atomix_resource::Handle::<atomix_collections::map::MapState>::open(
-#     &session, "/lock", &(), atomix_resource::Sharing::Shared).await?.resource();
-# (map.put("a", &0).await?, map.put("a", &0).await?);
-# let guard_of = |later| Guard(FencingToken { lock, token: atomix_resource::Index(lock.0 + later) });
-# let (guard, later_guard) = (guard_of(1), guard_of(2));
-// `guard` and `later_guard` are from two successive holders of a `DistributedLock`.
-map.fenced(&guard).put("a", &1).await?;
-map.fenced(&later_guard).put("a", &2).await?;
-let refused = map.fenced(&guard).put("a", &3).await.unwrap_err();
+# let session = Loopback::new(atomix_coordination::register(register(Default::default()))).session();
+# let map: DistributedMap<String, u64> = DistributedMap::open(&session, "/map").await?;
+# let lock = atomix_coordination::DistributedLock::open(&session, "/lock").await?;
+let guard = lock.lock().await?;
+let fenced = map.fenced(&guard);
+fenced.put("a", &2).await?;
+guard.unlock().await?;
+let _later_guard = lock.lock().await?;
+let refused = fenced.put("a", &3).await.unwrap_err();
 assert!(refused.is_not_done());
 assert_eq!(map.get("a").await?, Some(2));
 "#)]
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
-        // In a later session, the map may not have seen the token of the next holder.
+        // The lock is lost with the session. An earlier server would notice that only after a write of the next holder.
         let opened = self.opened.pinned();
         DistributedMap { fence: Some(guard.fencing_token()), opened, ..self.clone() }
     }

@@ -240,7 +240,7 @@ where
             })
         }
         Some(token) => {
-            let call = handle.command::<Fenced<O>>(&Fenced { token, operation });
+            let call = handle.command_fenced(&token, operation);
             Box::pin(async move {
                 let (index, reply) = call.await?;
                 let reply = reply.map_err(MapError::Fenced)?;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_resource::encoding::{Any, EncodingError, decode_value};
+use atomix_resource::fencing::Fencing;
 use atomix_resource::grant::{Denied, Refusal, Requests, Wait};
 use atomix_resource::{
     Consistency, Effect, Following, Handle, LocalTime, News, ResourceError, ResourceHandle, Session, Sharing,
@@ -29,6 +30,8 @@ use super::taken::{Lease, Taken};
 /// Clones are cheap and share the open queue. Each method submits its operation when it is called.
 pub struct DistributedQueue<T> {
     pub(super) queue: Arc<Requests<Queue>>,
+    /// The handle for commands that add or remove items. It may be fenced.
+    writer: Handle<Queue>,
     types: PhantomData<fn() -> T>,
 }
 
@@ -50,6 +53,15 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         self.queue.handle().path()
     }
 
+    /// Returns the same queue, but with writes that carry the fencing token of a lock's guard. Once the lock has a later holder, they
+    /// fail with [`ResourceError::Fenced`]. See [`Handle::fenced`].
+    ///
+    /// [`take`](DistributedQueue::take) still hands out an item, but [`Taken::done`] is refused. The item then returns to its place.
+    #[must_use]
+    pub fn fenced(&self, guard: &impl Fencing) -> Self {
+        DistributedQueue { writer: self.writer.fenced(guard), ..self.clone() }
+    }
+
     /// Adds an item at the end.
     ///
     /// # Errors
@@ -59,8 +71,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let push = encoded::<T, Q>(self.queue.handle(), item)
-            .map(|value| self.queue.handle().command(&Push { value }));
+        let push =
+            encoded::<T, Q>(self.queue.handle(), item).map(|value| self.writer.command(&Push { value }));
         async move { push?.await?.1.map_err(|_| QueueError::Full) }
     }
 
@@ -70,7 +82,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// [`QueueError::Unreadable`] has what it has removed; *not done*. After *unknown*, an item can be lost:
     /// use [`DistributedQueue::take`] if that matters.
     pub fn pop(&self) -> impl Future<Output = Result<Option<T>, QueueError>> + Send + use<T> {
-        let pop = self.queue.handle().command(&Pop {});
+        let pop = self.writer.command(&Pop {});
         async move { pop.await?.1.map(|value| read_after(Effect::Done, &value)).transpose() }
     }
 
@@ -139,8 +151,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let remove = encoded::<T, Q>(self.queue.handle(), item)
-            .map(|value| self.queue.handle().command(&Remove { value }));
+        let remove =
+            encoded::<T, Q>(self.queue.handle(), item).map(|value| self.writer.command(&Remove { value }));
         async move { Ok(remove?.await?.1) }
     }
 
@@ -149,7 +161,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// # Errors
     /// *not done*; *unknown*.
     pub fn clear(&self) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
-        self.queue.handle().command(&Clear {}).reply()
+        self.writer.command(&Clear {}).reply()
     }
 
     /// Returns the number of items that can be taken.
@@ -199,11 +211,12 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         wait: Wait,
         until: Option<LocalTime>,
     ) -> impl Future<Output = Result<(Lease, Bytes), Denied>> + Send + use<T> {
+        let writer = self.writer.clone();
         let (queue, taking) = (self.queue.clone(), self.queue.request(&Take { wait }, until));
         async move {
             match taking.await? {
                 (hold, Given::Item(Item { value, attempts, returned })) => {
-                    Ok((Lease { queue, hold, attempts, returned }, value))
+                    Ok((Lease { queue, writer, hold, attempts, returned }, value))
                 }
                 (_, Given::Outcome(_)) => Err(ResourceError::Undecodable.into()),
             }
@@ -248,13 +261,13 @@ impl<T> ResourceHandle for DistributedQueue<T> {
     type State = Queue;
 
     fn from_handle(handle: Handle<Queue>) -> Self {
-        DistributedQueue { queue: Requests::new(handle), types: PhantomData }
+        DistributedQueue { writer: handle.clone(), queue: Requests::new(handle), types: PhantomData }
     }
 }
 
 impl<T> Clone for DistributedQueue<T> {
     fn clone(&self) -> Self {
-        DistributedQueue { queue: self.queue.clone(), types: PhantomData }
+        DistributedQueue { queue: self.queue.clone(), writer: self.writer.clone(), types: PhantomData }
     }
 }
 

@@ -5,6 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use atomix_resource::Handle;
 use atomix_resource::grant::{Hold, Lost, Requests};
 
 use super::error::QueueError;
@@ -23,6 +24,8 @@ pub struct Taken<T> {
 /// The right to an item.
 pub(super) struct Lease {
     pub(super) queue: Arc<Requests<Queue>>,
+    /// The handle that removes the item. It may be fenced.
+    pub(super) writer: Handle<Queue>,
     pub(super) hold: Hold,
     pub(super) attempts: u32,
     pub(super) returned: Option<Returned>,
@@ -31,7 +34,7 @@ pub(super) struct Lease {
 impl Lease {
     /// The item is done.
     pub(super) fn done(self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<> {
-        let done = self.queue.handle().command(&Done { request: self.hold.request() });
+        let done = self.writer.command(&Done { request: self.hold.request() });
         async move {
             // After an error, dropping the hold returns the item, unless it was done.
             let (_, is_done) = done.await?;

@@ -416,7 +416,7 @@ fn a_deleted_queue_ends_all_that_waits() {
     ready(delete(&bob, "/q", true)).unwrap();
     let deleted = || QueueError::Resource(ResourceError::Deleted);
     assert_eq!(ready(second).map(drop), Err(deleted()));
-    assert_eq!(ready(submitted), Err(deleted()));
+    assert!(ready(submitted).unwrap_err().is_unknown(), "a worker has the task");
     assert_eq!(ready(taken.unwrap().done()), Err(deleted()));
     assert_eq!(ready(changes.next()), Ok(QueueChange::Added(1)));
     assert_eq!(ready(changes.next()), Err(QueueError::Ended(StreamEnd::Ended)));

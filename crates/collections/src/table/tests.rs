@@ -2,8 +2,8 @@
 
 use std::fmt::Debug;
 
-use atomix_resource::fencing::{Fencing, FencingToken};
-use atomix_resource::{Index, Registry, Resource, ResourceId, Sequence, limits};
+use atomix_resource::fencing::{Fenced, FencingToken};
+use atomix_resource::{Handle, Index, Registry, Resource, ResourceId, Sequence, Sharing, limits};
 use atomix_testkit::loopback::{Loopback, ready};
 use bytes::Bytes;
 use serde::Serialize;
@@ -46,22 +46,18 @@ fn released_operations_never_change() {
     golden(Written { done: true, before }, b"\x01\x01\x03val\xac\x02");
 }
 
-struct Guard(FencingToken);
-
-impl Fencing for Guard {
-    fn fencing_token(&self) -> FencingToken {
-        self.0
-    }
-}
-
 #[test]
 fn a_snapshot_never_changes() {
     let loopback = Loopback::new(register(Registry::new()));
-    let map: DistributedMap<String, u64> = ready(DistributedMap::open(&loopback.session(), "/map")).unwrap();
+    let session = loopback.session();
+    let map: DistributedMap<String, u64> = ready(DistributedMap::open(&session, "/map")).unwrap();
     ready(map.put("b", &2)).unwrap();
     ready(map.put("a", &1)).unwrap();
     let _streams = (ready(map.watch_key("b")).unwrap(), ready(map.watch()).unwrap());
-    ready(map.fenced(&Guard(FencingToken { lock: ResourceId(2), token: Index(3) })).remove("c")).unwrap();
+    let table = ready(Handle::<Table>::open(&session, "/map", &(), Sharing::Shared)).unwrap();
+    let token = FencingToken { lock: ResourceId(2), token: Index(3) };
+    let operation = Write { key: Bytes::from_static(b"c"), value: None, when: When::Always, keep_ms: None };
+    ready(table.command(&Fenced { token, operation })).unwrap().1.unwrap().unwrap();
     let state = [
         // Two entries: key, value and version of each.
         &b"\x02\x03\x50a\x00\x01\x01\x04\x03\x50b\x00\x01\x02\x03"[..],

@@ -5,8 +5,8 @@
 use atomix_resource::grant::{Exclusive, GrantEvent, Granting, Grants, Verdict, Wait};
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, QueryContext,
-    Resource, Right, SessionId, Slice, TimerId,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, Operation,
+    QueryContext, Resource, Right, SessionId, Slice, TimerId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -71,6 +71,10 @@ impl Resource for Election {
             cx.publish(self.watchers.all(), &ElectionEvent::Deleted);
         }
         deletion
+    }
+
+    fn held_tokens(&self) -> Option<Vec<Index>> {
+        Some(self.candidates.tokens().collect())
     }
 
     fn is_idle(&self) -> bool {

@@ -20,13 +20,14 @@
 //!
 //! **Late effects.** A holder can be paused after it has called `valid_for`, and what it has sent can arrive late. So pass
 //! [`LockGuard::token`] along with each effect, and check it there: with a [`Fence`](crate::Fence), or by a write that takes a
-//! [`fencing`](atomix_resource::fencing) token. This does not depend on clocks.
+//! [`fencing`](atomix_resource::fencing) token. This does not depend on clocks. A store outside the cluster must check the token of
+//! each read too, because only a request tells it of the next holder.
 #![doc = example!(r#"
 let mut archive = Fence::in_memory(); // kept where the archive is
 let lock = DistributedLock::open(&session, "/jobs/nightly").await?;
 let guard = lock.lock().await?;
 let work = guard.run(async {
-    // The work is dropped as soon as the lock is lost. The archive checks the token of each write that still
+    // The work is dropped as soon as the lock is lost. The archive checks the token of each request that still
     // arrives.
     archive.check(guard.token())
 });

@@ -36,6 +36,10 @@ macro_rules! serve_grants {
         fn deletion_asked(&mut self, cx: &mut $crate::Context<'_>, force: bool) -> $crate::Deletion {
             self.$grants.deletion_asked(cx, force)
         }
+
+        fn held_tokens(&self) -> ::core::option::Option<::std::vec::Vec<$crate::Index>> {
+            ::core::option::Option::Some(self.$grants.tokens().collect())
+        }
     };
 }
 
@@ -186,6 +190,11 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         held.filter(|(_, index, _)| *index > self.revoked)
     }
 
+    /// The fencing tokens of all grants. A revoked grant counts until it is given back, because no later holder exists before.
+    pub fn tokens(&self) -> impl Iterator<Item = Index> + '_ {
+        self.held.values().map(|(token, _)| *token)
+    }
+
     /// The requests that wait.
     #[must_use]
     pub fn queue(&self) -> &WaitQueue<C::Wants> {
@@ -205,9 +214,9 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         self.held.is_empty() && self.queue.is_empty()
     }
 
-    fn hold(&mut self, cx: &Context<'_>, request: Caller, wants: C::Wants) {
+    fn hold(&mut self, cx: &mut Context<'_>, request: Caller, wants: C::Wants) {
         if C::IS_HELD {
-            self.held.insert(request, (cx.index(), wants));
+            self.held.insert(request, (cx.grant_token(), wants));
         }
     }
 

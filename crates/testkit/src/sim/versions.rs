@@ -49,7 +49,7 @@ impl Version {
         let all = atomix_coordination::register(atomix_collections::register(Registry::new()));
         let all = atomix_variables::register(atomix_messaging::register(all));
         let all = register.map_or(all.clone(), |register| register(all));
-        let kinds = all.kinds().into_iter();
+        let kinds = all.kinds().into_iter().chain(all.further_levels());
         kinds.fold(all, |registry, known| registry.as_of(&known.kind, self.level(&known.kind)))
     }
 }

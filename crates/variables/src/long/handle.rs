@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use atomix_resource::fencing::Fencing;
 use atomix_resource::{
     CallError, Consistency, Following, Handle, News, ResourceError, ResourceHandle, Session, Sharing, open,
 };
@@ -15,6 +16,8 @@ use super::state::Long;
 #[derive(Clone, Debug)]
 pub struct DistributedLong {
     handle: Handle<Long>,
+    /// The handle for commands that change the number. It may be fenced.
+    writer: Handle<Long>,
     consistency: Consistency,
 }
 
@@ -42,6 +45,13 @@ impl DistributedLong {
         DistributedLong { consistency, ..self.clone() }
     }
 
+    /// Returns the same number, but with writes that carry the fencing token of a lock's guard. Once the lock has a later holder, they
+    /// fail with [`ResourceError::Fenced`]. See [`Handle::fenced`].
+    #[must_use]
+    pub fn fenced(&self, guard: &impl Fencing) -> Self {
+        DistributedLong { writer: self.writer.fenced(guard), ..self.clone() }
+    }
+
     /// Returns the number.
     ///
     /// # Errors
@@ -64,7 +74,7 @@ impl DistributedLong {
     /// # Errors
     /// *not done*; *unknown*.
     pub fn get_and_set(&self, value: i64) -> impl Future<Output = Result<i64, ResourceError>> + Send + use<> {
-        self.handle.command(&Set { value, when: None }).reply()
+        self.writer.command(&Set { value, when: None }).reply()
     }
 
     /// Sets the number if it is `old`. Returns whether it was.
@@ -76,7 +86,7 @@ impl DistributedLong {
         old: i64,
         new: i64,
     ) -> impl Future<Output = Result<bool, ResourceError>> + Send + use<> {
-        let set = self.handle.command(&Set { value: new, when: Some(old) });
+        let set = self.writer.command(&Set { value: new, when: Some(old) });
         async move { Ok(set.await?.1 == old) }
     }
 
@@ -88,7 +98,7 @@ impl DistributedLong {
         &self,
         delta: i64,
     ) -> impl Future<Output = Result<i64, CallError<Overflow>>> + Send + use<> {
-        let add = self.handle.command(&Add { delta });
+        let add = self.writer.command(&Add { delta });
         async move { add.await?.1.map_err(CallError::Refused) }
     }
 
@@ -157,6 +167,6 @@ impl ResourceHandle for DistributedLong {
     type State = Long;
 
     fn from_handle(handle: Handle<Long>) -> Self {
-        DistributedLong { handle, consistency: Consistency::default() }
+        DistributedLong { writer: handle.clone(), handle, consistency: Consistency::default() }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_resource::encoding::{EncodingError, decode_value, encode_readable_value};
-use atomix_resource::fencing::{FenceRefusal, Fenced, Fencing, FencingToken};
+use atomix_resource::fencing::{FenceRefusal, Fencing, FencingToken};
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::{
     Bytes, Consistency, Effect, Following, Handle, HasEffect, News, ResourceError, ResourceHandle, Session,
@@ -103,7 +103,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     }
 
     /// Returns the same value, but with writes that carry the fencing token of a lock's guard. Once the
-    /// servers have seen a greater token of that lock, they refuse them with [`ValueError::Fenced`]. The
+    /// lock has a later holder, the servers refuse them with [`ValueError::Fenced`]. The
     /// returned handle ends with the present session.
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
@@ -266,7 +266,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         match self.fence {
             None => Box::pin(self.handle.command(&operation).reply()),
             Some(token) => {
-                let call = self.handle.command::<Fenced<Set>>(&Fenced { token, operation });
+                let call = self.handle.command_fenced(&token, operation);
                 Box::pin(async move { call.await?.1.map_err(ValueError::Fenced) })
             }
         }

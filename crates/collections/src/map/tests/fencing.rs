@@ -1,49 +1,47 @@
-//! Fenced writes. A map accepts them only from the latest holder of a lock that it has seen.
+//! Fenced writes. A map accepts them only from the latest holder of a lock.
 
+use atomix_coordination::DistributedLock;
 use atomix_resource::fencing::{FenceRefusal, Fencing, FencingToken};
 use atomix_resource::management::{self, Deleted};
-use atomix_resource::{ResourceId, Sequence};
 
 use super::*;
 
-/// The guard of a lock. Any resource can serve as the lock, because the map only checks that it exists.
-pub(super) struct Guard(pub(super) FencingToken);
+fn loopback() -> Loopback {
+    Loopback::new(registry())
+}
 
-impl Fencing for Guard {
-    fn fencing_token(&self) -> FencingToken {
-        self.0
-    }
+fn registry() -> Registry {
+    atomix_coordination::register(register(Registry::new()))
 }
 
 /// Creates a lock at this path.
-fn lock(session: &Arc<dyn Session>, path: &str) -> ResourceId {
-    ready(Handle::<MapState>::open(session, path, &(), Sharing::Own)).unwrap().resource()
+fn lock(session: &Arc<dyn Session>, path: &str) -> DistributedLock {
+    ready(DistributedLock::open(session, path)).unwrap()
 }
 
-/// Grants the lock with the next log entry. Any command can provide this entry.
-fn granted(session: &Arc<dyn Session>, lock: ResourceId) -> Guard {
-    let (index, _) = ready(handle(session).command(&Unwatch { watch: Sequence(0) })).unwrap();
-    Guard(FencingToken { lock, token: index })
+/// Gets the lock, and gives it back at once. The token counts until the lock has a later holder.
+fn granted(lock: &DistributedLock) -> FencingToken {
+    ready(lock.lock()).unwrap().fencing_token()
 }
 
-fn out_of_date(guard: &Guard, greatest: &Guard) -> MapError {
-    let (token, greatest) = (guard.0.token, greatest.0.token);
+fn out_of_date(guard: &FencingToken, greatest: &FencingToken) -> MapError {
+    let (token, greatest) = (guard.token, greatest.token);
     MapError::Fenced(FenceRefusal::OutOfDate { token, greatest })
 }
 
 #[test]
-fn all_writes_of_a_holder_are_refused_once_a_later_one_has_written() {
+fn all_writes_of_a_holder_are_refused_once_the_lock_has_a_later_one() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
     let (adas, bobs) = (map::<u8>(&ada), map::<u8>(&bob));
     let lock = lock(&ada, "/lock");
-    let first = granted(&ada, lock);
+    let first = granted(&lock);
     let fenced = adas.fenced(&first);
     assert_eq!(ready(fenced.put("k", &1)), Ok(None));
-    let second = granted(&bob, lock);
+    let second = granted(&lock);
     // The later holder has not written yet.
-    assert_eq!(ready(fenced.put("k", &2)), Ok(Some(1)));
-    assert_eq!(ready(bobs.fenced(&second).put("k", &3)), Ok(Some(2)));
+    assert_eq!(ready(fenced.put("k", &2)), Err(out_of_date(&first, &second)));
+    assert_eq!(ready(bobs.fenced(&second).put("k", &3)), Ok(Some(1)));
 
     let version = ready(fenced.get_versioned("k")).unwrap().unwrap().version;
     let mut changes = ready(bobs.watch()).unwrap();
@@ -59,8 +57,8 @@ fn all_writes_of_a_holder_are_refused_once_a_later_one_has_written() {
     assert_eq!(ready(adas.entries()), Ok(vec![("k".to_owned(), 3)]));
     assert_eq!(taken(&mut changes), []);
 
-    // The map's snapshot includes the tokens that it has seen.
-    loopback.snapshot_and_restore(register(Registry::new()));
+    // The snapshot includes the latest token.
+    loopback.snapshot_and_restore(registry());
     assert_eq!(ready(fenced.put("k", &9)), Err(refused));
 }
 
@@ -69,7 +67,7 @@ fn fenced_writes_have_the_same_effect_as_others() {
     let session = loopback().session();
     let map = map::<u8>(&session);
     let lock = lock(&session, "/lock");
-    let fenced = map.fenced(&granted(&session, lock));
+    let fenced = map.fenced(&granted(&lock));
     assert_eq!(ready(fenced.replace("k", &1)), Ok(None));
     assert_eq!(ready(fenced.put_if_absent("k", &1)), Ok(None));
     assert_eq!(ready(fenced.put_if_absent("k", &2)), Ok(Some(1)));
@@ -93,7 +91,7 @@ fn reads_and_writes_without_a_token_are_not_checked() {
     let session = loopback().session();
     let map = map::<u8>(&session);
     let lock = lock(&session, "/lock");
-    let (first, second) = (granted(&session, lock), granted(&session, lock));
+    let (first, second) = (granted(&lock), granted(&lock));
     ready(map.fenced(&second).put("k", &1)).unwrap();
     assert_eq!(ready(map.put("k", &2)), Ok(Some(1)));
     let fenced = map.fenced(&first);
@@ -107,7 +105,7 @@ fn tokens_of_different_locks_are_not_compared() {
     let session = loopback().session();
     let map = map::<u8>(&session);
     let locks = [lock(&session, "/a"), lock(&session, "/b")];
-    let (of_a, of_b) = (granted(&session, locks[0]), granted(&session, locks[1]));
+    let (of_a, of_b) = (granted(&locks[0]), granted(&locks[1]));
     assert_eq!(ready(map.fenced(&of_b).put("k", &1)), Ok(None));
     assert_eq!(ready(map.fenced(&of_a).put("k", &2)), Ok(Some(1)));
 }
@@ -117,9 +115,9 @@ fn tokens_that_were_never_granted_or_whose_lock_was_deleted_are_refused() {
     let session = loopback().session();
     let map = map::<u8>(&session);
     let lock = lock(&session, "/lock");
-    let guard = granted(&session, lock);
+    let guard = granted(&lock);
     ready(map.fenced(&guard).put("k", &1)).unwrap();
-    let ahead = Guard(FencingToken { lock, token: Index(guard.0.token.0 + 1_000) });
+    let ahead = FencingToken { token: Index(guard.token.0 + 1_000), ..guard };
     let refused = MapError::Fenced(FenceRefusal::NotAToken);
     assert_eq!(ready(map.fenced(&ahead).put("k", &2)), Err(refused));
 

@@ -3,7 +3,6 @@
 use atomix_resource::fencing::{FenceRefusal, Fenced, FencingToken};
 use atomix_resource::{Operation, Resource, ResourceId, Sequence};
 
-use super::fencing::Guard;
 use super::*;
 
 fn check_golden<T>(value: T, golden: &[u8])
@@ -140,8 +139,11 @@ fn golden_bytes_of_the_state_in_a_snapshot() {
     ready(map.put("b", &2)).unwrap();
     ready(map.put("a", &1)).unwrap();
     let _streams = (ready(map.watch_key("b")).unwrap(), ready(map.watch()).unwrap());
-    let fenced = map.fenced(&Guard(FencingToken { lock: handle(&session).resource(), token: Index(3) }));
-    ready(fenced.remove("c")).unwrap();
+    let token = FencingToken { lock: handle(&session).resource(), token: Index(3) };
+    ready(handle(&session).command(&Fenced { token, operation: Remove { key: bytes(b"\x01c") } }))
+        .unwrap()
+        .1
+        .unwrap();
     let golden: Vec<u8> = [
         // Two entries; key, value and version of each. A string's encoding begins with its length.
         &b"\x02\x02\x01a\x01\x01\x04\x02\x01b\x01\x02\x03"[..],

@@ -25,8 +25,8 @@ pub struct LockState {
 }
 
 impl LockState {
-    fn grant(&mut self, cx: &Context<'_>, request: Caller) -> Index {
-        let token = cx.index();
+    fn grant(&mut self, cx: &mut Context<'_>, request: Caller) -> Index {
+        let token = cx.grant_token();
         self.holder = Some((request, token));
         token
     }
@@ -85,19 +85,23 @@ impl Resource for LockState {
         cx.publish([holder], &LockEvent::Revoked { token });
         Deletion::Later
     }
+
+    fn held_tokens(&self) -> Option<Vec<Index>> {
+        Some(self.holder.iter().map(|(_, token)| *token).collect())
+    }
 }
 
 impl Apply<Acquire> for LockState {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Acquire { wait }: Acquire) -> Acquired {
+        let request = cx.caller();
         let limit = match wait {
             _ if self.deleting => return Acquired::Deleting,
-            _ if self.holder.is_none() => return Acquired::Granted { token: self.grant(cx, cx.caller()) },
+            _ if self.holder.is_none() => return Acquired::Granted { token: self.grant(cx, request) },
             Wait::No | Wait::Milliseconds(0) => return Acquired::Held,
             _ if self.queue.len() >= limits::LOCK_WAITERS => return Acquired::QueueFull,
             Wait::Milliseconds(limit) => Some(Duration::from_millis(limit)),
             Wait::Forever => None,
         };
-        let request = cx.caller();
         self.queue.join(cx, request, (), limit);
         Acquired::Waiting
     }

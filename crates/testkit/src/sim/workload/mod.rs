@@ -8,6 +8,7 @@ mod bus;
 mod calls;
 mod deadlines;
 mod election;
+mod fencing;
 mod group;
 mod lock;
 mod map;
@@ -194,6 +195,7 @@ pub(super) fn start(settings: &Settings, mut user: impl FnMut() -> User) -> Vec<
         tasks.push(user().repeat(User::toil));
         tasks.push(user().repeat(User::write));
         tasks.push(user().repeat(User::follow));
+        tasks.push(user().repeat(User::fence));
     }
     tasks
 }

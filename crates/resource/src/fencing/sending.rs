@@ -1,0 +1,59 @@
+//! The client's side of fenced commands.
+
+use std::pin::Pin;
+use std::sync::{Mutex, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use atomix_session::{Completion, Session};
+use bytes::Bytes;
+
+use super::{FencingToken, wire};
+
+/// The form in which a command asks the lock.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Form {
+    /// The command is a [`Fenced`](super::Fenced) operation, which has its token.
+    Marked,
+    /// The command is any other.
+    Wrapped(FencingToken),
+}
+
+impl Form {
+    /// Converts an encoded command to this form.
+    pub(crate) fn of(self, command: Bytes) -> Bytes {
+        match self {
+            Form::Marked => wire::mark(command),
+            Form::Wrapped(token) => wire::wrap(token, &command),
+        }
+    }
+}
+
+/// Whether the servers have accepted the [announcement](wire::announcement) of an open resource.
+#[derive(Default)]
+pub(crate) struct Announcement(Mutex<Progress>);
+
+#[derive(Default)]
+enum Progress {
+    #[default]
+    Due,
+    Sent(Completion),
+    Accepted,
+}
+
+impl Announcement {
+    /// Submits the announcement, unless it was accepted or is under way. Call this before each fenced command. The command need not wait
+    /// for the reply, because it follows the announcement in the log.
+    pub(crate) fn submit(&self, session: &dyn Session, path: &str) {
+        let mut progress = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Progress::Sent(reply) = &mut *progress {
+            *progress = match Pin::new(reply).poll(&mut Context::from_waker(Waker::noop())) {
+                Poll::Pending => return,
+                Poll::Ready(Ok(outcome)) if outcome.body == wire::accepted() => Progress::Accepted,
+                Poll::Ready(_) => Progress::Due,
+            };
+        }
+        if let Progress::Due = *progress {
+            *progress = Progress::Sent(session.submit(wire::announcement(path), &mut |_| ()));
+        }
+    }
+}
