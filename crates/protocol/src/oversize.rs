@@ -12,8 +12,9 @@ const TOO_LARGE: u8 = 6;
 /// Most bytes of a frame beside the body of its reply or answer.
 pub const HEADER_BYTES: usize = 40;
 
-/// Name of the level from which a client misses an event that fits no frame. Below that level, it loses its session.
-pub const LARGE_EVENTS: &str = "(large events)";
+/// Name of the level from which a large or deep result of a program's own resource fails alone. Below that level, an event that fits
+/// no frame ends its session, and a self-describing reply or event of more than 128 levels stops the resource.
+pub const OVERSIZE: &str = "(oversize)";
 
 /// The command was applied, or the query was evaluated, but the result is too large to send.
 ///

@@ -82,6 +82,8 @@ pub struct Context<'a> {
     pub(crate) entry: &'a mut dyn Applying,
     /// Encoding of the resource's kind.
     pub(crate) encoding: Encoding,
+    /// Whether a reply or an event may be too deep for its client to read.
+    pub(crate) allows_oversize: bool,
     /// What this call of the resource has done so far.
     pub(crate) spent: Spent,
     pub(crate) resource: ResourceId,
@@ -171,7 +173,8 @@ impl Context<'_> {
     }
 
     fn encode<E: Serialize>(&mut self, event: &E) -> Bytes {
-        let event = self.encoding.encode(event).expect("the type of an event can be encoded");
+        let event =
+            self.encoding.encode(event, self.allows_oversize).expect("the type of an event can be encoded");
         self.spent.event_bytes += event.len();
         event
     }

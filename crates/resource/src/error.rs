@@ -1,7 +1,8 @@
 //! Errors that users of resources get.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 
+use atomix_protocol::text::brief;
 use atomix_protocol::{Effect, HasEffect, limits};
 use atomix_session::{NotDone, SessionError};
 use thiserror::Error;
@@ -259,15 +260,31 @@ impl From<SessionError> for ResourceError {
 ///
 /// assert_eq!(describe(&CallError::Refused(SoldOut)), "sold out");
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CallError<E> {
     /// The resource has refused the operation.
-    #[error("refused: {0}")]
     Refused(E),
     /// There is no reply.
-    #[error(transparent)]
-    Resource(#[from] ResourceError),
+    Resource(ResourceError),
+}
+
+/// A long refusal is shortened.
+impl<E: Display> Display for CallError<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            CallError::Refused(refusal) => write!(f, "refused: {}", brief(refusal)),
+            CallError::Resource(error) => error.fmt(f),
+        }
+    }
+}
+
+impl<E: fmt::Debug + Display> std::error::Error for CallError<E> {}
+
+impl<E> From<ResourceError> for CallError<E> {
+    fn from(error: ResourceError) -> Self {
+        CallError::Resource(error)
+    }
 }
 
 impl<E> CallError<E> {

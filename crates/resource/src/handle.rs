@@ -379,6 +379,15 @@ impl<R: Resource> Handle<R> {
     }
 }
 
+/// Returns the error of a reply that does not decode.
+fn unreadable(error: EncodingError) -> ResourceError {
+    if error.is_beyond_limit() {
+        ResourceError::Done(format!("done, but the reply can't be read: {error}"))
+    } else {
+        ResourceError::Undecodable
+    }
+}
+
 /// What the servers answer to an operation of a resource that was deleted.
 fn deleted() -> Outcome {
     Outcome { index: Index::ZERO, body: codec::to_bytes(&OperationStatus::Deleted) }
@@ -417,7 +426,7 @@ impl<T: DeserializeOwned> Future for Call<T> {
         let not_understood = ResourceError::NotUnderstood { kind: self.kind, operation: self.operation };
         Poll::Ready(match codec::take_from_bytes::<OperationStatus>(&outcome.body) {
             Ok((OperationStatus::Ok, reply)) => {
-                Ok((outcome.index, self.encoding.decode(&reply).map_err(|_| ResourceError::Undecodable)?))
+                Ok((outcome.index, self.encoding.decode(&reply).map_err(unreadable)?))
             }
             Ok((OperationStatus::UnknownInstance, _)) => Err(ResourceError::NotOpen),
             Ok((OperationStatus::Deleted, _)) => Err(ResourceError::Deleted),

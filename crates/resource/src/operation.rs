@@ -87,11 +87,12 @@ impl Reply {
     }
 
     /// As [`Reply::ok`], in the encoding of a kind.
-    fn encoded<T: Serialize>(encoding: Encoding, reply: &T) -> Self {
+    fn encoded<T: Serialize>(encoding: Encoding, reply: &T, has_any_depth: bool) -> Self {
         match encoding {
             Encoding::Postcard => Reply::ok(reply),
             Encoding::SelfDescribing => {
-                let reply = encoding.encode(reply).expect("the type of a reply can be encoded");
+                let reply =
+                    encoding.encode(reply, has_any_depth).expect("the type of a reply can be encoded");
                 Reply([codec::to_bytes(&OperationStatus::Ok), reply].concat().into())
             }
         }
@@ -131,7 +132,7 @@ impl fmt::Debug for Reply {
 pub fn apply<S: Apply<O>, O: Operation>(state: &mut S, cx: &mut CommandContext<'_>, body: &Bytes) -> Reply {
     let encoding = cx.encoding;
     match encoding.decode_request(body, Bounds::STORED) {
-        Ok(command) => Reply::encoded(encoding, &state.apply(cx, command)),
+        Ok(command) => Reply::encoded(encoding, &state.apply(cx, command), cx.allows_oversize),
         Err(_) => Reply::refused(OperationStatus::Malformed),
     }
 }
@@ -146,7 +147,7 @@ pub fn answer<S: Answer<O>, O: Operation>(
     body: &Bytes,
 ) -> Reply {
     match encoding.decode_request(body, Bounds::REQUEST) {
-        Ok(query) => Reply::encoded(encoding, &state.answer(cx, query)),
+        Ok(query) => Reply::encoded(encoding, &state.answer(cx, query), true),
         Err(_) => Reply::refused(OperationStatus::Malformed),
     }
 }

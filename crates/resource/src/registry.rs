@@ -8,7 +8,7 @@ use std::sync::Arc;
 use atomix_protocol::envelope::{
     self, DeleteReply, DeleteResource, Envelope, OpenReply, OpenResource, OperationStatus, Sharing,
 };
-use atomix_protocol::oversize::LARGE_EVENTS;
+use atomix_protocol::oversize::OVERSIZE;
 use atomix_protocol::question::List;
 use atomix_protocol::stop::{Resume, ResumeReply, revision_of};
 use atomix_protocol::trace::AGREEMENT;
@@ -347,8 +347,8 @@ impl StateMachine for Registry {
         let revisions: Vec<_> = self.kinds.values().filter_map(revision).collect();
         let agreement = (!revisions.is_empty()).then(|| KindLevel { kind: AGREEMENT.into(), level: 1 });
         let fencing = self.can_ask_locks().then(|| KindLevel { kind: wire::LEVEL.into(), level: 1 });
-        let events = (!revisions.is_empty()).then(|| KindLevel { kind: LARGE_EVENTS.into(), level: 1 });
-        revisions.into_iter().chain(agreement).chain(events).chain(fencing).collect()
+        let oversize = (!revisions.is_empty()).then(|| KindLevel { kind: OVERSIZE.into(), level: 1 });
+        revisions.into_iter().chain(agreement).chain(oversize).chain(fencing).collect()
     }
 
     fn access(&self) -> Option<&dyn Access> {

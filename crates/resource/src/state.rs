@@ -7,7 +7,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use atomix_protocol::envelope::Sharing;
-use atomix_protocol::oversize::LARGE_EVENTS;
+use atomix_protocol::oversize::OVERSIZE;
 use atomix_protocol::question::{List, Listed};
 use atomix_protocol::stop::{ResumeReply, revision_of};
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
@@ -203,10 +203,12 @@ impl State {
         }
         let before =
             is_guarded(slot.kind).then(|| (slot.machine.clone(), self.timers.clone(), entry.savepoint()));
+        let allows_oversize = before.is_some() && entry.level(OVERSIZE) > 0;
         let (mut finished, mut has_granted) = (false, false);
         let context = Context {
             entry: &mut *entry,
             encoding: slot.machine.encoding(),
+            allows_oversize,
             spent: Spent::default(),
             resource,
             alive: &self.alive,
@@ -222,7 +224,7 @@ impl State {
             None => call(),
             Some((machine, timers, savepoint)) => match guarded(call) {
                 Ok(result) => {
-                    if entry.level(LARGE_EVENTS) > 0 {
+                    if allows_oversize {
                         entry.empty_oversized_events(&savepoint);
                     }
                     if traced {

@@ -78,8 +78,8 @@ pub enum NotDone {
     /// The session may open no more resources: [`Limit::Handles`].
     #[error("{}", Denial::Limit(Limit::Handles))]
     TooManyHandles,
-    /// The server closes the connection each time that it sends the answer to this query.
-    #[error("the server closes the connection at the answer, which may be too large: ask for less at once")]
+    /// The server closes the connection each time that it gets this query, or sends the answer.
+    #[error("the server closes the connection at this query; the query or its answer may be too large")]
     AnswerLost,
 }
 

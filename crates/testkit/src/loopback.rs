@@ -44,6 +44,7 @@ use std::task::{self, Poll, Waker};
 use std::time::Duration;
 
 use atomix_protocol::client::ReplyOutcome;
+use atomix_protocol::oversize::ReplyTooLarge;
 use atomix_protocol::session::{Acknowledged, Close, CommandHeader, Expire, Open, SessionEntry};
 use atomix_protocol::{
     ClientId, ClusterTime, Entry, EntryId, EntryKind, Index, LocalTime, Sequence, SessionId, SessionKey,
@@ -354,7 +355,7 @@ impl World {
             Some(Effect::Reply { header, body, kept: false, .. })
                 if header.outcome == ReplyOutcome::Applied =>
             {
-                Ok(Outcome { index: header.index, body })
+                Ok(Outcome { index: header.index, body: ReplyTooLarge::limit(body, limits::REPLY_BYTES) })
             }
             other => panic!("a command in sequence was not applied: {other:?}"),
         }
@@ -365,7 +366,7 @@ impl World {
         self.client(session)?;
         let (index, time) = self.table.applied();
         let cx = QueryContext { index, time, session, levels: self.table.levels() };
-        Ok(Outcome { index, body: self.machine.query(&cx, query) })
+        Ok(Outcome { index, body: ReplyTooLarge::limit(self.machine.query(&cx, query), limits::REPLY_BYTES) })
     }
 
     fn advance_to(&mut self, target: LocalTime) {

@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 
 use super::compact::{self, Bounds};
 use super::error::EncodingError;
-use super::{decode_value, deserializer, encode_value, serializer, token, value};
+use super::{decode_value, deserializer, encode_state, encode_value, serializer, token, value};
 
 /// Most levels of lists and maps in what a client sends. A reply that contains it stays below the limit of values.
 const CLIENT_DEPTH: u32 = token::DEPTH / 2;
@@ -27,12 +27,13 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    /// Encodes a reply or an event.
-    pub(crate) fn encode<T: Serialize + ?Sized>(self, value: &T) -> Result<Bytes, EncodingError> {
+    /// Encodes a reply or an event. With `has_any_depth`, the client refuses one that is too deep, and not the server.
+    pub(crate) fn encode<T: Serialize>(self, value: &T, has_any_depth: bool) -> Result<Bytes, EncodingError> {
         match self {
             Encoding::Postcard => postcard::to_allocvec(value)
                 .map(Bytes::from)
                 .map_err(|error| EncodingError::new(error.to_string())),
+            Encoding::SelfDescribing if has_any_depth => encode_state(value).map(Bytes::from),
             Encoding::SelfDescribing => encode_value(value),
         }
     }

@@ -68,6 +68,8 @@ impl Core {
             }
             (ClientResponse::Refused { detail }, _, _) => {
                 self.outputs.push(Output::Refused(brief(detail)));
+                // A server with a lower limit than this client's refuses a long query in this way.
+                self.count_closing_of_queries(id);
                 self.leave(now, role);
             }
             (ClientResponse::Denied(denial), _, _) => {

@@ -35,6 +35,10 @@ impl Session for LoopbackSession {
         Completion::ready(self.world.lock().submit(self.id, command, numbered))
     }
 
+    fn command_bytes(&self) -> usize {
+        atomix_protocol::limits::COMMAND_BYTES
+    }
+
     fn submit_detached(&self, command: Bytes) {
         // No caller waits for the result. As in a real session, the command is dropped if the session has ended.
         let _ = self.world.lock().submit(self.id, command, &mut |_| ());
