@@ -27,18 +27,11 @@ pub(crate) struct Credentials {
 
 impl Credentials {
     pub(crate) fn check(contents: &Contents) -> Result<Self, TlsError> {
-        let Contents { ca, identity, cluster } = contents;
+        let Contents { ca, identity, cluster, provider } = contents;
         if let Some(cluster) = cluster {
             check_name("cluster", cluster).map_err(TlsError::Invalid)?;
         }
-        #[expect(
-            deprecated,
-            reason = "ring has no post-quantum key exchange, but builds five times as fast as aws-lc-rs"
-        )]
-        let mut provider = rustls::crypto::ring::default_provider();
-        // With P-384 in first place, the key exchange would be most of the work of a handshake.
-        provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
-        let provider = Arc::new(provider);
+        let provider = provider.checked()?;
         let mut roots = RootCertStore::empty();
         for root in ca.certificates()? {
             roots.add(root).map_err(|_| ca.error("one of its certificates is damaged. Copy it again"))?;
@@ -157,8 +150,9 @@ struct Origin {
 }
 
 impl Store {
-    pub(crate) fn open(files: TlsFiles) -> Result<Self, TlsError> {
+    pub(crate) fn open(mut files: TlsFiles) -> Result<Self, TlsError> {
         let in_use = files.read()?;
+        files.provider = Some(in_use.provider.clone());
         let current = Arc::new(Credentials::check(&in_use)?);
         current.publish_expiry();
         Ok(Store { origin: Mutex::new(Origin { files, in_use, warned: None }), current: Mutex::new(current) })
@@ -182,8 +176,9 @@ impl Store {
         current
     }
 
-    pub(crate) fn replace(&self, files: TlsFiles) -> Result<(), TlsError> {
+    pub(crate) fn replace(&self, mut files: TlsFiles) -> Result<(), TlsError> {
         let mut origin = self.origin.lock();
+        files.provider.get_or_insert_with(|| origin.in_use.provider.clone());
         self.take(&mut origin, files.read()?)?;
         origin.files = files;
         self.current().publish_expiry();

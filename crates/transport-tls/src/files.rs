@@ -4,9 +4,13 @@ use std::fmt;
 use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
+use std::sync::Arc;
 
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use crate::provider::Provider;
 
 /// Longest file that is read.
 const FILE_BYTES: u64 = 4 << 20;
@@ -42,17 +46,18 @@ pub struct TlsFiles {
     ca: Source,
     identity: Option<(Source, Source)>,
     cluster: Option<String>,
+    pub(crate) provider: Option<Provider>,
 }
 
 impl TlsFiles {
     /// Trusts all CA certificates in the file `ca`.
     pub fn new(ca: impl Into<PathBuf>) -> Self {
-        TlsFiles { ca: Source::File(ca.into()), identity: None, cluster: None }
+        TlsFiles { ca: Source::File(ca.into()), identity: None, cluster: None, provider: None }
     }
 
     /// Trusts all CA certificates in the text `ca`.
     pub fn from_pem(ca: impl AsRef<[u8]>) -> Self {
-        TlsFiles { ca: Source::Memory(ca.as_ref().into()), identity: None, cluster: None }
+        TlsFiles { ca: Source::Memory(ca.as_ref().into()), identity: None, cluster: None, provider: None }
     }
 
     /// Sets the files of the own certificate and its key, which may be the same file. Intermediate certificates follow the own one.
@@ -74,13 +79,30 @@ impl TlsFiles {
         self
     }
 
+    /// Sets the implementation of the cryptography. Without this call, it is the default provider of the process, if one is installed
+    /// when the transport is created. Otherwise it is aws-lc-rs. A replacement of the files keeps the provider, unless it sets one.
+    ///
+    /// ```
+    /// use atomix_transport_tls::TlsFiles;
+    /// use atomix_transport_tls::rustls::crypto::aws_lc_rs;
+    ///
+    /// let mut provider = aws_lc_rs::default_provider();
+    /// provider.kx_groups = vec![aws_lc_rs::kx_group::X25519MLKEM768];
+    /// let only_post_quantum = TlsFiles::new("ca.pem").provider(provider);
+    /// ```
+    pub fn provider(mut self, provider: impl Into<Arc<CryptoProvider>>) -> Self {
+        self.provider = Some(Provider::new(provider.into()));
+        self
+    }
+
     pub(crate) fn read(&self) -> Result<Contents, TlsError> {
         let ca = self.ca.read("CA")?;
         let identity = match &self.identity {
             Some((certificate, key)) => Some((certificate.read("certificate")?, key.read("key")?)),
             None => None,
         };
-        Ok(Contents { ca, identity, cluster: self.cluster.clone() })
+        let provider = self.provider.clone().unwrap_or_else(Provider::of_process);
+        Ok(Contents { ca, identity, cluster: self.cluster.clone(), provider })
     }
 }
 
@@ -129,6 +151,7 @@ pub(crate) struct Contents {
     pub(crate) ca: Pem,
     pub(crate) identity: Option<(Pem, Pem)>,
     pub(crate) cluster: Option<String>,
+    pub(crate) provider: Provider,
 }
 
 #[derive(PartialEq)]

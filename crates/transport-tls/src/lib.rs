@@ -11,6 +11,7 @@
 //! | `transport` | connects and listens: [`TlsTransport`] |
 //! | `files` | reads PEM from files or memory: [`TlsFiles`], [`TlsError`] |
 //! | `credentials` | checks the own certificate, and takes replacements |
+//! | `provider` | chooses the implementation of the cryptography |
 //! | `certificate` | names and validity of a certificate |
 //! | `verifier` | decides whether the other end's certificate is accepted |
 //! | `handshake`, `failure` | the handshake, and the causes of its failure |
@@ -29,6 +30,7 @@ mod failure;
 mod files;
 mod handshake;
 mod listener;
+mod provider;
 mod records;
 #[cfg(test)]
 mod tests;
@@ -39,4 +41,6 @@ mod workers;
 #[cfg(any(test, feature = "issue"))]
 pub use authority::{Authority, Issued, Validity};
 pub use files::{TlsError, TlsFiles};
+/// The version of rustls whose providers [`TlsFiles::provider`] takes.
+pub use rustls;
 pub use transport::TlsTransport;

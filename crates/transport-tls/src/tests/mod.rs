@@ -2,6 +2,7 @@
 
 mod certificates;
 mod connections;
+mod providers;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

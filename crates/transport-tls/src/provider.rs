@@ -1,0 +1,65 @@
+//! Chooses the implementation of the cryptography.
+
+use std::fmt;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, LazyLock};
+
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::version::TLS13;
+use rustls::{ClientConfig, NamedGroup};
+
+use crate::files::TlsError;
+
+static BUILT_IN: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+    let mut provider = aws_lc_rs::default_provider();
+    // An end without post-quantum key exchange takes X25519 from the hybrid share. P-384 would be most of the work of its handshake.
+    provider
+        .kx_groups
+        .sort_by_key(|group| !matches!(group.name(), NamedGroup::X25519MLKEM768 | NamedGroup::X25519));
+    Arc::new(provider)
+});
+
+/// A provider, compared by identity. It is immutable, so a panic can't leave it half changed.
+pub(crate) struct Provider(AssertUnwindSafe<Arc<CryptoProvider>>);
+
+impl Provider {
+    pub(crate) fn new(provider: Arc<CryptoProvider>) -> Self {
+        Provider(AssertUnwindSafe(provider))
+    }
+
+    /// Returns the default of the process, if the program has installed one. This crate never installs one.
+    pub(crate) fn of_process() -> Self {
+        Provider::new(CryptoProvider::get_default().unwrap_or_else(|| &BUILT_IN).clone())
+    }
+
+    /// Returns the provider, if a handshake with it can succeed.
+    pub(crate) fn checked(&self) -> Result<Arc<CryptoProvider>, TlsError> {
+        let provider = Arc::clone(&self.0);
+        match ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(&[&TLS13]) {
+            Ok(_) => Ok(provider),
+            Err(error) => Err(TlsError::Invalid(format!(
+                "the crypto provider can't do TLS 1.3: {error}. Choose another one with `TlsFiles::provider`"
+            ))),
+        }
+    }
+}
+
+impl Clone for Provider {
+    fn clone(&self) -> Self {
+        Provider::new(Arc::clone(&self.0))
+    }
+}
+
+impl PartialEq for Provider {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Provider {}
+
+impl fmt::Debug for Provider {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("CryptoProvider")
+    }
+}
