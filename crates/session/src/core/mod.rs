@@ -9,6 +9,7 @@ mod closings;
 mod connection;
 mod events;
 mod handshake;
+mod interface;
 mod keep_alive;
 mod link;
 mod queries;
@@ -23,99 +24,19 @@ use std::time::Duration;
 
 use atomix_protocol::access::Denial;
 use atomix_protocol::client::{ClientRequest, Consistency, Leadership};
-use atomix_protocol::status::Status;
-use atomix_protocol::{
-    Address, ClientId, ClusterId, Index, InstanceId, LinkId, LocalTime, Sequence, SessionId, SessionKey,
-};
+use atomix_protocol::{Address, ClusterId, Index, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 
 use self::closings::Closings;
 use self::events::Sequencer;
+pub use self::interface::{Input, Options, Output};
 use self::keep_alive::Contacts;
 use self::link::Link;
 use self::queries::Queries;
 use self::router::Router;
 use self::window::{Ending, Window};
-use crate::outcome::{NotDone, Outcome, SessionError};
+use crate::outcome::{NotDone, SessionError};
 use crate::session::{SessionEnd, SessionState};
-
-/// Settings of a client.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// The client's id, drawn by the driver or set by the user.
-    pub client: ClientId,
-    /// Secret of the session, drawn by the driver.
-    pub key: SessionKey,
-    /// Random number of this attempt to open a session, drawn by the driver.
-    pub attempt: u64,
-    /// Addresses of servers.
-    pub servers: Vec<Address>,
-    /// Requested session timeout (τ). The cluster may change it.
-    pub session_timeout: Duration,
-    /// Time limit for a connection attempt.
-    pub connect_timeout: Duration,
-    /// Time limit for a handshake, and for opening or attaching the session.
-    pub handshake_timeout: Duration,
-    /// Most commands in flight.
-    pub window: u64,
-    /// Additional commands in flight, reserved for those submitted from `Drop`.
-    pub reserve: u64,
-    /// Most bytes of one command.
-    pub command_bytes: usize,
-    /// Bound on clock drift (ρ).
-    pub clock_drift: f64,
-    /// Server for sequential and causal reads. `None`: the leader.
-    pub read_from: Option<Address>,
-    /// The cluster, if the client has had a session before. Servers of other clusters are refused.
-    pub cluster: Option<ClusterId>,
-}
-
-/// An input of the core.
-#[derive(Clone, Debug)]
-pub enum Input {
-    /// Time has passed.
-    Tick,
-    /// The dialled link is connected.
-    Dialed(LinkId),
-    /// The link could not be dialled, or it has closed.
-    Closed(LinkId),
-    /// A frame has arrived on the link.
-    Frame(LinkId, Bytes),
-}
-
-/// An output of the core. The driver carries outputs out in order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::large_enum_variant, reason = "a status is rare, and a box would be part of every match")]
-pub enum Output {
-    /// Open a link, and report [`Input::Dialed`] or [`Input::Closed`].
-    Dial(LinkId, Address),
-    /// Send a frame.
-    Send(LinkId, Bytes),
-    /// Close the link. The driver reports nothing more about it.
-    Close(LinkId),
-    /// A command has ended.
-    Completed(Sequence, Result<Outcome, SessionError>),
-    /// A query has ended.
-    Answered(u64, Result<Outcome, SessionError>),
-    /// An event has arrived. The core counts it as acknowledged from here on, so the driver delivers it before any
-    /// later output.
-    Event {
-        /// The instance that the event is for.
-        instance: InstanceId,
-        /// Index at which it was published.
-        index: Index,
-        /// Body of the event.
-        body: Bytes,
-    },
-    /// The session is open and has its id and timeout.
-    Opened(SessionId),
-    /// The session's state has changed.
-    State(SessionState),
-    /// A requested status has arrived.
-    Status(Status),
-    /// A server has refused this client. The driver reports the reason if no other server accepts it.
-    Refused(String),
-}
 
 /// The core of one client. It begins to open its session at once.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::envelope::{Envelope, Operation};
 use atomix_protocol::handshake::{Hello, Role};
 use atomix_protocol::session::SessionEntry;
-use atomix_protocol::{BootNonce, GroupId, Incarnation, ServerId};
+use atomix_protocol::{BootNonce, ClientId, GroupId, Incarnation, InstanceId, LinkId, ServerId, SessionKey};
 
 use super::*;
 
