@@ -70,7 +70,7 @@ impl Encoding {
     ) -> Result<T, EncodingError> {
         match self {
             Encoding::Postcard => compact::decode(bytes, bounds),
-            Encoding::SelfDescribing => deserializer::decode::<value::Value, T>(bytes, CLIENT_DEPTH),
+            Encoding::SelfDescribing => deserializer::decode_request::<value::Value, T>(bytes, CLIENT_DEPTH),
         }
     }
 }

@@ -21,6 +21,15 @@ const WRAPPERS: u16 = 4_096;
 
 /// Decodes a value from exactly these bytes. Lists and maps may be `limit` levels deep.
 pub(super) fn decode<F: Read, T: DeserializeOwned>(bytes: &[u8], limit: u32) -> Result<T> {
+    decode_as::<F, T>(bytes, limit, false)
+}
+
+/// As [`decode`], for what a client has sent to a server.
+pub(super) fn decode_request<F: Read, T: DeserializeOwned>(bytes: &[u8], limit: u32) -> Result<T> {
+    decode_as::<F, T>(bytes, limit, true)
+}
+
+fn decode_as<F: Read, T: DeserializeOwned>(bytes: &[u8], limit: u32, is_request: bool) -> Result<T> {
     stack::with_room(MOST_ROOM, |room| {
         let mut decoder = Decoder::<F> {
             input: Input(bytes),
@@ -31,6 +40,7 @@ pub(super) fn decode<F: Read, T: DeserializeOwned>(bytes: &[u8], limit: u32) -> 
             room,
             is_key: false,
             as_written: false,
+            is_request,
             form: PhantomData,
         };
         let value = T::deserialize(&mut decoder)?;
@@ -56,6 +66,8 @@ struct Decoder<'d, F> {
     is_key: bool,
     /// Whether bytes are given as bytes, and not as the list that most types expect.
     as_written: bool,
+    /// Whether the bytes can be part of a log entry, whose result must never change.
+    is_request: bool,
     form: PhantomData<F>,
 }
 
@@ -77,6 +89,15 @@ impl<'d, F: Read> Decoder<'d, F> {
         }
         self.wrappers += 1;
         self.check_stack()
+    }
+
+    /// Reads an integer as a float whose fraction has so many bits.
+    fn float_of(&self, value: Integer, bits: u32) -> Result<f64> {
+        // Released servers refuse such a command, and all servers must apply an entry alike.
+        if self.is_request && matches!(value, Integer::Positive(0)) {
+            return Err(EncodingError::new("an argument can't have the integer 0 for a float: send 0.0"));
+        }
+        exact(value, bits)
     }
 
     fn check_stack(&self) -> Result<()> {
@@ -239,7 +260,7 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
 
     fn deserialize_f32<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value> {
         match self.parsed(float)? {
-            Token::Integer(value) => visitor.visit_f32(exact(value, 24)? as f32),
+            Token::Integer(value) => visitor.visit_f32(self.float_of(value, 24)? as f32),
             // A float that was written with more digits is rounded. One that is out of range would become infinite.
             Token::F64(value) if value.is_finite() && (value as f32).is_infinite() => {
                 Err(EncodingError::new(format!("the number {value:e} is beyond the range of an f32")))
@@ -250,7 +271,7 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
 
     fn deserialize_f64<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value> {
         match self.parsed(float)? {
-            Token::Integer(value) => visitor.visit_f64(exact(value, 53)?),
+            Token::Integer(value) => visitor.visit_f64(self.float_of(value, 53)?),
             token => self.visit(token, visitor),
         }
     }
@@ -372,7 +393,7 @@ fn exact(value: Integer, bits: u32) -> Result<f64> {
         Integer::Positive(value) => (value, value as f64),
         Integer::Negative(value) => (value.unsigned_abs(), value as f64),
     };
-    let digits = 128 - magnitude.leading_zeros() - magnitude.trailing_zeros().min(127);
+    let digits = (128 - magnitude.leading_zeros()).saturating_sub(magnitude.trailing_zeros());
     if digits > bits {
         let sign = if float < 0.0 { "-" } else { "" };
         return Err(EncodingError::new(format!(
