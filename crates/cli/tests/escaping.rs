@@ -39,7 +39,7 @@ async fn an_endless_file_is_refused_and_messages_about_long_input_are_short() {
     for (arguments, code, words) in [
         ([&["map", "put", "/m", "k", "--file", "/dev/zero"][..], &nowhere], 1, "too large"),
         ([&["map", "put", "/m", "k", &long, "--json"], &nowhere], 2, "is not JSON"),
-        ([&["list"], &["--cluster", &long]], 2, "not an address"),
+        ([&["list"], &["--cluster", &long]], 2, "the limit is 512"),
         ([&["long", "add", "/n", &long], &nowhere], 2, "invalid value"),
     ] {
         let ended = run(&arguments.concat()).await;

@@ -4,6 +4,9 @@ use std::net::Ipv6Addr;
 
 use atomix_transport::TransportError;
 
+/// Longest address in bytes. A host name has at most 253.
+const ITEM_BYTES: usize = 512;
+
 /// Parses a list of addresses `host:port`. Each text may contain several, separated by commas, semicolons or spaces.
 /// Quotes around an address, empty items and repeated addresses are dropped.
 ///
@@ -33,6 +36,10 @@ pub fn addresses(written: &[impl AsRef<str>]) -> Result<Vec<String>, TransportEr
 }
 
 fn check(item: &str) -> Result<(), String> {
+    // The other messages repeat the item.
+    if item.len() > ITEM_BYTES {
+        return Err(format!("an address has {} bytes: the limit is {ITEM_BYTES}", item.len()));
+    }
     let without_scheme = item.split_once("://").map(|(_, rest)| rest);
     let rest = without_scheme.unwrap_or(item);
     let address = rest.split(['/', '?', '#']).next().unwrap_or_default();
