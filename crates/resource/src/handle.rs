@@ -131,7 +131,21 @@ impl<R: Resource> Handle<R> {
     /// While a server has an earlier version, the commands fail with [`ResourceError::NotUnderstood`].
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
-        Handle { fence: Some(guard.fencing_token()), ..self.pinned() }
+        Handle { fence: Some(guard.fencing_token()), ..self.for_fencing() }
+    }
+
+    /// Returns a [pinned](Handle::pinned) handle for fenced commands. Asks the servers to record the tokens of locks from now on, so that
+    /// they know a token after its holder has given it back.
+    #[must_use]
+    pub fn for_fencing(&self) -> Self {
+        let pinned = self.pinned();
+        pinned.announce_fencing();
+        pinned
+    }
+
+    fn announce_fencing(&self) {
+        let place = self.opened.place();
+        place.announcement.submit(&*place.session, &self.path);
     }
 
     /// Returns this handle as that of another kind, which has the same operations and events.
@@ -225,8 +239,7 @@ impl<R: Resource> Handle<R> {
     /// Prepares an encoded command that is about to be submitted.
     fn in_form(&self, form: Option<Form>, command: Bytes) -> Bytes {
         let Some(form) = form else { return command };
-        let place = self.opened.place();
-        place.announcement.submit(&*place.session, &self.path);
+        self.announce_fencing();
         form.of(command)
     }
 

@@ -148,7 +148,7 @@ assert_eq!(map.get("a").await?, Some(2));
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
         // The lock is lost with the session. An earlier server would notice that only after a write of the next holder.
-        let opened = self.opened.pinned();
+        let opened = self.opened.for_fencing();
         DistributedMap { fence: Some(guard.fencing_token()), opened, ..self.clone() }
     }
 

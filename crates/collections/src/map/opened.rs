@@ -72,6 +72,14 @@ impl Opened {
         }
     }
 
+    /// See [`Handle::for_fencing`].
+    pub(super) fn for_fencing(&self) -> Self {
+        match self {
+            Opened::Table(table) => Opened::Table(table.for_fencing()),
+            Opened::Earlier(map) => Opened::Earlier(map.for_fencing()),
+        }
+    }
+
     /// See [`Handle::pinned`].
     pub(super) fn pinned(&self) -> Self {
         match self {

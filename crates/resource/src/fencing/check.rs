@@ -13,8 +13,8 @@ use crate::registry::Registry;
 use crate::state::State;
 use crate::stopped::{guarded, is_guarded};
 
-/// What the registry keeps to check tokens. It stays empty until all servers have [`wire::LEVEL`], so that earlier servers can read
-/// the snapshots.
+/// What the registry keeps to check tokens. It stays empty until the first announcement, at which an earlier server stops. Until then
+/// such a server has the same state, and can read the snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tokens {
     /// Whether a client has announced commands that ask locks.
@@ -27,7 +27,7 @@ pub(crate) struct Tokens {
 impl Tokens {
     /// Records that a resource has granted the index of this entry as a token.
     pub(crate) fn record(&mut self, cx: &EntryContext<'_>, resource: ResourceId) {
-        if cx.level(wire::LEVEL) > 0 {
+        if self.is_announced {
             self.latest.insert(resource, cx.index());
         }
     }
@@ -46,6 +46,17 @@ pub(crate) struct Checked {
 }
 
 impl State {
+    /// Begins to record tokens, with those that are held now.
+    fn announce(&mut self) {
+        if std::mem::replace(&mut self.tokens.is_announced, true) {
+            return;
+        }
+        for (resource, slot) in &self.resources {
+            let held = guarded(|| slot.machine.held_tokens()).ok().flatten().unwrap_or_default();
+            self.tokens.latest.extend(held.into_iter().max().map(|latest| (*resource, latest)));
+        }
+    }
+
     /// Asks a lock about a token. `None` if it is a program's own resource that does not tell what it has granted.
     fn ask_lock(&self, FencingToken { lock, token }: FencingToken) -> Option<Result<(), FenceRefusal>> {
         let Some(slot) = self.resources.get(&lock) else { return Some(Err(FenceRefusal::NoSuchLock)) };
@@ -62,7 +73,7 @@ impl State {
         if held.contains(&token) {
             return Some(Ok(()));
         }
-        // A grant from before the level was raised is not recorded.
+        // A token that was given back before the first announcement is not recorded.
         Some(Err(match held.into_iter().chain(recorded).max() {
             Some(greatest) if lock.0 < token.0 && token < greatest => {
                 FenceRefusal::OutOfDate { token, greatest }
@@ -85,7 +96,7 @@ impl Registry {
             Envelope::Open(open)
                 if open.kind == wire::LEVEL && self.can_ask_locks() && cx.level(wire::LEVEL) > 0 =>
             {
-                self.state.tokens.is_announced = true;
+                self.state.announce();
                 Some(wire::accepted())
             }
             _ if !self.state.tokens.is_announced => None,

@@ -107,7 +107,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// returned handle ends with the present session.
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
-        let handle = self.handle.pinned();
+        let handle = self.handle.for_fencing();
         DistributedValue { fence: Some(guard.fencing_token()), handle, ..self.clone() }
     }
 
