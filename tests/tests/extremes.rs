@@ -260,7 +260,7 @@ async fn a_client_gives_up_a_reply_at_which_the_server_closes_each_link() {
     for call in calls {
         effects.push(call.await.err().map(|error| error.effect()));
     }
-    assert_eq!(effects, [None, Some(Effect::Done), None]);
+    assert_eq!(effects, [None, Some(Effect::Unknown), None]);
     let (large, small) = tokio::join!(scene.read(5_000_000), scene.read(3));
     assert_eq!((large, small), (Err(ResourceError::NotDone(NotDone::AnswerLost)), Ok(3)));
     assert_eq!(scene.levels().await, 3);

@@ -233,6 +233,9 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
         ResourceError::NotDone(NotDone::TimedOut) => {
             return (Exit::Unreachable, "is a majority of the servers running?");
         }
+        ResourceError::NotDone(NotDone::AnswerLost) => {
+            return (Exit::Unreachable, "check the network, or ask for less at once");
+        }
         ResourceError::BadPath(_) => "a path is `/` and names, such as /users",
         ResourceError::WrongKind { .. } => "choose another path",
         ResourceError::OtherConfiguration { .. } => {

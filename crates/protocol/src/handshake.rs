@@ -19,6 +19,9 @@ pub const FEATURE_LEVEL: u32 = NON_MEMBERS;
 /// The first feature level with [`Denial::NotAMember`](crate::access::Denial::NotAMember).
 pub const NON_MEMBERS: u32 = 4;
 
+/// The first feature level at which a server sends [`ReplyTooLarge`](crate::oversize::ReplyTooLarge).
+pub const OVERSIZE_REPLIES: u32 = 4;
+
 /// The first feature level with tokens, denials, named limits and named counters.
 pub const ACCESS: u32 = 3;
 

@@ -25,11 +25,6 @@ pub enum SessionError {
     /// The command may have taken effect, or may still do so.
     #[error("unknown whether it was done: {0}")]
     Unknown(String),
-    /// The command has taken effect, but the server closes the connection each time that it sends the reply.
-    #[error(
-        "done, but the server closes the connection at its reply, which may be too large: ask for less at once"
-    )]
-    ReplyLost,
 }
 
 /// Why a command did not take effect.
@@ -88,7 +83,6 @@ impl HasEffect for SessionError {
         match self {
             SessionError::NotDone(_) => Effect::NotDone,
             SessionError::Unknown(_) => Effect::Unknown,
-            SessionError::ReplyLost => Effect::Done,
         }
     }
 }

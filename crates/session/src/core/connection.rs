@@ -5,6 +5,8 @@ use std::time::Duration;
 use atomix_protocol::access::Denial;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, KeepAlive, OpenSession, Seen};
 use atomix_protocol::codec::Frame;
+use atomix_protocol::handshake::OVERSIZE_REPLIES;
+use atomix_protocol::text::brief;
 use atomix_protocol::{Address, GroupId, LinkId, LocalTime, Sequence};
 use bytes::Bytes;
 
@@ -106,11 +108,11 @@ impl Core {
             Some(LinkRole::Main) => {
                 let next = self.router.failed(now);
                 self.count_closing();
-                self.count_closing_of_queries(link);
+                self.count_closing_of_queries(link, self.closings.patience());
                 self.main_link_gone(now, next);
             }
             Some(LinkRole::Reader) => {
-                self.count_closing_of_queries(link);
+                self.count_closing_of_queries(link, self.closings.patience());
                 self.read_link_gone(now);
             }
             None => {}
@@ -140,9 +142,12 @@ impl Core {
         match frame {
             _ if role == LinkRole::Reader => {}
             Frame::Response(ClientResponse::Denied(denial)) => return self.on_handshake_denied(now, *denial),
-            Frame::Refusal(refusal) => self.outputs.push(Output::Refused(refusal.detail.clone())),
+            Frame::Refusal(refusal) => self.outputs.push(Output::Refused(brief(&refusal.detail))),
             // One server accepts the client, so the others may have old rules. But each server has its own limits.
             _ => self.denied = self.denied.filter(|(_, denial)| matches!(denial, Denial::Limit(_))),
+        }
+        if let Frame::Hello(hello) = frame {
+            self.closings.replaces_replies = hello.feature_level >= OVERSIZE_REPLIES;
         }
         let expected = self.cluster;
         let Some(link) = self.link_mut(role) else {

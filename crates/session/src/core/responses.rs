@@ -11,6 +11,7 @@ use atomix_protocol::text::brief;
 use atomix_protocol::{Index, LinkId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 
+use super::closings::GIVE_UP_SOON;
 use super::connection::LinkRole;
 use super::link::Stage;
 use super::window::{self, Ending};
@@ -69,7 +70,7 @@ impl Core {
             (ClientResponse::Refused { detail }, _, _) => {
                 self.outputs.push(Output::Refused(brief(detail)));
                 // A server with a lower limit than this client's refuses a long query in this way.
-                self.count_closing_of_queries(id);
+                self.count_closing_of_queries(id, GIVE_UP_SOON);
                 self.leave(now, role);
             }
             (ClientResponse::Denied(denial), _, _) => {
