@@ -80,14 +80,6 @@ impl Opened {
         }
     }
 
-    /// See [`Handle::pinned`].
-    pub(super) fn pinned(&self) -> Self {
-        match self {
-            Opened::Table(table) => Opened::Table(table.pinned()),
-            Opened::Earlier(map) => Opened::Earlier(map.pinned()),
-        }
-    }
-
     /// What passes the events of this session to streams.
     pub(super) fn watching(&self, watching: &Renewed<Watching>) -> Arc<Watching> {
         match self {

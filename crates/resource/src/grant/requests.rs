@@ -19,6 +19,7 @@ use crate::handle::Handle;
 use crate::operation::{Apply, Operation};
 use crate::renewed::Renewed;
 use crate::resource::Resource;
+use crate::stopped::is_guarded;
 
 /// A resource that grants something to the requests of clients.
 pub trait Granting: Resource + Apply<Self::Leave> {
@@ -80,7 +81,14 @@ impl<S: Granting> InSession<S> {
                 }
             }
             Ok(Some(GrantEvent::Revoked { through })) => told.revoke(through),
-            // A slow client misses only optional events. Verdicts are not optional.
+            // A program's own verdict may have been too large for a frame. The requests would then wait for ever.
+            Err(ResourceError::Lagged) if is_guarded(S::KIND) => {
+                told.fail(
+                    &ResourceError::Unknown("an event is missing, which may have been a large grant".into())
+                        .into(),
+                );
+            }
+            // Otherwise a slow client misses only optional events. Verdicts are not optional.
             Ok(None) | Err(ResourceError::Lagged) => {}
             // The verdict of any request can be missing.
             Err(error) => told.fail(&error.into()),
