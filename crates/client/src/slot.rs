@@ -51,6 +51,14 @@ impl Transport for TokenSlot {
         self.current().listen(address).await
     }
 
+    async fn is_shared(&self, address: &str) -> bool {
+        self.inner.is_shared(address).await
+    }
+
+    fn frame_bytes(&self) -> usize {
+        self.inner.frame_bytes()
+    }
+
     fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {
         self.current().addresses(written)
     }

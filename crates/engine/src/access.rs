@@ -4,7 +4,7 @@ use atomix_protocol::access::{ANONYMOUS, AccessToken, Denial};
 use atomix_protocol::change::NewMember;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::handshake::{ACCESS, NON_MEMBERS, RefusalReason, Role};
-use atomix_protocol::{ClientId, Incarnation, LinkId, ServerId};
+use atomix_protocol::{ClientId, Incarnation, LinkId, Member, ServerId};
 use atomix_session::{Access, Action};
 
 use crate::members::retired;
@@ -133,8 +133,12 @@ pub(crate) fn certificate_mismatch(
     if origin.cluster.zip(node.configuration()).is_some_and(|(named, ours)| named != ours.cluster) {
         return Some("the certificate names the id of another cluster".into());
     }
+    // A restored server must hear that the listed servers are empty, before it leads and an operator can add one again.
+    let lacks_address = |member: &Member| member.peer_address.as_str().is_empty();
+    let is_restored = node.configuration().is_some_and(|ours| ours.members.iter().any(lacks_address));
     if role == Role::Peer
         && server.is_none()
+        && !is_restored
         && let Some(detail) = retirement(node, origin)
     {
         return Some(detail);

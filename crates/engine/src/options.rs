@@ -44,6 +44,8 @@ pub struct Options {
     pub outbox_bytes: u64,
     /// Most bytes of one command or query.
     pub command_bytes: usize,
+    /// Listed addresses that stand for several servers.
+    pub shared_addresses: Vec<Address>,
     /// Longest reply or answer that the transport carries.
     pub reply_bytes: usize,
     /// Limits that an operator has set.
@@ -89,6 +91,7 @@ impl Options {
             outbox_events: limits::OUTBOX_EVENTS,
             outbox_bytes: limits::OUTBOX_BYTES,
             command_bytes: limits::COMMAND_BYTES,
+            shared_addresses: Vec::new(),
             reply_bytes: limits::REPLY_BYTES,
             snapshot_log_bytes: limits::SNAPSHOT_LOG_BYTES,
             limits: BTreeMap::new(),

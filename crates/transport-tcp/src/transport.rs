@@ -1,5 +1,6 @@
 //! Connects and listens over TCP.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -120,6 +121,16 @@ impl Transport for TcpTransport {
             _ => address.into(),
         };
         Ok(Box::new(TcpFrameListener { socket, address, options: self.options.clone() }))
+    }
+
+    async fn is_shared(&self, address: &str) -> bool {
+        if address.parse::<SocketAddr>().is_ok() {
+            return false;
+        }
+        let found = BTreeSet::from_iter(self.names.find(address, look_up).await.unwrap_or_default());
+        // One server often has an address of each family, as `localhost` has.
+        let ipv4 = found.iter().filter(|address| address.is_ipv4()).count();
+        ipv4 > 1 || found.len() - ipv4 > 1
     }
 
     fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {

@@ -131,6 +131,10 @@ impl Transport for TlsTransport {
         Err(TransportError::CannotListen { address: address.into(), reason })
     }
 
+    async fn is_shared(&self, address: &str) -> bool {
+        self.inner.is_shared(address).await
+    }
+
     fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {
         self.inner.addresses(written)
     }

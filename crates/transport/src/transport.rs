@@ -31,6 +31,13 @@ pub trait Transport: Send + Sync + 'static {
         Ok(written.to_vec())
     }
 
+    /// Returns whether an address stands for several servers, as a host name can. The default is `false`, also if that is unknown.
+    ///
+    /// One answer from such an address says nothing about the other servers behind it.
+    async fn is_shared(&self, _address: &str) -> bool {
+        false
+    }
+
     /// Returns the length of the longest frame that the connections carry; 4 MiB by default. A server sends no longer reply.
     fn frame_bytes(&self) -> usize {
         4 << 20

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use atomix_client::{Backup, ClientError};
 use atomix_protocol::envelope::Envelope;
+use atomix_protocol::limits;
 use atomix_protocol::peer::SnapshotMeta;
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -95,12 +96,18 @@ impl Atomix {
     }
 
     async fn save(&self, file: &Path) -> Result<Saved, Fault> {
-        let (options, _) = self.reach();
+        let (options, transport) = self.reach();
         let (path, patience) = (file.to_owned(), options.connect_timeout);
         // The target is read before the query. So a backup that it has now and that reaches further is of another history.
         let target = Arc::new(blocking(move || Target::new(&path, patience)).await?);
         let through = self.acknowledged().await.map_err(Fault::Cluster)?;
-        let mut servers = options.servers.iter();
+        let mut listed = Vec::new();
+        for server in &options.servers {
+            // Each connection to a shared address reaches the next server.
+            let times = if transport.is_shared(server.as_str()).await { limits::VOTERS } else { 1 };
+            listed.extend(std::iter::repeat_n(server.clone(), times));
+        }
+        let mut servers = listed.iter();
         loop {
             let (server, backup) = self.begin(&mut servers, through).await?;
             let (drafting, target) = (target.clone(), target.clone());

@@ -94,7 +94,7 @@ fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result
         return match named {
             Some(member) => refused(format!("the data directory {directory} is server {}", member.id)),
             None if server.0 < next => refused(format!(
-                "server {server} is no member of configuration {index}: it was removed, and must join with an empty directory to come back"
+                "server {server} is no member of configuration {index}: it was removed, and must join with an empty directory to come back; with TLS, also add it with `atomix member add`"
             )),
             None => Ok(Remote::Member(server)),
         };

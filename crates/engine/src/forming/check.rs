@@ -72,7 +72,10 @@ impl Forming {
     /// single foreign server does not stop the others.
     fn stop_if_misplaced(&mut self, node: &mut Node) {
         self.confirm_cluster(node);
-        if self.is_confirmed || !node.peers.is_misplaced(&node.options) {
+        // The other servers behind a shared address may be this one's. It can't lead without them, so it may wait.
+        let is_shared = |address| node.options.shared_addresses.contains(address);
+        let may_meet_own = !node.is_majority_alone() && node.peers.foreign().any(is_shared);
+        if self.is_confirmed || may_meet_own || !node.peers.is_misplaced(&node.options) {
             return;
         }
         let (Some(configuration), Some(address)) = (node.configuration(), node.peers.foreign().next()) else {

@@ -44,7 +44,9 @@ impl Forming {
 
     /// Starts the first election if all listed servers are connected and empty. Reports a long wait once.
     pub(super) fn lead_if_listed_are_empty(&mut self, node: &mut Node) {
-        if node.peers.not_connected(&node.options).next().is_none() {
+        if node.options.shared_addresses.is_empty()
+            && node.peers.not_connected(&node.options).next().is_none()
+        {
             self.awaits_listed = false;
             self.check_until = None;
             if let Some(raft) = &mut node.raft {
@@ -69,6 +71,11 @@ impl Forming {
     pub(crate) fn why_restored_waits(&self, node: &Node) -> Option<String> {
         if !self.awaits_listed {
             return None;
+        }
+        if let Some(shared) = node.options.shared_addresses.first() {
+            return Some(format!(
+                "this restored server does not lead, because {shared} stands for several servers, and any of them may be restored too; list each server by its own address, or only this server in --bootstrap"
+            ));
         }
         let missing: Vec<&Address> = node.peers.not_connected(&node.options).collect();
         let refusal = node.peers.refusals().find(|(address, _)| missing.contains(address));

@@ -54,7 +54,7 @@ impl NonMember {
     pub(crate) fn removed(configuration: Configuration) -> Self {
         let index = configuration.index;
         let notice = format!(
-            "removed from the cluster by configuration {index}: no vote; to come back, it must join with an empty directory"
+            "removed from the cluster by configuration {index}: no vote; to come back, it must join with an empty directory; with TLS, also add it with `atomix member add`"
         );
         NonMember { configuration, notice, was_removed: true }
     }

@@ -95,3 +95,21 @@ fn i2_two_restored_servers_that_wait_stop_neither() {
 fn i2_a_restored_server_that_lists_only_itself_leads_at_once() {
     assert!(place::leads(&mut Solo::recovered(restored(), list(&[1]))));
 }
+
+#[test]
+fn i2_one_empty_server_behind_a_shared_address_does_not_count_for_all() {
+    let mut solo = Solo::with(restored(), list(&[1, 9]), |options| options.shared_addresses = list(&[9]));
+    answers_empty(&mut solo, 9);
+    assert!(!leads(&mut solo));
+}
+
+#[test]
+fn i2_one_foreign_server_behind_a_shared_address_stops_no_member() {
+    for (shared, stops) in [(list(&[]), true), (list(&[9]), false)] {
+        let mut solo = Solo::with(on_disk(3), list(&[1, 9]), |options| options.shared_addresses = shared);
+        let link = solo.dialed(&address(9));
+        solo.hear(link, &foreign());
+        solo.wait(Duration::from_secs(3));
+        assert_eq!(is_misplaced(&solo), stops);
+    }
+}
