@@ -274,7 +274,6 @@ mod tests {
     use atomix_collections::{MapError, WatchEnd};
     use atomix_coordination::{GroupError, LockError};
     use atomix_messaging::{BusError, MessageError};
-    use atomix_protocol::text::brief;
     use atomix_resource::grant::{Denied, Refusal};
 
     use super::*;
