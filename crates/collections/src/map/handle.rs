@@ -7,15 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_resource::fencing::{Fencing, FencingToken};
-use atomix_resource::{
-    Consistency, Effect, Handle, Renewed, Replaced, ResourceError, ResourceHandle, Session, Sharing, limits,
-    open,
-};
+use atomix_resource::{Consistency, Effect, Renewed, ResourceError, Session, Sharing, limits, open};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::dispatch::Watching;
-use super::earlier::MapState;
 use super::error::MapError;
 #[cfg(doc)]
 use super::op::MapRefusal;
@@ -443,31 +439,6 @@ assert!(map.is_empty().await?);
     /// How long written entries live.
     pub(super) fn keep_ms(&self) -> Option<u64> {
         self.ttl.map(|ttl| u64::try_from(ttl.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX))
-    }
-}
-
-/// [`from_handle`](ResourceHandle::from_handle) wraps a map of the first release.
-/// [`open_at`](ResourceHandle::open_at) opens a map of either kind.
-impl<K, V> ResourceHandle for DistributedMap<K, V> {
-    type State = MapState;
-
-    fn from_handle(handle: Handle<MapState>) -> Self {
-        Opened::Earlier(handle).into()
-    }
-
-    fn open_at(
-        session: &Arc<dyn Session>,
-        path: &str,
-        (): &(),
-        sharing: Sharing,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<K, V> {
-        let opening = Replaced::open(session, path, sharing);
-        async move {
-            Ok(match opening.await? {
-                Replaced::Current(table) => Opened::Table(table).into(),
-                Replaced::Earlier(map) => Opened::Earlier(map).into(),
-            })
-        }
     }
 }
 

@@ -121,6 +121,7 @@ mod error;
 mod exchange;
 mod handle;
 mod opened;
+mod opening;
 mod range;
 mod read;
 #[cfg(test)]
