@@ -12,8 +12,8 @@ mod operations;
 mod scenes;
 mod snapshots;
 
-/// Most characters in the text of an error.
-const ERROR_CHARACTERS: usize = 2_000;
+/// Most characters in the text of an error. A shortened reason has 700, and the escape of a control character takes six.
+const ERROR_CHARACTERS: usize = 5_000;
 
 /// Returns the value of a result. An error must have a text of bounded length, whatever the input holds.
 fn brief<T>(result: Result<T, impl std::fmt::Display>) -> Option<T> {
