@@ -148,7 +148,7 @@ impl World {
             Ok(Err(why)) => return self.unreadable(server, "I15", failed(&why)),
             Err(panic) => return self.panicked(server, panic),
         }
-        self.record_stamps(server, self.now);
+        self.record_stamps(server);
         self.after_start(server, &damage);
         let disk = &self.servers[server].disk;
         let full = disk.lock().take_refused() && disk.lock().is_limited();

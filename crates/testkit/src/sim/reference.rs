@@ -25,8 +25,8 @@ use super::operation::{Call, read_opened, read_reply};
 use super::versions::Version;
 use super::workload::Program;
 
-/// Events that announce a deletion, by kind and variant.
-const RARE: [(&str, u8); 4] = [("std/election", 2), ("std/lock", 1), ("std/map", 4), ("std/semaphore", 1)];
+/// Number of times that an event of one kind and variant counts as rare in a run.
+const RARE: u32 = 2;
 
 /// Effects of an entry.
 #[derive(Debug, Default)]
@@ -50,6 +50,8 @@ pub(super) struct Reference {
     pub(super) uses: BTreeSet<Use>,
     /// The first server that has sent the events of an index to a client.
     senders: BTreeMap<(Node, Index), Node>,
+    /// How often each event was sent.
+    sendings: BTreeMap<Use, u32>,
 }
 
 impl Reference {
@@ -62,6 +64,7 @@ impl Reference {
             instances: BTreeMap::new(),
             uses: BTreeSet::new(),
             senders: BTreeMap::new(),
+            sendings: BTreeMap::new(),
         }
     }
 
@@ -124,8 +127,8 @@ impl Reference {
         answer
     }
 
-    /// A server sends events to a client. Counts them if another server has sent them before. Returns whether they
-    /// announce a deletion.
+    /// A server sends events to a client. Counts them if another server has sent them before. Returns whether one
+    /// of them is rare in this run.
     pub(super) fn sent(&mut self, server: Node, client: Node, header: EventHeader, bodies: &[u8]) -> bool {
         let again = *self.senders.entry((client, header.index)).or_insert(server) != server;
         let mut rare = false;
@@ -133,8 +136,11 @@ impl Reference {
             let start: u32 = header.bodies.iter().take(body as usize).sum();
             let variant = bodies.get(start as usize);
             if let (Some((kind, _)), Some(variant)) = (self.instances.get(&instance), variant) {
-                rare |= RARE.contains(&(kind, *variant));
-                self.uses.extend(again.then(|| Use::Event(kind.clone(), *variant)));
+                let event = Use::Event(kind.clone(), *variant);
+                let sendings = self.sendings.entry(event.clone()).or_default();
+                *sendings += 1;
+                rare |= *sendings <= RARE && kind.starts_with("std/") && !again;
+                self.uses.extend(again.then_some(event));
             }
         }
         rare

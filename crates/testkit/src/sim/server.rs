@@ -84,8 +84,8 @@ pub(super) struct Server {
     pub(super) inbox: VecDeque<Input>,
     /// Number of faults that pause the process.
     pub(super) paused: u32,
-    /// Time of the clock and true time when the process was paused, until its next step.
-    pub(super) asleep: Option<(LocalTime, Time)>,
+    /// Time of the clock when the process was paused, until its next step.
+    pub(super) asleep: Option<LocalTime>,
     /// Number of faults that stop the disk.
     pub(super) hung: u32,
     /// Slowdown factor of the disk.

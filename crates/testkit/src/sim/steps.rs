@@ -77,17 +77,14 @@ impl World {
         let slip = self.draw_slip(server);
         let at = &mut self.servers[server];
         let Some(process) = at.process.as_mut() else { return Ok(()) };
-        let (asleep, suspended_at) = at.asleep.take().unzip();
-        // A whole server without inputs goes on with the time that it read before it was suspended.
-        let stale = suspended_at.filter(|_| at.inbox.is_empty() && self.profile == Profile::Full);
-        let turn = || process.machine.turn(at.clock.read(self.now), asleep, &mut at.inbox);
+        let turn = || process.machine.turn(at.clock.read(self.now), at.asleep.take(), &mut at.inbox);
         let emitted = match with_slip(slip, || attempt(at.version, turn)) {
             Ok(emitted) => emitted,
             Err(panic) => return self.panicked(server, panic),
         };
         self.note(server as u64 + emitted.len() as u64 * 8);
         self.note_stale(server, asked);
-        self.record_stamps(server, stale.unwrap_or(self.now));
+        self.record_stamps(server);
         if self.panics(server) {
             return Ok(());
         }
@@ -98,9 +95,9 @@ impl World {
     }
 
     /// Records the true time of the entries that a server has just appended as leader.
-    pub(super) fn record_stamps(&mut self, server: Node, time: Time) {
+    pub(super) fn record_stamps(&mut self, server: Node) {
         if let Some(raft) = self.servers[server].raft().filter(|_| !self.is_foreign(server)) {
-            self.checker.pace.record(raft, time);
+            self.checker.pace.record(raft, self.now);
         }
     }
 

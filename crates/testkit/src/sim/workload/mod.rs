@@ -8,6 +8,7 @@ mod bus;
 mod calls;
 mod deadlines;
 mod election;
+mod endings;
 mod fencing;
 mod group;
 mod lock;
@@ -196,6 +197,7 @@ pub(super) fn start(settings: &Settings, mut user: impl FnMut() -> User) -> Vec<
         tasks.push(user().repeat(User::write));
         tasks.push(user().repeat(User::follow));
         tasks.push(user().repeat(User::fence));
+        tasks.push(user().repeat(User::end_resource));
     }
     tasks
 }

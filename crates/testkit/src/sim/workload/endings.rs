@@ -1,0 +1,75 @@
+//! Workload that causes the events of a resource's whole life at once, through its deletion. Other workloads cause them too seldom for
+//! faults to meet them. The reference copy checks the events.
+
+use atomix_collections::DistributedMap;
+use atomix_coordination::{
+    DistributedCountDownLatch, DistributedLeaderElection, DistributedLock, DistributedSemaphore,
+};
+use atomix_resource::management;
+use atomix_variables::DistributedValue;
+
+use super::{Pass, User};
+
+impl User {
+    /// Uses one resource, and deletes it while it is in use.
+    pub(super) async fn end_resource(&mut self) -> Pass {
+        match self.random.below(6) {
+            0 => self.end_map("/sim/ending/map").await,
+            1 => self.end_value("/sim/ending/value").await,
+            2 => self.end_lock("/sim/ending/lock").await,
+            3 => self.end_semaphore("/sim/ending/semaphore").await,
+            4 => self.end_election("/sim/ending/election").await,
+            _ => self.end_latch("/sim/ending/latch").await,
+        }
+    }
+
+    async fn end_map(&mut self, path: &str) -> Pass {
+        let map = DistributedMap::<u64, u64>::open(&self.session, path).await?;
+        let _changes = map.watch().await?;
+        let (_first, _second, _removed) = (map.put(&1, &1), map.put(&2, &2), map.remove(&1));
+        map.clear().await?;
+        self.delete_by_force(path).await
+    }
+
+    async fn end_value(&mut self, path: &str) -> Pass {
+        let value = DistributedValue::<u64>::open(&self.session, path).await?;
+        let _values = value.watch().await?;
+        value.set(&self.random.next()).await?;
+        self.delete_by_force(path).await
+    }
+
+    async fn end_lock(&mut self, path: &str) -> Pass {
+        let lock = DistributedLock::open(&self.session, path).await?;
+        let _guard = self.briefly(lock.lock()).await;
+        self.delete_by_force(path).await
+    }
+
+    async fn end_semaphore(&mut self, path: &str) -> Pass {
+        let semaphore = DistributedSemaphore::open(&self.session, path, 1).await?;
+        let first = self.briefly(semaphore.acquire(1)).await;
+        let waiting = semaphore.acquire(1);
+        drop(first);
+        let _second = self.briefly(waiting).await;
+        self.delete_by_force(path).await
+    }
+
+    async fn end_election(&mut self, path: &str) -> Pass {
+        let election = DistributedLeaderElection::open(&self.session, path).await?;
+        let mut elections = election.on_election().await?;
+        let _leadership = self.briefly(elections.next()).await;
+        self.delete_by_force(path).await
+    }
+
+    async fn end_latch(&mut self, path: &str) -> Pass {
+        let latch = DistributedCountDownLatch::open(&self.session, path, 1).await?;
+        let waiting = latch.wait();
+        latch.count_down(1).await?;
+        self.briefly(waiting).await;
+        self.delete_by_force(path).await
+    }
+
+    async fn delete_by_force(&self, path: &str) -> Pass {
+        management::delete(&self.session, path, true).await?;
+        Ok(())
+    }
+}
