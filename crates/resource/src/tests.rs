@@ -712,7 +712,7 @@ fn errors_tell_whether_the_operation_was_done() {
 
     let path = "/".to_owned() + &"x".repeat(limits::COMMAND_BYTES);
     let large = ready(Handle::<Desk>::open(&session, &path, &None, Sharing::Shared)).unwrap_err();
-    assert_eq!(large, ResourceError::NotDone(NotDone::TooLarge));
+    assert!(matches!(&large, ResourceError::BadPath(_)) && large.is_not_done(), "{large}");
 
     loopback.expire(session.id());
     assert_eq!(session.state(), SessionState::Expired);

@@ -14,9 +14,11 @@ fn registry() -> Registry {
     atomix_coordination::register(register(Registry::new()))
 }
 
-/// Creates a lock at this path.
+/// Creates a lock at this path, in a cluster that has seen a fenced handle and therefore records tokens.
 fn lock(session: &Arc<dyn Session>, path: &str) -> DistributedLock {
-    ready(DistributedLock::open(session, path)).unwrap()
+    let lock = ready(DistributedLock::open(session, path)).unwrap();
+    drop(map::<u8>(session).fenced(&granted(&lock)));
+    lock
 }
 
 /// Gets the lock, and gives it back at once. The token counts until the lock has a later holder.
@@ -60,6 +62,18 @@ fn all_writes_of_a_holder_are_refused_once_the_lock_has_a_later_one() {
     // The snapshot includes the latest token.
     loopback.snapshot_and_restore(registry());
     assert_eq!(ready(fenced.put("k", &9)), Err(refused));
+}
+
+#[test]
+fn tokens_are_recorded_from_the_first_fenced_handle_on() {
+    let session = loopback().session();
+    let map = map::<u8>(&session);
+    let [idle, held] = ["/idle", "/held"].map(|path| ready(DistributedLock::open(&session, path)).unwrap());
+    let (given_back, guard) = (granted(&idle), ready(held.lock()).unwrap());
+    let fenced = map.fenced(&guard);
+    drop(guard);
+    assert_eq!(ready(fenced.put("k", &1)), Ok(None));
+    assert_eq!(ready(map.fenced(&given_back).put("k", &2)), Err(MapError::Fenced(FenceRefusal::NotAToken)));
 }
 
 #[test]
