@@ -308,8 +308,10 @@ fn clients_of_both_versions_exclude_each_other() {
     let (_kept_open, own) = (opened::<DistributedLock>(&session, "/lock"), handle::<Pool>(&session, "/own"));
     let old_client = |token| ready(own.command(&Fenced { token, operation: Touch {} })).expect("a reply").1;
     let new_client = |token| ready(own.command_fenced(&token, Touch {})).expect("a reply").1;
-    let first = lock(&session).fencing_token();
+    let guard = lock(&session);
+    let first = guard.fencing_token();
     assert_eq!(new_client(first), Ok(()));
+    drop(guard);
     let guard = lock(&session);
     let second = guard.fencing_token();
     // The released operation keeps its effect: it does not ask the lock.

@@ -246,7 +246,7 @@ impl State {
             },
         };
         if has_granted {
-            self.tokens.record(entry, resource);
+            self.record_token(entry, resource);
         }
         if finished {
             self.remove(resource);

@@ -25,13 +25,6 @@ pub(crate) struct Tokens {
 }
 
 impl Tokens {
-    /// Records that a resource has granted the index of this entry as a token.
-    pub(crate) fn record(&mut self, cx: &EntryContext<'_>, resource: ResourceId) {
-        if self.is_announced {
-            self.latest.insert(resource, cx.index());
-        }
-    }
-
     /// Forgets a resource that was removed.
     pub(crate) fn forget(&mut self, resource: ResourceId) {
         self.latest.remove(&resource);
@@ -46,6 +39,18 @@ pub(crate) struct Checked {
 }
 
 impl State {
+    /// Records that a resource has granted the index of this entry as a token.
+    pub(crate) fn record_token(&mut self, cx: &EntryContext<'_>, resource: ResourceId) {
+        // The announcement can't ask such a resource for its tokens. No program of an earlier version has one, so none can differ.
+        let forgets_tokens = || {
+            let slot = self.resources.get(&resource).filter(|slot| is_guarded(slot.kind));
+            slot.is_some_and(|slot| guarded(|| slot.machine.held_tokens()).is_ok_and(|held| held.is_none()))
+        };
+        if self.tokens.is_announced || (forgets_tokens() && cx.level(wire::LEVEL) > 0) {
+            self.tokens.latest.insert(resource, cx.index());
+        }
+    }
+
     /// Begins to record tokens, with those that are held now.
     fn announce(&mut self) {
         if std::mem::replace(&mut self.tokens.is_announced, true) {
