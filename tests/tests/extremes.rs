@@ -310,3 +310,17 @@ async fn errors_about_long_input_are_short() {
     let lengths = Vec::from_iter(errors.iter().map(String::len));
     assert!(lengths.iter().all(|length| *length < 4_000), "{lengths:?}");
 }
+
+#[test]
+fn data_that_do_not_fit_into_a_group_are_refused_with_that_reason() {
+    use atomix::coordination::group::{DistributedMembershipGroup, GroupError, JoinRefusal};
+    use atomix_testkit::loopback::{Loopback, ready};
+
+    let loopback = Loopback::new(atomix::coordination::register(atomix::resource::Registry::new()));
+    let open = || ready(DistributedMembershipGroup::<String>::open(&loopback.session(), "/group")).unwrap();
+    let (one, other, half) = (open(), open(), "x".repeat(600_000));
+    ready(one.join_with(&half)).unwrap();
+    assert_eq!(ready(other.set_data(&half)), Err(GroupError::NoMember));
+    ready(other.join()).unwrap();
+    assert_eq!(ready(other.set_data(&half)), Err(GroupError::NotJoined(JoinRefusal::Full)));
+}

@@ -15,7 +15,7 @@ use super::error::GroupError;
 use super::joined::{Joined, Opened, PAUSE};
 use super::member::GroupMember;
 use super::members::{MemberChange, MemberStream, Members};
-use super::op::{How, Listed, Remove, SetData, Status};
+use super::op::{How, JoinRefusal, Listed, Remove, SetData, Status};
 use super::serve::{Server, Tasks};
 use super::state::Group;
 
@@ -112,7 +112,8 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// Replaces the data of this client. When the future completes, each live client that follows the members has it.
     ///
     /// # Errors
-    /// [`GroupError::NoMember`] if this client has not joined, or the group has no room for the data; *not done* or *unknown*.
+    /// [`GroupError::NoMember`] if this client has not joined. [`JoinRefusal::Full`] if the group has no room for the data; the client
+    /// then stays a member with its earlier data. *Not done* or *unknown*.
     pub fn set_data(&self, data: &M) -> impl Future<Output = Result<(), GroupError>> + Send + use<M> {
         let group = self.group.clone();
         let changing = encoded(group.requests.handle().encoder(), data).map(|data| {
@@ -122,7 +123,13 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         async move {
             let (call, data) = changing?;
             if !call.await?.1 {
-                return Err(GroupError::NoMember);
+                // The reply names no reason. A removal would have reached this client before it.
+                let is_member = group.joined().is_some();
+                return Err(if is_member {
+                    GroupError::NotJoined(JoinRefusal::Full)
+                } else {
+                    GroupError::NoMember
+                });
             }
             group.set_data(data);
             Ok(())

@@ -74,7 +74,7 @@ impl Opened {
     }
 
     /// Returns the membership of this client.
-    fn joined(&self) -> Option<Joined> {
+    pub(super) fn joined(&self) -> Option<Joined> {
         self.membership.borrow().joined.clone()
     }
 
