@@ -1,7 +1,9 @@
 //! Workload that causes the events of a resource's whole life at once, through its deletion. Other workloads cause them too seldom for
 //! faults to meet them. The reference copy checks the events.
 
-use atomix_collections::DistributedMap;
+use std::time::Duration;
+
+use atomix_collections::{DistributedMap, DistributedQueue};
 use atomix_coordination::{
     DistributedCountDownLatch, DistributedLeaderElection, DistributedLock, DistributedSemaphore,
 };
@@ -13,12 +15,13 @@ use super::{Pass, User};
 impl User {
     /// Uses one resource, and deletes it while it is in use.
     pub(super) async fn end_resource(&mut self) -> Pass {
-        match self.random.below(6) {
+        match self.random.below(7) {
             0 => self.end_map("/sim/ending/map").await,
             1 => self.end_value("/sim/ending/value").await,
             2 => self.end_lock("/sim/ending/lock").await,
             3 => self.end_semaphore("/sim/ending/semaphore").await,
             4 => self.end_election("/sim/ending/election").await,
+            5 => self.empty_queue("/sim/ending/queue").await,
             _ => self.end_latch("/sim/ending/latch").await,
         }
     }
@@ -55,6 +58,7 @@ impl User {
 
     async fn end_election(&mut self, path: &str) -> Pass {
         let election = DistributedLeaderElection::open(&self.session, path).await?;
+        let _leaders = election.watch().await?;
         let mut elections = election.on_election().await?;
         let _leadership = self.briefly(elections.next()).await;
         self.delete_by_force(path).await
@@ -62,10 +66,18 @@ impl User {
 
     async fn end_latch(&mut self, path: &str) -> Pass {
         let latch = DistributedCountDownLatch::open(&self.session, path, 1).await?;
-        let waiting = latch.wait();
+        let waiting = latch.wait_for(Duration::from_micros(self.settings.demand.wait));
         latch.count_down(1).await?;
         self.briefly(waiting).await;
         self.delete_by_force(path).await
+    }
+
+    async fn empty_queue(&mut self, path: &str) -> Pass {
+        let queue = DistributedQueue::<u64>::open(&self.session, path).await?;
+        let _changes = queue.watch().await?;
+        queue.push(&self.random.next()).await?;
+        queue.pop().await?;
+        Ok(())
     }
 
     async fn delete_by_force(&self, path: &str) -> Pass {
