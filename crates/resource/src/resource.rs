@@ -54,8 +54,9 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// Numbers of the commands that need only [`Right::Read`]. They begin or end a watch, or give back what the caller holds.
     const COMMANDS_OF_READERS: &'static [u16] = &[];
 
-    /// Whether commands may call [`Context::confirm_delivery`], so that a writer waits for the clients that watch. A session that has
-    /// such a resource open only to read it gets the timeout of readers. Set it to `false` if no command waits for events.
+    /// Whether commands may call [`confirm_delivery`](crate::CommandContext::confirm_delivery), so that a writer waits for the clients
+    /// that watch. A session that has such a resource open only to read it gets the timeout of readers. Set it to `false` if no
+    /// command waits for events.
     const CONFIRMS_DELIVERY: bool =
         !matches!(Self::KIND.as_bytes(), [b's', b't', b'd', b'/', ..] | b"map" | b"lock");
 
