@@ -144,7 +144,7 @@ mod system {
 mod system {
     pub(super) const CAN_SWITCH: bool = false;
 
-    pub(super) enum Stack {}
+    pub(super) struct Stack(());
 
     impl Stack {
         pub(super) fn new(_: usize) -> Option<Self> {
@@ -152,11 +152,11 @@ mod system {
         }
 
         pub(super) fn end(&self) -> usize {
-            match *self {}
+            0
         }
 
-        pub(super) fn run<T>(&mut self, _: impl FnOnce() -> T) -> T {
-            match *self {}
+        pub(super) fn run<T>(&mut self, call: impl FnOnce() -> T) -> T {
+            call()
         }
     }
 }

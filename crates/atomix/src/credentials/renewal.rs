@@ -2,16 +2,19 @@
 
 use atomix_client::TokenSlot;
 
+#[cfg(unix)]
 use crate::{AccessToken, Error, Replica};
 
 /// The parts of a transport whose credentials can be replaced.
 #[derive(Debug, Default)]
+#[cfg_attr(not(unix), allow(dead_code, reason = "only servers renew, and they run on Unix"))]
 pub(crate) struct Renewal {
     #[cfg(feature = "tls")]
     pub(crate) tls: Option<atomix_transport_tls::TlsTransport>,
     pub(crate) token: Option<TokenSlot>,
 }
 
+#[cfg(unix)]
 impl Replica {
     /// Uses other TLS files for new connections. Files that change in place need no call.
     ///
