@@ -242,7 +242,7 @@ mod messaging {
         /// As [`Atomix::get`].
         pub async fn bus(&self, path: &str) -> Result<DistributedMessageBus, Error> {
             let session = self.session().await?;
-            Ok(DistributedMessageBus::find(&session, path, self.transport()).await?)
+            Ok(DistributedMessageBus::find_on(self.host(), &session, path, self.transport()).await?)
         }
     }
 

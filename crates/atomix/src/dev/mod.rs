@@ -1,29 +1,33 @@
 //! A whole cluster in this process, for trying things out and for tests of applications.
 
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
-use std::pin::Pin;
-use std::time::Duration;
-use std::{fmt, fs, io};
+mod builder;
+mod gate;
+mod paused;
+mod ports;
 
-use atomix_protocol::limits::VOTERS;
-use atomix_resource::Registry;
+use std::sync::Arc;
+use std::time::Duration;
+
 use atomix_storage::MemoryStorage;
-use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::families::families;
-use crate::{Address, Atomix, DirectoryProblem, Error, NotDone, Replica, ResourceError, Status};
+pub use self::builder::ClusterBuilder;
+use self::gate::{Condition, Gate, Network};
+use self::ports::Port;
+use crate::{Address, Atomix, AtomixBuilder, Error, Host, NotDone, Replica, ResourceError, Status};
 
 /// Longest wait for a leader.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Time between two looks for a leader.
 const POLL: Duration = Duration::from_millis(10);
-/// The file in the data directory that lists the ports of the servers.
-const PORTS: &str = "ports";
 
 /// Servers in this process that listen on loopback. They are numbered from zero. Dropping the cluster stops them.
+///
+/// A test can [stop](Cluster::stop), [kill](Cluster::kill), [freeze](Cluster::freeze) or [isolate](Cluster::isolate) a server.
+///
+/// On tokio's paused clock, as with `#[tokio::test(start_paused = true)]`, the cluster runs in virtual time. Its network is then in
+/// memory, so only [`Cluster::client`] and [`Cluster::client_builder`] reach it.
 ///
 /// ```
 /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {
@@ -33,7 +37,7 @@ const PORTS: &str = "ports";
 /// ages.put(&1, &36).await?;
 ///
 /// let leader = cluster.leader().await?;
-/// cluster.stop(leader).await?;
+/// cluster.kill(leader).await?;
 /// assert_eq!(ages.get(&1).await?, Some(36));
 /// cluster.restart(leader).await?;
 /// cluster.shutdown().await?;
@@ -43,21 +47,37 @@ const PORTS: &str = "ports";
 pub struct Cluster {
     settings: ClusterBuilder,
     servers: Vec<Server>,
+    network: Network,
+    host: Arc<dyn Host>,
 }
 
 #[derive(Debug)]
 struct Server {
-    address: SocketAddr,
-    /// A socket that is bound and does not listen. Linux gives its port to no other socket that asks for a free one.
-    _reservation: Option<TcpSocket>,
+    port: Port,
     memory: MemoryStorage,
-    replica: Option<Replica>,
+    running: Option<Running>,
+}
+
+#[derive(Debug)]
+struct Running {
+    replica: Replica,
+    gate: Gate,
+}
+
+impl Running {
+    async fn shutdown(self) -> Result<(), Error> {
+        // A frozen server could not finish its writes.
+        if self.gate.condition() == Condition::Frozen {
+            self.gate.set(Condition::Healthy);
+        }
+        self.replica.shutdown().await
+    }
 }
 
 impl Cluster {
     /// Returns a builder for 1 to 7 servers, with data in memory and on free ports. Await it to start the cluster.
     pub fn dev(servers: usize) -> ClusterBuilder {
-        ClusterBuilder { servers, port: 0, data_dir: None, registry: families() }
+        ClusterBuilder::new(servers)
     }
 
     /// Connects a new client, which has a session of its own.
@@ -65,31 +85,37 @@ impl Cluster {
     /// # Errors
     /// As [`Atomix::connect`].
     pub async fn client(&self) -> Result<Atomix, Error> {
-        Atomix::connect(self.addresses()).await
+        self.client_builder().connect(self.addresses()).await
+    }
+
+    /// Returns a builder for a client with other settings. Connect it to the [addresses](Cluster::addresses).
+    pub fn client_builder(&self) -> AtomixBuilder {
+        Atomix::builder().transport(self.network.0.clone()).host(self.host.clone())
     }
 
     /// Returns the addresses of all servers, running or not.
     #[must_use]
     pub fn addresses(&self) -> Vec<Address> {
-        self.servers.iter().map(|server| server.address.to_string().into()).collect()
+        self.servers.iter().map(|server| server.port.address.to_string().into()).collect()
     }
 
     /// Returns a server, if it is running.
     #[must_use]
     pub fn replica(&self, server: usize) -> Option<&Replica> {
-        self.servers.get(server)?.replica.as_ref()
+        Some(&self.servers.get(server)?.running.as_ref()?.replica)
     }
 
-    /// Waits until a majority follows a running server, and returns the number of that server.
+    /// Waits until a majority follows a running server, and returns the number of that server. Frozen and isolated servers don't count.
     ///
     /// # Errors
     /// [`Error::Unreachable`] after 30 seconds.
     pub async fn leader(&self) -> Result<usize, Error> {
         let give_up = Instant::now() + PATIENCE;
         while Instant::now() < give_up {
-            let statuses = Vec::from_iter(
-                (0..self.servers.len()).map(|server| self.replica(server).map(Replica::status)),
-            );
+            let statuses = Vec::from_iter(self.servers.iter().map(|server| {
+                let running = server.running.as_ref()?;
+                (running.gate.condition() == Condition::Healthy).then(|| running.replica.status())
+            }));
             let leads = |leader: &Status| {
                 let follows = |other: &&Status| (other.term, other.leader) == (leader.term, leader.server);
                 let voters = leader.members.iter().filter(|member| member.kind == crate::MemberKind::Voter);
@@ -102,7 +128,10 @@ impl Cluster {
             sleep(POLL).await;
         }
         let tried = self.addresses().iter().map(ToString::to_string).collect();
-        Err(Error::Unreachable { tried, reason: "no server leads: restart a majority of the servers".into() })
+        Err(Error::Unreachable {
+            tried,
+            reason: "no server leads: restart or heal a majority of the servers".into(),
+        })
     }
 
     /// Stops a server, if it is running. A leader hands over first. The server keeps its address and its data, also in memory.
@@ -110,12 +139,67 @@ impl Cluster {
     /// # Errors
     /// If there is no such server, or if it had stopped by itself.
     pub async fn stop(&mut self, server: usize) -> Result<(), Error> {
-        let last = self.servers.len() - 1;
-        let unknown = || Error::Settings(format!("there is no server {server}: choose one from 0 to {last}"));
-        match self.servers.get_mut(server).ok_or_else(unknown)?.replica.take() {
-            Some(replica) => replica.shutdown().await,
+        self.check(server)?;
+        match self.servers[server].running.take() {
+            Some(running) => running.shutdown().await,
             None => Ok(()),
         }
+    }
+
+    /// Ends a server as `kill -9` would, if it is running. A leader does not hand over, and the session of the server's own client ends
+    /// only by its timeout. The server keeps what it has written. [`Cluster::restart`] starts it again.
+    ///
+    /// # Errors
+    /// If there is no such server.
+    pub async fn kill(&mut self, server: usize) -> Result<(), Error> {
+        self.check(server)?;
+        if let Some(Running { replica, gate }) = self.servers[server].running.take() {
+            gate.set(Condition::Killed);
+            drop(replica);
+            gate.released().await;
+        }
+        Ok(())
+    }
+
+    /// Lets a server stand still until [`Cluster::heal`], as `SIGSTOP` would. Its connections stay open, and it notices nothing. So a
+    /// leader still believes that it leads when it goes on.
+    ///
+    /// # Errors
+    /// If there is no such server, or it is not running.
+    pub fn freeze(&mut self, server: usize) -> Result<(), Error> {
+        self.set(server, Condition::Frozen)
+    }
+
+    /// Cuts a server and its own client off from the network until [`Cluster::heal`]. The server goes on running. Its connections stay
+    /// open and silent, and deliver their frames afterwards.
+    ///
+    /// # Errors
+    /// If there is no such server, or it is not running.
+    pub fn isolate(&mut self, server: usize) -> Result<(), Error> {
+        self.set(server, Condition::Isolated)
+    }
+
+    /// Ends [`Cluster::freeze`] and [`Cluster::isolate`].
+    ///
+    /// # Errors
+    /// If there is no such server, or it is not running.
+    pub fn heal(&mut self, server: usize) -> Result<(), Error> {
+        self.set(server, Condition::Healthy)
+    }
+
+    fn set(&self, server: usize, condition: Condition) -> Result<(), Error> {
+        self.check(server)?;
+        let stopped = || Error::Settings(format!("server {server} is not running: restart it first"));
+        self.servers[server].running.as_ref().ok_or_else(stopped)?.gate.set(condition);
+        Ok(())
+    }
+
+    fn check(&self, server: usize) -> Result<(), Error> {
+        let last = self.servers.len() - 1;
+        if server > last {
+            return Err(Error::Settings(format!("there is no server {server}: choose one from 0 to {last}")));
+        }
+        Ok(())
     }
 
     /// Stops a server if it is running, and starts it again. Returns when it listens.
@@ -125,13 +209,17 @@ impl Cluster {
     pub async fn restart(&mut self, server: usize) -> Result<(), Error> {
         self.stop(server).await?;
         let addresses = self.addresses();
-        let builder =
-            Replica::builder(addresses[server].clone()).registry(|_| self.settings.registry.clone());
+        let gate = Gate::new(self.network.clone(), self.host.clone());
+        let builder = Replica::builder(addresses[server].clone())
+            .registry(|_| self.settings.registry.clone())
+            .transport(gate.transport())
+            .host(self.host.clone())
+            .server_host(gate.host());
         let builder = match &self.settings.data_dir {
             Some(directory) => builder.data_dir(directory.join(format!("server-{server}"))),
             None => builder.storage(Box::new(self.servers[server].memory.clone())),
         };
-        self.servers[server].replica = Some(builder.bootstrap(addresses).await?);
+        self.servers[server].running = Some(Running { replica: builder.bootstrap(addresses).await?, gate });
         Ok(())
     }
 
@@ -141,7 +229,7 @@ impl Cluster {
     /// The reason, if a server had stopped by itself.
     pub async fn shutdown(self) -> Result<(), Error> {
         let stopping: JoinSet<_> =
-            self.servers.into_iter().filter_map(|server| server.replica).map(Replica::shutdown).collect();
+            self.servers.into_iter().filter_map(|server| server.running).map(Running::shutdown).collect();
         stopping.join_all().await.into_iter().collect()
     }
 
@@ -162,116 +250,4 @@ impl Cluster {
             probed => probed,
         }
     }
-}
-
-/// Settings of a [`Cluster`]. Awaiting it starts the servers, and returns when clients can open resources.
-#[derive(Debug)]
-#[must_use]
-pub struct ClusterBuilder {
-    servers: usize,
-    port: u16,
-    data_dir: Option<PathBuf>,
-    registry: Registry,
-}
-
-impl ClusterBuilder {
-    /// Keeps the data of all servers below a directory. A later cluster with this directory has the same data and the same ports.
-    #[cfg(feature = "file")]
-    pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
-        self.data_dir = Some(path.into());
-        self
-    }
-
-    /// Sets the port of the first server. The other servers take the next ports. Zero, the default, means free ports.
-    pub fn port(mut self, first: u16) -> Self {
-        self.port = first;
-        self
-    }
-
-    /// Adds kinds of resources to those of Atomix.
-    pub fn registry(mut self, add: impl FnOnce(Registry) -> Registry) -> Self {
-        self.registry = add(self.registry);
-        self
-    }
-
-    async fn start(self) -> Result<Cluster, Error> {
-        let stored = self.data_dir.as_deref().map(stored_ports).transpose()?.unwrap_or_default();
-        let servers = self.ports(&stored)?.into_iter().map(reserve).collect::<Result<Vec<_>, _>>()?;
-        if let Some(directory) = self.data_dir.as_deref().filter(|_| stored.is_empty()) {
-            store_ports(directory, &servers).map_err(|error| unusable(directory, error))?;
-        }
-        let mut cluster = Cluster { settings: self, servers };
-        match cluster.start().await {
-            Ok(()) => Ok(cluster),
-            // A server that has stopped by itself knows the cause.
-            Err(error) => cluster.shutdown().await.and(Err(error)),
-        }
-    }
-
-    fn ports(&self, stored: &[u16]) -> Result<Vec<u16>, Error> {
-        let ClusterBuilder { servers, port, .. } = *self;
-        let problem = match stored {
-            _ if !(1..=VOTERS).contains(&servers) => {
-                format!("a cluster can't have {servers} servers: choose 1 to {VOTERS}")
-            }
-            [] if port == 0 => return Ok(vec![0; servers]),
-            [] if (port..=u16::MAX).len() < servers => {
-                format!("port {port} leaves no room for {servers} servers: choose a lower one")
-            }
-            [] => return Ok((port..=u16::MAX).take(servers).collect()),
-            [first, ..] if stored.len() == servers && [0, *first].contains(&port) => return Ok(stored.into()),
-            [first, ..] => format!(
-                "the data directory belongs to {} servers, the first at port {first}: use these settings, or another directory",
-                stored.len()
-            ),
-        };
-        Err(Error::Settings(problem))
-    }
-}
-
-impl IntoFuture for ClusterBuilder {
-    type Output = Result<Cluster, Error>;
-    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.start())
-    }
-}
-
-/// Returns a stopped server that owns a port.
-fn reserve(port: u16) -> Result<Server, Error> {
-    let wanted = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let reserved = TcpSocket::new_v4().and_then(|socket| {
-        socket.set_reuseaddr(true)?;
-        socket.bind(wanted)?;
-        let address = socket.local_addr()?;
-        // Other systems would not let the server listen beside this socket.
-        let _reservation = cfg!(target_os = "linux").then_some(socket);
-        Ok(Server { address, _reservation, memory: MemoryStorage::new(), replica: None })
-    });
-    reserved.map_err(|error| Error::CannotListen { address: wanted.to_string(), reason: error.to_string() })
-}
-
-fn stored_ports(directory: &Path) -> Result<Vec<u16>, Error> {
-    let text = match fs::read_to_string(directory.join(PORTS)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-        text => text.map_err(|error| unusable(directory, error))?,
-    };
-    text.split_whitespace().map(|port| port.parse().map_err(|error| unusable(directory, error))).collect()
-}
-
-fn store_ports(directory: &Path, servers: &[Server]) -> io::Result<()> {
-    let ports: String = servers.iter().map(|server| format!("{}\n", server.address.port())).collect();
-    fs::create_dir_all(directory)?;
-    // A crash must not leave a part of the list: the next start would take it for a smaller cluster.
-    let draft = directory.join(PORTS).with_extension("new");
-    fs::write(&draft, ports)?;
-    fs::File::open(&draft)?.sync_all()?;
-    fs::rename(&draft, directory.join(PORTS))?;
-    fs::File::open(directory)?.sync_all()
-}
-
-fn unusable(directory: &Path, error: impl fmt::Display) -> Error {
-    let reason = format!("its file `{PORTS}`: {error}");
-    Error::DataDirectory { path: directory.into(), problem: DirectoryProblem::Unusable, reason }
 }

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use super::Replica;
 use crate::families::families;
-use crate::{AccessToken, Atomix, Credentials, Error, Limit};
+use crate::{AccessToken, Atomix, Credentials, Error, Host, Limit};
 
 /// Settings of a [`Replica`].
 #[must_use]
@@ -117,6 +117,13 @@ impl ReplicaBuilder {
         self
     }
 
+    /// Sets how many bytes of the log stay after a snapshot. A follower that is further behind gets the snapshot instead of entries.
+    /// The default is 16 MiB.
+    pub fn log_tail_bytes(mut self, bytes: u64) -> Self {
+        self.server.log_tail_bytes = bytes;
+        self
+    }
+
     /// Sets how many events, and how many bytes of events, a session may leave unacknowledged. A session
     /// above the limit expires. The minimum is 5,000 events and 8 MiB. With less, a slow watch would end the
     /// session instead of its own stream.
@@ -172,6 +179,18 @@ impl ReplicaBuilder {
     /// Sets another transport than TCP.
     pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
         self.credentials = self.credentials.over(transport);
+        self
+    }
+
+    /// Sets another clock, other random numbers and other threads than those of the operating system.
+    pub fn host(mut self, host: Arc<dyn Host>) -> Self {
+        self.client.host = host.clone();
+        self.server_host(host)
+    }
+
+    /// Sets the host of the server alone, and not that of the replica's own client.
+    pub(crate) fn server_host(mut self, host: Arc<dyn Host>) -> Self {
+        self.server.host = host;
         self
     }
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::hash::BuildHasher;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use atomix_host::{Host, System};
 use atomix_resource::encoding::decode_value;
 use atomix_resource::{Handle, ResourceError, Session, Sharing, View};
 use atomix_transport::{LinkLimits, Links, Transport};
@@ -39,6 +39,7 @@ pub struct DistributedMessageBus(Arc<Shared>);
 struct Shared {
     handle: Handle<Bus>,
     transport: Arc<dyn Transport>,
+    host: Arc<dyn Host>,
     opened: Mutex<Option<Arc<Opened>>>,
     opening: tokio::sync::Mutex<()>,
 }
@@ -53,11 +54,30 @@ impl DistributedMessageBus {
         path: &str,
         transport: Arc<dyn Transport>,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
+        Self::find_on(Arc::new(System), session, path, transport)
+    }
+
+    /// As [`DistributedMessageBus::find`], with the random numbers of another host than the operating system.
+    ///
+    /// # Errors
+    /// As [`DistributedMessageBus::find`].
+    pub fn find_on(
+        host: Arc<dyn Host>,
+        session: &Arc<dyn Session>,
+        path: &str,
+        transport: Arc<dyn Transport>,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
         let handle = Handle::open(session, path, &(), Sharing::Own);
         async move {
             let (opened, opening) = (Mutex::default(), tokio::sync::Mutex::default());
             let transport = transport.between_clients().unwrap_or(transport);
-            Ok(DistributedMessageBus(Arc::new(Shared { handle: handle.await?, transport, opened, opening })))
+            Ok(DistributedMessageBus(Arc::new(Shared {
+                handle: handle.await?,
+                transport,
+                host,
+                opened,
+                opening,
+            })))
         }
     }
 
@@ -86,13 +106,14 @@ impl DistributedMessageBus {
                 format!("other clients can't reach this one at {address}: name an address of this machine");
             return Err(BusError::CannotListen(reason));
         }
-        let Shared { handle, transport, opened, .. } = &*self.0;
+        let Shared { handle, transport, host, opened, .. } = &*self.0;
+        let identity = host.random().map_err(|error| {
+            BusError::CannotListen(format!("the operating system provides no random numbers: {error}"))
+        })?;
         let listener = transport.listen(address).await;
         let listener = listener.map_err(|error| BusError::CannotListen(error.to_string()))?;
         let view = View::new(handle.clone()).await?;
         let (orders, received) = mpsc::unbounded_channel();
-        #[expect(clippy::disallowed_types, reason = "a client draws its identity; no server runs this")]
-        let identity = std::hash::RandomState::new().hash_one(address);
         let consumers = Arc::<Consumers>::default();
         let place = Arc::new(Opened {
             handle: handle.clone(),

@@ -1,0 +1,248 @@
+//! Stands between a server and its network, clock and threads, so that a test can isolate, freeze or kill the server.
+
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+use std::{fmt, io};
+
+use async_trait::async_trait;
+use atomix_host::{Blocking, Host, Jumps, LocalTime, Step};
+use atomix_transport::{
+    Allowance, Connection, FrameReceiver, FrameSender, Listener, Transport, TransportError,
+};
+use bytes::Bytes;
+use tokio::sync::watch;
+
+/// Time after which a frozen thread looks whether it may go on.
+const FROZEN_POLL: Duration = Duration::from_millis(10);
+/// Longest frame of TCP. A network in memory has no limit, and a test must not pass only there.
+const FRAME_BYTES: usize = 4 << 20;
+
+/// The transport that all servers and clients of a cluster share.
+#[derive(Clone)]
+pub(super) struct Network(pub(super) Arc<dyn Transport>);
+
+impl fmt::Debug for Network {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Network")
+    }
+}
+
+/// What a test has done to a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Condition {
+    Healthy,
+    Isolated,
+    Frozen,
+    Killed,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct State {
+    condition: Condition,
+    /// Reading of the clock when the condition began.
+    since: LocalTime,
+}
+
+/// The gate of one server, from its start to its end.
+#[derive(Debug)]
+pub(super) struct Gate(Gated);
+
+/// The server's side of a [`Gate`].
+#[derive(Clone, Debug)]
+struct Gated {
+    network: Network,
+    host: Arc<dyn Host>,
+    state: watch::Sender<State>,
+    /// The listener and each thread have a receiver. So the channel closes when the address and the storage are free.
+    users: watch::Sender<()>,
+}
+
+// Its state is replaced as a whole, so a panic can't leave a part of a change.
+impl RefUnwindSafe for Gated {}
+
+impl Gate {
+    pub(super) fn new(network: Network, host: Arc<dyn Host>) -> Self {
+        let state = watch::Sender::new(State { condition: Condition::Healthy, since: host.now() });
+        Gate(Gated { network, host, state, users: watch::Sender::new(()) })
+    }
+
+    pub(super) fn transport(&self) -> Arc<dyn Transport> {
+        Arc::new(self.0.clone())
+    }
+
+    pub(super) fn host(&self) -> Arc<dyn Host> {
+        Arc::new(self.0.clone())
+    }
+
+    pub(super) fn condition(&self) -> Condition {
+        self.0.state.borrow().condition
+    }
+
+    pub(super) fn set(&self, condition: Condition) {
+        if condition != self.condition() {
+            // The clock is read under the lock, so no earlier reading of the server is later than `since`.
+            self.0.state.send_modify(|state| *state = State { condition, since: self.0.host.now() });
+        }
+    }
+
+    /// Waits until the server has released its address and its storage.
+    pub(super) async fn released(&self) {
+        self.0.users.closed().await;
+    }
+}
+
+impl Drop for Gate {
+    /// Otherwise the tasks and threads of a frozen or isolated server would wait forever.
+    fn drop(&mut self) {
+        if self.condition() != Condition::Healthy {
+            self.set(Condition::Killed);
+        }
+    }
+}
+
+impl Host for Gated {
+    /// A frozen server sees its clock stand still, so none of its timeouts passes.
+    fn now(&self) -> LocalTime {
+        let state = self.state.borrow();
+        if state.condition == Condition::Frozen { state.since } else { self.host.now() }
+    }
+
+    fn jumps(&self) -> Jumps {
+        self.host.jumps()
+    }
+
+    fn random(&self) -> io::Result<u64> {
+        self.host.random()
+    }
+
+    fn program(&self) -> u64 {
+        self.host.program()
+    }
+
+    fn spawn(&self, name: &str, work: Box<dyn Blocking>) -> io::Result<Waker> {
+        let work = Behind { inner: work, door: self.door(), _user: Some(self.users.subscribe()) };
+        self.host.spawn(name, Box::new(work))
+    }
+}
+
+#[async_trait]
+impl Transport for Gated {
+    async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
+        let mut door = self.door();
+        door.opened().await?;
+        Ok(door.guard(self.network.0.connect(address).await?))
+    }
+
+    async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
+        let inner = self.network.0.listen(address).await?;
+        Ok(Box::new(Behind { inner, door: self.door(), _user: Some(self.users.subscribe()) }))
+    }
+
+    fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {
+        self.network.0.addresses(written)
+    }
+
+    async fn is_shared(&self, address: &str) -> bool {
+        self.network.0.is_shared(address).await
+    }
+
+    fn frame_bytes(&self) -> usize {
+        self.network.0.frame_bytes().min(FRAME_BYTES)
+    }
+}
+
+impl Gated {
+    fn door(&self) -> Door {
+        Door(self.state.subscribe())
+    }
+}
+
+/// Lets frames pass while the server is healthy.
+#[derive(Clone)]
+struct Door(watch::Receiver<State>);
+
+impl Door {
+    /// Waits until frames may pass. Fails if the server was killed.
+    async fn opened(&mut self) -> Result<(), TransportError> {
+        let is_decided = |state: &State| matches!(state.condition, Condition::Healthy | Condition::Killed);
+        match self.0.wait_for(is_decided).await.map(|state| state.condition) {
+            Ok(Condition::Healthy) => Ok(()),
+            _ => Err(TransportError::Lost("the server was killed".into())),
+        }
+    }
+
+    /// Waits until frames must not pass.
+    async fn closed(&mut self) {
+        if self.0.wait_for(|state| state.condition != Condition::Healthy).await.is_err() {
+            std::future::pending().await
+        }
+    }
+
+    fn guard(&self, connection: Connection) -> Connection {
+        let sender = Box::new(Behind { inner: connection.sender, door: self.clone(), _user: None });
+        let receiver = Box::new(Behind { inner: connection.receiver, door: self.clone(), _user: None });
+        Connection { sender, receiver, ..connection }
+    }
+}
+
+/// A thread, a listener or a half of a connection, behind the gate.
+struct Behind<T: ?Sized> {
+    inner: Box<T>,
+    door: Door,
+    /// Dropped after `inner`.
+    _user: Option<watch::Receiver<()>>,
+}
+
+impl Blocking for Behind<dyn Blocking> {
+    fn step(&mut self) -> Step {
+        let condition = self.door.0.borrow().condition;
+        match condition {
+            Condition::Healthy | Condition::Isolated => self.inner.step(),
+            Condition::Frozen => Step::Wait(Some(FROZEN_POLL)),
+            Condition::Killed => Step::End,
+        }
+    }
+}
+
+#[async_trait]
+impl Listener for Behind<dyn Listener> {
+    async fn accept(&mut self) -> Result<Connection, TransportError> {
+        Ok(self.door.guard(self.inner.accept().await?))
+    }
+
+    fn address(&self) -> String {
+        self.inner.address()
+    }
+
+    fn is_exposed(&self) -> Option<bool> {
+        self.inner.is_exposed()
+    }
+}
+
+#[async_trait]
+impl FrameSender for Behind<dyn FrameSender> {
+    async fn send(&mut self, frames: &mut Vec<Bytes>) -> Result<(), TransportError> {
+        self.door.opened().await?;
+        self.inner.send(frames).await
+    }
+}
+
+#[async_trait]
+impl FrameReceiver for Behind<dyn FrameReceiver> {
+    async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
+        loop {
+            self.door.opened().await?;
+            tokio::select! {
+                biased;
+                () = self.door.closed() => {}
+                received = self.inner.receive(frames) => return received,
+            }
+        }
+    }
+
+    fn limit(&mut self, allowance: Allowance) {
+        self.inner.limit(allowance);
+    }
+}

@@ -1,0 +1,81 @@
+//! The host of a cluster on tokio's paused clock.
+
+use std::io;
+use std::sync::Arc;
+use std::task::{Wake, Waker};
+use std::time::Duration;
+
+use atomix_host::{Blocking, Host, Jumps, LocalTime, Step, System};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, watch};
+use tokio::task::yield_now;
+use tokio::time::{Instant, timeout};
+
+/// Reads the clock of a tokio runtime, and runs blocking work as its tasks. With threads, the runtime would be idle during a write, and
+/// its clock would jump to the next timeout.
+#[derive(Debug)]
+pub(super) struct PausedHost {
+    runtime: Handle,
+    boot: Instant,
+}
+
+impl PausedHost {
+    /// Whether the clock of the present runtime is paused. Tokio does not tell, so this compares it with the system's clock.
+    pub(super) fn is_needed() -> bool {
+        let before = Instant::now();
+        let end = System.now() + Duration::from_micros(10);
+        while System.now() < end {
+            std::hint::spin_loop();
+        }
+        Instant::now() == before
+    }
+
+    pub(super) fn new() -> Self {
+        PausedHost { runtime: Handle::current(), boot: Instant::now() }
+    }
+}
+
+impl Host for PausedHost {
+    fn now(&self) -> LocalTime {
+        // A program may check a guard on any thread.
+        let _runtime = self.runtime.enter();
+        LocalTime::ZERO + self.boot.elapsed()
+    }
+
+    fn jumps(&self) -> Jumps {
+        Jumps::new(watch::channel(Duration::ZERO).1)
+    }
+
+    fn random(&self) -> io::Result<u64> {
+        System.random()
+    }
+
+    fn program(&self) -> u64 {
+        // All servers run in this process.
+        1
+    }
+
+    fn spawn(&self, _name: &str, mut work: Box<dyn Blocking>) -> io::Result<Waker> {
+        let alarm = Arc::new(Alarm(Notify::new()));
+        let waker = Waker::from(alarm.clone());
+        self.runtime.spawn(async move {
+            loop {
+                match work.step() {
+                    Step::Again => yield_now().await,
+                    Step::Wait(None) => alarm.0.notified().await,
+                    Step::Wait(Some(time)) => _ = timeout(time, alarm.0.notified()).await,
+                    Step::End => return,
+                }
+            }
+        });
+        Ok(waker)
+    }
+}
+
+struct Alarm(Notify);
+
+impl Wake for Alarm {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}

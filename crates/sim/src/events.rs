@@ -1,0 +1,156 @@
+//! Writes the `tracing` events of all processes to the timeline, and learns leaders and sessions from those of Atomix.
+
+use std::fmt::{self, Write};
+
+use tracing::field::{Field, Visit};
+use tracing::span::Id;
+use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+use tracing_subscriber::registry::{LookupSpan, Registry};
+
+use crate::Source;
+use crate::state::{Life, State, state};
+
+/// The crates of Atomix that log.
+const LIBRARY: [&str; 7] = [
+    "atomix",
+    "atomix_client",
+    "atomix_messaging",
+    "atomix_server",
+    "atomix_storage_file",
+    "atomix_transport",
+    "atomix_transport_tls",
+];
+/// The target that reports new sessions, at the level `DEBUG`.
+const OPENS_SESSIONS: &str = "atomix_client::attempt";
+
+/// Returns a subscriber that records the program's events up to this level.
+pub(crate) fn dispatch(level: Level) -> Dispatch {
+    Dispatch::new(Registry::default().with(Timeline { level }))
+}
+
+struct Timeline {
+    level: Level,
+}
+
+fn is_library(metadata: &Metadata<'_>) -> bool {
+    metadata.target().split("::").next().is_some_and(|name| LIBRARY.contains(&name))
+}
+
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Timeline {
+    fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
+        self.wants(metadata)
+    }
+
+    fn register_callsite(&self, metadata: &'static Metadata<'static>) -> tracing::subscriber::Interest {
+        use tracing::subscriber::Interest;
+        if self.wants(metadata) { Interest::always() } else { Interest::never() }
+    }
+
+    fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
+        // Formatting runs code of the program, so it comes before the lock.
+        let mut fields = Fields::default();
+        event.record(&mut fields);
+        let spans = context.event_scope(event).into_iter().flat_map(|scope| scope.from_root());
+        let spans: String = spans.map(|span| format!("{}: ", span.name())).collect();
+        let mut state = state();
+        let life = state.current;
+        // A killed process logs nothing, so its destructors must not.
+        if life.is_some_and(|life| !state.is_alive(life)) {
+            return;
+        }
+        let source = if is_library(event.metadata()) { Source::Library } else { Source::Program };
+        state.say(
+            life.map(|life| life.machine),
+            source,
+            format!("{spans}{}{}", fields.message, fields.others),
+        );
+        if let (Source::Library, Some(life)) = (source, life) {
+            state.learn(life, &fields);
+        }
+    }
+
+    fn on_enter(&self, id: &Id, context: Context<'_, S>) {
+        state().journal.spans.extend(context.metadata(id).map(Metadata::name));
+    }
+
+    fn on_exit(&self, _: &Id, _: Context<'_, S>) {
+        state().journal.spans.pop();
+    }
+}
+
+impl Timeline {
+    fn wants(&self, metadata: &Metadata<'_>) -> bool {
+        let most = if is_library(metadata) { Level::INFO } else { self.level };
+        *metadata.level() <= most || metadata.target() == OPENS_SESSIONS
+    }
+}
+
+/// The fields of an event.
+#[derive(Default)]
+struct Fields {
+    message: String,
+    others: String,
+    server: u64,
+    term: u64,
+    session: u64,
+    is_leader: bool,
+}
+
+impl Visit for Fields {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        // Writing to a string fails only if the value's own `Debug` does.
+        let _ = match field.name() {
+            "message" => write!(self.message, "{value:?}"),
+            name => write!(self.others, " {name}={value:?}"),
+        };
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        match field.name() {
+            "server" => self.server = value,
+            "term" => self.term = value,
+            "session" => self.session = value,
+            _ => {}
+        }
+        self.record_debug(field, &value);
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.is_leader |= (field.name(), value) == ("role", "leader");
+        self.record_debug(field, &format_args!("{value}"));
+    }
+}
+
+impl State {
+    /// Follows the cluster through its log lines. They also come from servers that a program embeds, which the simulator can't ask.
+    fn learn(&mut self, life: Life, fields: &Fields) {
+        let machine = life.machine;
+        match &*fields.message {
+            "role changed" => {
+                self.machines[machine].server = Some(fields.server);
+                if fields.is_leader && fields.term > self.term {
+                    self.term = fields.term;
+                    self.leader = Some(machine);
+                    self.say(Some(machine), Source::World, "leads the cluster".into());
+                } else if !fields.is_leader {
+                    self.leader.take_if(|leader| *leader == machine);
+                }
+            }
+            "session opened" => _ = self.sessions.insert(fields.session, life),
+            "session expired" => {
+                let Some(owner) = self.sessions.remove(&fields.session) else { return };
+                self.mark("session expired");
+                let text = if self.is_alive(owner) {
+                    self.machines[owner.machine].expired += 1;
+                    "its session expires"
+                } else {
+                    "the session of its earlier process expires"
+                };
+                self.say(Some(owner.machine), Source::World, text.into());
+            }
+            "snapshot installed" => self.mark("snapshot installed"),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,291 @@
+//! What each fault does to its machine, and how it ends.
+
+use std::time::Duration;
+
+use atomix::ServerId;
+use atomix::admin::{ManageAction, manage_over};
+
+use super::Fault;
+use crate::disk::Change;
+use crate::state::{Life, MILLISECOND, NEVER, SECOND, State, Time, state};
+use crate::{Source, World};
+
+/// Most by which a clock may run fast or slow while guards keep their promise.
+const CLOCK_DRIFT: f64 = 0.05;
+/// Longest time for which a crash waits for a write to interrupt.
+const DOOM_TIME: Time = 300 * MILLISECOND;
+/// Time between two looks whether a session has expired.
+const SESSION_POLL: Time = 50 * MILLISECOND;
+/// The machine that asks leaders to hand over.
+const OPERATOR: &str = "sim-operator";
+
+/// One fault of one machine.
+#[derive(Clone, Copy)]
+pub(super) struct Strike {
+    pub(super) fault: Fault,
+    pub(super) machine: usize,
+    pub(super) until: Time,
+    /// Random bits for the fault's own choices.
+    pub(super) detail: u64,
+    /// For a drawn fault, the time at which all drawn faults must be over.
+    pub(super) drawn_until: Option<Time>,
+}
+
+/// A crash that waits for the next write of its machine.
+#[derive(Clone, Copy)]
+pub(crate) struct Doom {
+    loses_power: bool,
+    /// Time at which the machine starts again.
+    until: Time,
+}
+
+/// A pause that waits for a call.
+pub(crate) struct Trap {
+    /// The caller, or the machine that it calls. `None` stands for any machine.
+    machine: Option<usize>,
+    /// Number of calls that pass first.
+    passing: u64,
+    time: Time,
+    /// Time at which the pause must be over.
+    latest: Time,
+}
+
+fn seconds(time: Time) -> String {
+    if time >= NEVER / 2 { "good".into() } else { format!("{:.3} s", time as f64 / SECOND as f64) }
+}
+
+impl World {
+    pub(super) fn begin(&mut self, strike: Strike) {
+        let Strike { fault, machine, until, detail, drawn_until } = strike;
+        {
+            let mut state = state();
+            state.mark(&format!("fault: {fault:?}"));
+            state.journal.has_faults = true;
+        }
+        let is_running = self.slots[machine].running.is_some();
+        match fault {
+            Fault::Pause | Fault::PauseVm | Fault::EndSession if !is_running => {}
+            Fault::Pause => state().pause(machine, until, "is paused", ""),
+            Fault::PauseVm => state().pause_vm(machine, until),
+            Fault::PauseAtCall => {
+                let mut state = state();
+                let time = until - state.now;
+                state.traps.push(match drawn_until {
+                    // The holder of a lock makes the calls, and the seed can't know which machine that is.
+                    Some(latest) => Trap { machine: None, passing: detail % 4, time, latest },
+                    None => Trap { machine: Some(machine), passing: 0, time, latest: NEVER },
+                });
+            }
+            Fault::Crash => self.doom(machine, false, until, drawn_until.is_some() && detail & 1 == 0),
+            Fault::PowerCut => self.doom(machine, true, until, true),
+            Fault::Blackout => {
+                let servers = state().servers.clone();
+                servers
+                    .into_iter()
+                    .chain([machine])
+                    .for_each(|machine| self.doom(machine, true, until, true));
+            }
+            Fault::Isolate | Fault::Partition => state().cut_off(strike),
+            Fault::ResetConnections => {
+                let mut state = state();
+                state.say(Some(machine), Source::Fault, "its connections break".into());
+                state.reset_connections(machine);
+            }
+            Fault::Drift => state().drift(machine, detail & 1 == 0, until),
+            Fault::SlowDisk => {
+                let mut state = state();
+                state.announce(machine, "its disk is slow", until);
+                let slow_until = &mut state.machines[machine].slow_disk_until;
+                *slow_until = until.max(*slow_until);
+            }
+            Fault::FullDisk => state().fill_disk(machine, (detail % 4096) as usize, until),
+            Fault::EndSession => state().end_session(machine, until),
+            Fault::ChangeLeader => self.hand_over(machine),
+        }
+    }
+
+    /// Ends a process: at once, or during one of its next writes.
+    fn doom(&mut self, machine: usize, loses_power: bool, until: Time, waits_for_write: bool) {
+        let mut locked = state();
+        if self.slots[machine].running.is_none() {
+            return;
+        }
+        // Of two crashes, the worse and the longer one counts.
+        let doom = locked.machines[machine].doom.get_or_insert(Doom { loses_power, until });
+        doom.loses_power |= loses_power;
+        doom.until = doom.until.max(until);
+        let life = locked.life(machine);
+        let strike = move |world: &mut World| {
+            if state().is_alive(life) {
+                state().strike(machine, None);
+                world.bury(machine);
+            }
+        };
+        if waits_for_write && locked.servers.contains(&machine) {
+            let latest = until.min(locked.now + DOOM_TIME);
+            return locked.at(latest, strike);
+        }
+        drop(locked);
+        strike(self);
+    }
+
+    fn hand_over(&mut self, machine: usize) {
+        let successor = {
+            let mut state = state();
+            state.say(Some(machine), Source::Fault, "an operator asks the leader to hand over".into());
+            state.machines[machine].server.filter(|_| state.leader != Some(machine)).map(ServerId)
+        };
+        self.visit(OPERATOR, async move |process| {
+            let action = ManageAction::Transfer(successor);
+            // Other faults may keep the leader away, and a single server has no successor.
+            let _ = manage_over(process.transport(), process.servers(), action, Duration::from_secs(2)).await;
+            Ok(())
+        });
+    }
+}
+
+impl State {
+    fn announce(&mut self, machine: usize, what: &str, until: Time) {
+        self.say(Some(machine), Source::Fault, format!("{what} for {}", seconds(until - self.now)));
+    }
+
+    /// Carries out the crash that waits for this machine. `before` is the change of the disk that it prevents.
+    pub(crate) fn strike(&mut self, machine: usize, before: Option<Change>) {
+        let Some(Doom { loses_power, until }) = self.machines[machine].doom else { return };
+        let what = if loses_power { "loses power" } else { "crashes" };
+        let when = match before {
+            Some(Change::Sync) => " between a write and its sync",
+            Some(Change::Write) => " during a job of its disk",
+            None => "",
+        };
+        if before == Some(Change::Sync) {
+            self.mark("crash between write and sync");
+        }
+        self.announce(machine, &format!("{what}{when}, and is down"), until);
+        self.end_life(machine, loses_power);
+        self.at(until, move |world| world.start(machine));
+    }
+
+    fn pause(&mut self, machine: usize, until: Time, what: &str, when: &str) {
+        let text = format!("{what} for {}{when}", seconds(until - self.now));
+        self.say(Some(machine), Source::Fault, text);
+        let paused_until = &mut self.machines[machine].paused_until;
+        *paused_until = Some(until).max(*paused_until);
+    }
+
+    fn pause_vm(&mut self, machine: usize, until: Time) {
+        self.pause(machine, until, "stands still with its clock", "");
+        let (now, clock) = (self.now, &mut self.machines[machine].clock);
+        clock.change(now, until, clock.rate);
+        let missed = self.machines[machine].missed.clone();
+        // The wall clock is corrected a moment later.
+        self.at(until + SECOND, move |_| {
+            missed.send_modify(|missed| *missed += Duration::from_micros(until - now))
+        });
+    }
+
+    /// Lets a trap catch a call. Returns the time at which the call leaves its machine.
+    ///
+    /// The scheduler can't stop a task in the middle of a poll. For the machine that is called, a request that leaves late is the same.
+    pub(crate) fn before_call(&mut self, caller: usize, called: usize) -> Time {
+        let now = self.now;
+        self.traps.retain(|trap| now < trap.latest);
+        let concerns =
+            |trap: &Trap| trap.machine.is_none_or(|machine| machine == caller || machine == called);
+        if let Some(at) = self.traps.iter().position(concerns) {
+            if self.traps[at].passing > 0 {
+                self.traps[at].passing -= 1;
+            } else {
+                let trap = self.traps.remove(at);
+                let when = format!(", just before its call of {} leaves", self.machines[called].name);
+                self.mark("pause between check and effect");
+                self.pause(caller, trap.latest.min(now + trap.time), "is paused", &when);
+            }
+        }
+        self.machines[caller].paused_until.unwrap_or(now).max(now)
+    }
+
+    fn drift(&mut self, machine: usize, is_fast: bool, until: Time) {
+        self.announce(machine, if is_fast { "its clock runs fast" } else { "its clock runs slow" }, until);
+        let rate = if is_fast { 1.0 + CLOCK_DRIFT } else { 1.0 - CLOCK_DRIFT };
+        self.machines[machine].clock.change(self.now, self.now, rate);
+        self.at(until, move |_| state().machines[machine].clock.change(until, until, 1.0));
+    }
+
+    fn fill_disk(&mut self, machine: usize, room: usize, until: Time) {
+        self.announce(machine, "its disk is full", until);
+        let quota = self.machines[machine].disk.fill(room);
+        self.at(until, move |_| state().machines[machine].disk.make_room(quota));
+    }
+
+    /// Isolates a machine, or cuts it off from the machines and in the directions that the fault's detail chooses.
+    fn cut_off(&mut self, Strike { fault, machine, until, detail, .. }: Strike) {
+        let all: Vec<usize> = (0..self.machines.len()).filter(|other| *other != machine).collect();
+        if fault == Fault::Isolate {
+            return self.separate(machine, &all, (true, true), until);
+        }
+        let is_named = |other: &usize| self.machines[*other].name != OPERATOR;
+        let all: Vec<usize> = all.into_iter().filter(is_named).collect();
+        let is_chosen = |other: &usize| detail.rotate_right(*other as u32 + 2) & 1 == 1;
+        let some: Vec<usize> = all.iter().copied().filter(is_chosen).collect();
+        let directions = [(true, true), (true, true), (true, false), (false, true)][(detail & 3) as usize];
+        self.separate(machine, if some.is_empty() { &all } else { &some }, directions, until);
+    }
+
+    /// Cuts the ways out of a machine to the others, the ways in from them, or both.
+    pub(super) fn separate(
+        &mut self,
+        machine: usize,
+        others: &[usize],
+        (out, into): (bool, bool),
+        until: Time,
+    ) {
+        let names: Vec<&str> = others.iter().map(|other| &*self.machines[*other].name).collect();
+        let names = if others.len() + 1 == self.machines.len() && others.len() > 1 {
+            "all machines".into()
+        } else {
+            names.join(", ")
+        };
+        let what = match (out, into) {
+            (true, true) => "is cut off from",
+            (true, false) => "can't send to",
+            (false, _) => "hears nothing from",
+        };
+        self.announce(machine, &format!("{what} {names}"), until);
+        if out != into {
+            self.mark("partition in one direction");
+        }
+        let ways_out = others.iter().filter(|_| out).map(|other| (machine, *other));
+        let ways: Vec<_> =
+            ways_out.chain(others.iter().filter(|_| into).map(|other| (*other, machine))).collect();
+        self.cut(&ways);
+        self.at(until, move |_| state().reconnect(machine, &ways));
+    }
+
+    fn reconnect(&mut self, machine: usize, ways: &[(usize, usize)]) {
+        self.say(Some(machine), Source::World, "its partition ends".into());
+        self.mend(ways);
+    }
+
+    /// Nothing but its timeout ends a session against the client's will. Otherwise the cluster would break the promise of its guards.
+    fn end_session(&mut self, machine: usize, until: Time) {
+        self.say(
+            Some(machine),
+            Source::Fault,
+            "is cut off from the servers until its session expires".into(),
+        );
+        let ways: Vec<_> =
+            self.servers.iter().flat_map(|server| [(machine, *server), (*server, machine)]).collect();
+        self.cut(&ways);
+        self.reconnect_after_expiry(self.life(machine), self.machines[machine].expired, ways, until);
+    }
+
+    fn reconnect_after_expiry(&mut self, life: Life, before: u64, ways: Vec<(usize, usize)>, until: Time) {
+        if self.now >= until || !self.is_alive(life) || self.machines[life.machine].expired > before {
+            return self.reconnect(life.machine, &ways);
+        }
+        self.at(until.min(self.now + SESSION_POLL), move |_| {
+            state().reconnect_after_expiry(life, before, ways, until)
+        });
+    }
+}

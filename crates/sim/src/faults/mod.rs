@@ -1,0 +1,143 @@
+//! The kinds of faults, and their choice by the seed.
+
+mod effects;
+mod scripted;
+
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+
+use self::effects::Strike;
+pub(crate) use self::effects::{Doom, Trap};
+use crate::World;
+use crate::state::{MILLISECOND, SECOND, micros, state};
+use crate::world::Kind;
+
+/// Longest time between two drawn faults.
+const GAP: u64 = 5 * SECOND;
+/// Limits of the duration of a drawn fault. The longest is more than two default session timeouts.
+const LONGEST: [u64; 4] = [100 * MILLISECOND, 2 * SECOND, 12 * SECOND, 12 * SECOND];
+
+/// What can happen to a machine, for a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Fault {
+    /// The process stands still and its clock goes on, as after `SIGSTOP`.
+    Pause,
+    /// The process is paused between a check and its effect: just before its next call of a [`Service`](crate::Service), or its next write
+    /// to a [`Stream`](crate::Stream) that it has dialled. If the fault names the machine that is called, it hits the next caller.
+    PauseAtCall,
+    /// The process and its clock stand still, as in a paused virtual machine. Guards don't protect against this; fencing does.
+    PauseVm,
+    /// The process is killed. Its machine closes its connections and keeps its writes.
+    Crash,
+    /// The machine loses power, if possible during a write. Writes that were not synced are lost or torn. Other machines learn nothing.
+    PowerCut,
+    /// The machine and all servers lose power together.
+    Blackout,
+    /// The machine is cut off from all others.
+    Isolate,
+    /// The machine is cut off from some others, perhaps in one direction only.
+    Partition,
+    /// All connections of the machine break at once. Bytes on their way are lost.
+    ResetConnections,
+    /// The clock runs 5 % fast or slow, which is the most that guards allow.
+    Drift,
+    /// Each job of a server's disk takes up to a second.
+    SlowDisk,
+    /// A server's disk has no room for new files.
+    FullDisk,
+    /// The machine is cut off from the servers until one of its sessions has expired. It still reaches all other machines.
+    EndSession,
+    /// An operator asks the leader to hand over: to the server on this machine, or else to any other.
+    ChangeLeader,
+}
+
+impl Fault {
+    /// All faults under which guards keep their promises: all but [`Fault::PauseVm`].
+    pub const USUAL: &[Fault] = &[
+        Fault::Pause,
+        Fault::PauseAtCall,
+        Fault::Crash,
+        Fault::PowerCut,
+        Fault::Blackout,
+        Fault::Isolate,
+        Fault::Partition,
+        Fault::ResetConnections,
+        Fault::Drift,
+        Fault::SlowDisk,
+        Fault::FullDisk,
+        Fault::EndSession,
+        Fault::ChangeLeader,
+    ];
+
+    fn needs_server(self) -> bool {
+        matches!(self, Fault::Blackout | Fault::SlowDisk | Fault::FullDisk | Fault::ChangeLeader)
+    }
+}
+
+impl World {
+    /// Lets this much time pass under the [usual faults](Fault::USUAL). The seed draws one every 2.5 seconds on average. Afterwards all
+    /// faults are over, but the cluster may still need time to recover.
+    pub fn run_with_faults(&mut self, time: Duration) {
+        self.run_with(Fault::USUAL, time);
+    }
+
+    /// As [`World::run_with_faults`], with these kinds of faults. A kind that is listed twice is drawn more often.
+    pub fn run_with(&mut self, kinds: &[Fault], time: Duration) {
+        let end = state().now + micros(time);
+        let possible: Vec<Fault> =
+            kinds.iter().copied().filter(|fault| !self.victims(*fault).is_empty()).collect();
+        // A run with few kinds reaches states that a mix of all kinds would hide.
+        let share = self.faults.random_range(0.15..0.7);
+        let some: Vec<Fault> = possible.iter().copied().filter(|_| self.faults.random_bool(share)).collect();
+        let kinds = if some.is_empty() { possible } else { some };
+        loop {
+            let now = state().now;
+            let begin = now + self.faults.random_range(0..GAP);
+            self.run_for(Duration::from_micros(begin.min(end) - now));
+            if begin >= end {
+                return;
+            }
+            let Some(strike) = self.draw(&kinds, end) else { continue };
+            let number = {
+                let drawn = &mut state().journal.drawn;
+                *drawn += 1;
+                *drawn
+            };
+            if self.case.keeps(number) {
+                self.begin(strike);
+            }
+        }
+    }
+
+    /// Draws a fault that ends until `end`. The number of draws does not depend on the state, so shrinking keeps the later faults.
+    fn draw(&mut self, kinds: &[Fault], end: u64) -> Option<Strike> {
+        let fault = *kinds.choose(&mut self.faults)?;
+        let victims = self.victims(fault);
+        let random = &mut self.faults;
+        let (victim, prefers_leader) = (*victims.choose(random)?, random.random_ratio(1, 5));
+        let (now, leader) = {
+            let state = state();
+            (state.now, state.leader)
+        };
+        let machine = leader.filter(|leader| prefers_leader && victims.contains(leader)).unwrap_or(victim);
+        let longest = *LONGEST.choose(random)?;
+        let time = random.random_range(longest / 10..longest);
+        let until = if fault == Fault::EndSession { end } else { end.min(now + time) };
+        Some(Strike { fault, machine, until, detail: random.random(), drawn_until: Some(end) })
+    }
+
+    /// Returns the machines that a drawn fault can hit.
+    fn victims(&self, fault: Fault) -> Vec<usize> {
+        let servers = state().servers.clone();
+        let can_hit = |machine: &usize| match (self.slots[*machine].kind, fault) {
+            (Kind::Visitor | Kind::Service, _) => false,
+            (Kind::Server, Fault::PauseAtCall | Fault::EndSession) => false,
+            (_, Fault::EndSession) => !servers.is_empty(),
+            _ => !fault.needs_server() || servers.contains(machine),
+        };
+        (0..self.slots.len()).filter(can_hit).collect()
+    }
+}

@@ -1,0 +1,70 @@
+//! The record of a run: its timeline, its marks and its digest.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::state::{State, state};
+use crate::{Line, Source};
+
+#[derive(Default)]
+pub(crate) struct Journal {
+    pub(crate) timeline: Vec<Line>,
+    pub(crate) marks: BTreeMap<String, u64>,
+    /// Hash of all packets, disk jobs and lines so far, with their times.
+    pub(crate) digest: u64,
+    /// Number of faults that the seed has drawn so far, including those that shrinking leaves out.
+    pub(crate) drawn: u32,
+    /// Whether a fault has begun.
+    pub(crate) has_faults: bool,
+    /// Names of the spans that the running code has entered, the innermost last.
+    pub(crate) spans: Vec<&'static str>,
+    /// Parts of the messages of panics that don't fail the run.
+    pub(crate) tolerated: Vec<String>,
+}
+
+impl State {
+    /// Adds an event to the digest.
+    pub(crate) fn note(&mut self, what: u64, bytes: &[u8]) {
+        let digest = &mut self.journal.digest;
+        for word in [self.now, what, crc32c::crc32c(bytes).into()] {
+            *digest = (digest.rotate_left(23) ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        }
+    }
+
+    /// Adds a line to the timeline.
+    pub(crate) fn say(&mut self, machine: Option<usize>, source: Source, text: String) {
+        self.note(0, text.as_bytes());
+        self.journal.has_faults |= source == Source::Fault;
+        let machine = machine.map(|machine| self.machines[machine].name.clone()).unwrap_or_default();
+        let (time, digest) = (Duration::from_micros(self.now), self.journal.digest);
+        self.journal.timeline.push(Line { time, machine, source, text, digest });
+    }
+
+    pub(crate) fn mark(&mut self, name: &str) {
+        match self.journal.marks.get_mut(name) {
+            Some(count) => *count += 1,
+            None => _ = self.journal.marks.insert(name.into(), 1),
+        }
+    }
+}
+
+/// Counts that the run has reached a situation. [`Simulation::must_reach`](crate::Simulation::must_reach) fails a test in which no seed
+/// reaches it, because such a test shows nothing about the situation.
+///
+/// ```
+/// # use atomix_sim::{Simulation, mark};
+/// Simulation::seeds(0..20).must_reach(["heads"]).check(|world| {
+///     if world.random(0..2) == 0 {
+///         mark("heads");
+///     }
+/// });
+/// ```
+pub fn mark(name: &str) {
+    state().mark(name);
+}
+
+/// Returns the true time since the run began. Checks use it to compare events of different machines, whose own clocks differ.
+#[must_use]
+pub fn now() -> Duration {
+    Duration::from_micros(state().now)
+}

@@ -1,0 +1,349 @@
+//! Sockets and listeners, as the kernel of a machine keeps them. Frames and streams of bytes both use them.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io::{self, ErrorKind};
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+
+use super::{Body, Packet};
+use crate::state::{Event, Life, SECOND, State, Time, state};
+
+/// Bytes that a socket may send before the other end reads them.
+pub(super) const WINDOW: usize = 256 << 10;
+/// Bytes that the network carries in a microsecond: one gigabit per second.
+const BANDWIDTH: usize = 125;
+/// Time after which TCP's keep-alive probes an idle connection.
+const KEEP_ALIVE: Time = 30 * SECOND;
+/// First of the ports that a listener gets for port zero.
+const FIRST_FREE_PORT: u16 = 49_152;
+
+pub(super) struct Socket {
+    life: Life,
+    phase: Phase,
+    /// Pieces that have arrived, and that the process has not read.
+    inbox: VecDeque<Bytes>,
+    /// Whether the other end sends no more.
+    has_end: bool,
+    /// Whether this end sends no more.
+    is_shut: bool,
+    /// Bytes that this end has sent, and that the other process has not read.
+    unread: usize,
+    reader: Option<Waker>,
+    writer: Option<Waker>,
+    /// Arrival of the last segment that this end has sent.
+    last: Time,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Connecting,
+    Open,
+    /// The connection is broken, and the process gets errors.
+    Reset,
+    /// No process has the socket. The kernel answers with a reset.
+    Closed,
+}
+
+pub(crate) enum Segment {
+    Open { port: u16 },
+    Accept,
+    Data(Vec<Bytes>),
+    End,
+    Reset,
+}
+
+/// The connections that wait for a listener.
+pub(super) struct Backlog {
+    life: Life,
+    sockets: VecDeque<usize>,
+    acceptor: Option<Waker>,
+}
+
+impl Socket {
+    fn new(life: Life, phase: Phase) -> Self {
+        let inbox = VecDeque::new();
+        Socket {
+            life,
+            phase,
+            inbox,
+            has_end: false,
+            is_shut: false,
+            unread: 0,
+            reader: None,
+            writer: None,
+            last: 0,
+        }
+    }
+
+    fn wake(&mut self) {
+        [self.reader.take(), self.writer.take()].into_iter().flatten().for_each(Waker::wake);
+    }
+}
+
+impl State {
+    /// Sends a segment, which leaves the machine at this time.
+    fn send_at(&mut self, leaves: Time, socket: usize, segment: Segment) {
+        let [from, to] = [socket, socket ^ 1].map(|end| self.network.sockets[end].life.machine);
+        let bytes =
+            if let Segment::Data(pieces) = &segment { pieces.iter().map(Bytes::len).sum() } else { 0 };
+        let earliest = leaves + self.latency(from);
+        let sender = &mut self.network.sockets[socket];
+        sender.unread += bytes;
+        sender.last = sender.last.max(earliest) + (bytes / BANDWIDTH) as Time;
+        let arrives = sender.last;
+        self.plan(arrives, Event::Packet(Packet { from, to, body: Body::Segment(socket ^ 1, segment) }));
+    }
+
+    fn send(&mut self, socket: usize, segment: Segment) {
+        self.send_at(self.now, socket, segment);
+    }
+
+    pub(crate) fn arrive(&mut self, socket: usize, segment: Segment) {
+        self.note(socket as u64, &[]);
+        if let Segment::Data(pieces) = &segment {
+            pieces.iter().for_each(|piece| self.note(1, piece));
+        }
+        let end = &mut self.network.sockets[socket];
+        match (segment, end.phase) {
+            (Segment::Open { port }, _) => return self.accept(socket, port),
+            (Segment::Accept, Phase::Connecting) => end.phase = Phase::Open,
+            (Segment::Data(pieces), Phase::Open) => end.inbox.extend(pieces),
+            (Segment::End, Phase::Open) => end.has_end = true,
+            (Segment::Reset, Phase::Connecting | Phase::Open) => end.phase = Phase::Reset,
+            (Segment::Reset | Segment::End, _) => return,
+            (Segment::Accept | Segment::Data(_), _) => return self.send(socket, Segment::Reset),
+        }
+        end.wake();
+    }
+
+    fn accept(&mut self, socket: usize, port: u16) {
+        let end = &mut self.network.sockets[socket];
+        let Some(backlog) = self.network.listeners.get_mut(&(end.life.machine, port)) else {
+            return self.send(socket, Segment::Reset);
+        };
+        *end = Socket::new(backlog.life, Phase::Open);
+        backlog.sockets.push_back(socket);
+        backlog.acceptor.take().into_iter().for_each(Waker::wake);
+        self.send(socket, Segment::Accept);
+    }
+
+    /// Releases a socket. If bytes were not read, the other end gets a reset, as with TCP.
+    fn close(&mut self, socket: usize) {
+        let end = &mut self.network.sockets[socket];
+        let phase = std::mem::replace(&mut end.phase, Phase::Closed);
+        let had_read_all = std::mem::take(&mut end.inbox).is_empty();
+        let machine = end.life.machine;
+        if phase != Phase::Open {
+            return;
+        }
+        if self.machines[machine].has_power {
+            self.send(socket, if had_read_all { Segment::End } else { Segment::Reset });
+        } else {
+            // A machine without power tells nothing. The other end learns of the loss when it sends again, or by a probe.
+            self.at(self.now + KEEP_ALIVE, move |_| state().send(socket, Segment::Reset));
+        }
+    }
+
+    /// Releases the sockets and the listeners of a process that has ended.
+    pub(crate) fn close_sockets(&mut self, life: Life) {
+        self.network.listeners.retain(|_, backlog| backlog.life != life);
+        for socket in 0..self.network.sockets.len() {
+            if self.network.sockets[socket].life == life {
+                self.close(socket);
+            }
+        }
+    }
+
+    /// Breaks all connections between a machine and others. Bytes on their way are lost.
+    pub(crate) fn reset_connections(&mut self, machine: usize) {
+        for pair in self.network.sockets.as_chunks_mut::<2>().0 {
+            let [first, second] = pair.each_ref().map(|end| end.life.machine == machine);
+            for end in pair.iter_mut().filter(|end| first != second && end.phase == Phase::Open) {
+                end.phase = Phase::Reset;
+                end.wake();
+            }
+        }
+    }
+
+    /// Returns the machine and the port of an address. The usual names of loopback stand for the caller's machine.
+    fn resolve(&self, life: Life, address: &str) -> io::Result<(usize, u16)> {
+        let invalid = |problem: String| io::Error::new(ErrorKind::InvalidInput, problem);
+        let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+        let (host, port) =
+            parts.ok_or_else(|| invalid("write a machine and a port, such as `alice:80`".into()))?;
+        if ["localhost", "127.0.0.1", "0.0.0.0", "[::1]", "[::]"].contains(&host) {
+            return Ok((life.machine, port));
+        }
+        Ok((self.find(host).ok_or_else(|| invalid(format!("the simulation has no machine `{host}`")))?, port))
+    }
+}
+
+/// A process's handle of a socket. Dropping it releases the socket.
+#[derive(Debug)]
+pub(super) struct End(usize);
+
+impl End {
+    pub(super) async fn connect(life: Life, address: &str) -> io::Result<End> {
+        let end = {
+            let mut state = state();
+            let (machine, port) = state.resolve(life, address)?;
+            let (socket, far) = (state.network.sockets.len(), state.life(machine));
+            state
+                .network
+                .sockets
+                .extend([Socket::new(life, Phase::Connecting), Socket::new(far, Phase::Closed)]);
+            state.send(socket, Segment::Open { port });
+            End(socket)
+        };
+        let connected = poll_fn(|context| {
+            let socket = &mut state().network.sockets[end.0];
+            match socket.phase {
+                Phase::Connecting => {
+                    socket.writer = Some(context.waker().clone());
+                    Poll::Pending
+                }
+                Phase::Open => Poll::Ready(Ok(())),
+                Phase::Reset | Phase::Closed => {
+                    Poll::Ready(Err(io::Error::from(ErrorKind::ConnectionRefused)))
+                }
+            }
+        });
+        connected.await.map(|()| end)
+    }
+
+    /// Returns the name of the machine at the other end.
+    pub(super) fn remote(&self) -> String {
+        let state = state();
+        state.machines[state.network.sockets[self.0 ^ 1].life.machine].name.clone()
+    }
+
+    /// Waits for room in the window, and sends the pieces that `take` returns for that room.
+    ///
+    /// If `is_effect` holds, a [pause at a call](crate::Fault::PauseAtCall) can fall before the pieces leave.
+    pub(super) fn poll_send(
+        &self,
+        context: &Context<'_>,
+        is_effect: bool,
+        take: impl FnOnce(usize) -> Vec<Bytes>,
+    ) -> Poll<io::Result<()>> {
+        let mut state = state();
+        let socket = &mut state.network.sockets[self.0];
+        if socket.phase != Phase::Open || socket.is_shut {
+            return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
+        }
+        if socket.unread >= WINDOW {
+            socket.writer = Some(context.waker().clone());
+            state.mark("back-pressure");
+            return Poll::Pending;
+        }
+        let pieces = take(WINDOW - socket.unread);
+        let [from, to] = [self.0, self.0 ^ 1].map(|end| state.network.sockets[end].life.machine);
+        // Only the end that has connected makes calls. The other end answers them.
+        let leaves =
+            if is_effect && self.0.is_multiple_of(2) { state.before_call(from, to) } else { state.now };
+        state.send_at(leaves, self.0, Segment::Data(pieces));
+        Poll::Ready(Ok(()))
+    }
+
+    /// Waits for pieces, and lets `take` remove some. It returns their length in bytes. The result is `false` after the last piece.
+    pub(super) fn poll_receive(
+        &self,
+        context: &Context<'_>,
+        take: impl FnOnce(&mut VecDeque<Bytes>) -> usize,
+    ) -> Poll<io::Result<bool>> {
+        let mut state = state();
+        let socket = &mut state.network.sockets[self.0];
+        if socket.inbox.is_empty() {
+            if socket.has_end {
+                return Poll::Ready(Ok(false));
+            }
+            if socket.phase != Phase::Open {
+                return Poll::Ready(Err(ErrorKind::ConnectionReset.into()));
+            }
+            socket.reader = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        let (taken, machine) = (take(&mut socket.inbox), socket.life.machine);
+        let sender = &mut state.network.sockets[self.0 ^ 1];
+        sender.unread -= taken;
+        if let Some(writer) = sender.writer.take() {
+            writer.wake();
+            let woken = Event::Wake(sender.life.machine);
+            let due = state.now + state.latency(machine);
+            state.plan(due, woken);
+        }
+        Poll::Ready(Ok(true))
+    }
+
+    /// Tells the other end that nothing more comes.
+    pub(super) fn shut_down(&self) {
+        let mut state = state();
+        let socket = &mut state.network.sockets[self.0];
+        if socket.phase == Phase::Open && !std::mem::replace(&mut socket.is_shut, true) {
+            state.send(self.0, Segment::End);
+        }
+    }
+}
+
+impl Drop for End {
+    fn drop(&mut self) {
+        state().close(self.0);
+    }
+}
+
+/// A process's handle of a port. Dropping it releases the port.
+#[derive(Debug)]
+pub(super) struct Port {
+    life: Life,
+    number: u16,
+}
+
+impl Port {
+    pub(super) fn bind(life: Life, address: &str) -> io::Result<Port> {
+        let mut state = state();
+        let (machine, asked) = state.resolve(life, address)?;
+        if machine != life.machine {
+            return Err(io::Error::new(
+                ErrorKind::AddrNotAvailable,
+                "the address belongs to another machine",
+            ));
+        }
+        let listeners = &mut state.network.listeners;
+        let mut candidates = if asked == 0 { FIRST_FREE_PORT..=u16::MAX } else { asked..=asked };
+        let number =
+            candidates.find(|port| !listeners.contains_key(&(machine, *port))).ok_or(ErrorKind::AddrInUse)?;
+        listeners.insert((machine, number), Backlog { life, sockets: VecDeque::new(), acceptor: None });
+        Ok(Port { life, number })
+    }
+
+    /// Returns the address at which other machines reach the port.
+    pub(super) fn address(&self) -> String {
+        format!("{}:{}", state().machines[self.life.machine].name, self.number)
+    }
+
+    pub(super) async fn accept(&mut self) -> End {
+        poll_fn(|context| {
+            let mut state = state();
+            // After the end of the process, the port has no backlog.
+            let backlog = state.network.listeners.get_mut(&(self.life.machine, self.number));
+            let Some(backlog) = backlog.filter(|backlog| backlog.life == self.life) else {
+                return Poll::Pending;
+            };
+            backlog.acceptor = Some(context.waker().clone());
+            backlog.sockets.pop_front().map_or(Poll::Pending, |socket| Poll::Ready(End(socket)))
+        })
+        .await
+    }
+}
+
+impl Drop for Port {
+    fn drop(&mut self) {
+        let mut state = state();
+        if state.is_alive(self.life) {
+            let backlog = state.network.listeners.remove(&(self.life.machine, self.number));
+            backlog.into_iter().flat_map(|backlog| backlog.sockets).for_each(|socket| state.close(socket));
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Streams of bytes, for a program's own protocols.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::{Buf, Bytes};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::socket::{End, Port};
+use crate::Process;
+
+impl Process {
+    /// Listens for [streams](Stream) at an address of this machine, such as `0.0.0.0:80`. Port zero stands for a free one.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    ///
+    /// # atomix_sim::Simulation::seeds(0..1).check(|world| {
+    /// world.processes(["clock"], async |process| {
+    ///     let mut listener = process.bind("0.0.0.0:37")?;
+    ///     loop {
+    ///         listener.accept().await.0.write_u8(12).await?;
+    ///     }
+    /// });
+    /// let hour = world.complete("alice", Duration::from_secs(1), async |process| {
+    ///     Ok(process.dial("clock:37").await?.read_u8().await?)
+    /// });
+    /// assert_eq!(hour, 12);
+    /// # });
+    /// ```
+    ///
+    /// # Errors
+    /// If the address is malformed, belongs to another machine, or is in use.
+    pub fn bind(&self, address: &str) -> io::Result<Listener> {
+        Port::bind(self.life, address).map(Listener)
+    }
+
+    /// Connects to a [`Listener`]. The address is the name of its machine, a colon and its port.
+    ///
+    /// # Errors
+    /// If the address is malformed, or no process listens there. During a partition the call waits.
+    pub async fn dial(&self, address: &str) -> io::Result<Stream> {
+        End::connect(self.life, address).await.map(Stream)
+    }
+}
+
+/// Takes the place of tokio's `TcpListener`. See [`Process::bind`].
+#[derive(Debug)]
+pub struct Listener(Port);
+
+impl Listener {
+    /// Waits for a connection, and returns it with the name of the other machine. The future may be dropped at any time.
+    pub async fn accept(&mut self) -> (Stream, String) {
+        let end = self.0.accept().await;
+        let remote = end.remote();
+        (Stream(end), remote)
+    }
+
+    /// Returns the address at which other machines reach this listener.
+    #[must_use]
+    pub fn address(&self) -> String {
+        self.0.address()
+    }
+}
+
+/// Takes the place of tokio's `TcpStream`. It obeys all faults, and a write waits while the other end has 256 KiB to read.
+#[derive(Debug)]
+pub struct Stream(End);
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let received = self.0.poll_receive(context, |inbox| {
+            let Some(piece) = inbox.front_mut() else { return 0 };
+            let length = piece.len().min(buffer.remaining());
+            buffer.put_slice(&piece[..length]);
+            piece.advance(length);
+            inbox.pop_front_if(|piece| piece.is_empty());
+            length
+        });
+        received.map_ok(drop)
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        // The reader would take an empty piece for the end of the stream.
+        if bytes.is_empty() {
+            return Poll::Ready(Ok(0));
+        }
+        let mut length = 0;
+        let sent = self.0.poll_send(context, true, |room| {
+            length = room.min(bytes.len());
+            vec![Bytes::copy_from_slice(&bytes[..length])]
+        });
+        sent.map_ok(|()| length)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.0.shut_down();
+        Poll::Ready(Ok(()))
+    }
+}

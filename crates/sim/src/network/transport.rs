@@ -1,0 +1,118 @@
+//! The transport of Atomix's clients and servers: one frame is one piece of a socket.
+
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use atomix_transport::{Connection, FrameReceiver, FrameSender, Listener, Transport, TransportError};
+use bytes::Bytes;
+
+use super::socket::{End, Port};
+use crate::state::Life;
+
+/// Longest frame, as over TCP.
+const FRAME_BYTES: usize = 4 << 20;
+
+pub(crate) struct Frames(pub(crate) Life);
+
+#[async_trait]
+impl Transport for Frames {
+    async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
+        let connected = End::connect(self.0, address).await.map(connection);
+        connected.map_err(|error| TransportError::Unreachable {
+            address: address.into(),
+            reason: error.to_string(),
+        })
+    }
+
+    async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
+        match Port::bind(self.0, address) {
+            Ok(port) => Ok(Box::new(port)),
+            Err(error) => {
+                Err(TransportError::CannotListen { address: address.into(), reason: error.to_string() })
+            }
+        }
+    }
+
+    fn frame_bytes(&self) -> usize {
+        FRAME_BYTES
+    }
+}
+
+#[async_trait]
+impl Listener for Port {
+    async fn accept(&mut self) -> Result<Connection, TransportError> {
+        Ok(connection(Port::accept(self).await))
+    }
+
+    fn address(&self) -> String {
+        Port::address(self)
+    }
+
+    fn is_exposed(&self) -> Option<bool> {
+        Some(false)
+    }
+}
+
+fn connection(end: End) -> Connection {
+    let end = Arc::new(end);
+    Connection {
+        peer: None,
+        remote: end.remote(),
+        sender: Box::new(Sending(end.clone())),
+        receiver: Box::new(Receiving(end)),
+    }
+}
+
+fn lost(error: io::Error) -> TransportError {
+    TransportError::Lost(error.to_string())
+}
+
+struct Sending(Arc<End>);
+
+#[async_trait]
+impl FrameSender for Sending {
+    async fn send(&mut self, frames: &mut Vec<Bytes>) -> Result<(), TransportError> {
+        if let Some(length) = frames.iter().map(Bytes::len).find(|length| *length > FRAME_BYTES) {
+            return Err(TransportError::BadFrame(format!(
+                "{length} bytes are above the limit of {FRAME_BYTES}"
+            )));
+        }
+        while !frames.is_empty() {
+            poll_fn(|context| self.0.poll_send(context, false, |room| take_beginning_within(room, frames)))
+                .await
+                .map_err(lost)?;
+        }
+        Ok(())
+    }
+}
+
+/// Removes the frames that begin within the room. So the last one may reach beyond it.
+fn take_beginning_within(room: usize, frames: &mut Vec<Bytes>) -> Vec<Bytes> {
+    let starts = frames.iter().scan(0, |end, frame| Some(std::mem::replace(end, *end + frame.len())));
+    let count = starts.take_while(|start| *start < room).count();
+    frames.drain(..count).collect()
+}
+
+impl Drop for Sending {
+    fn drop(&mut self) {
+        self.0.shut_down();
+    }
+}
+
+struct Receiving(Arc<End>);
+
+#[async_trait]
+impl FrameReceiver for Receiving {
+    async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
+        let receive = poll_fn(|context| {
+            self.0.poll_receive(context, |inbox| {
+                let bytes = inbox.iter().map(Bytes::len).sum();
+                frames.extend(inbox.drain(..));
+                bytes
+            })
+        });
+        receive.await.map_err(lost)
+    }
+}

@@ -1,0 +1,124 @@
+//! A seed with a choice of its faults, and the variables of the environment that name seeds.
+
+use std::ops::Range;
+use std::{env, fmt};
+
+use serde::{Deserialize, Serialize};
+
+/// The variable that replays one case.
+pub(super) const SEED: &str = "ATOMIX_SEED";
+/// The variable that replaces the seeds of all simulations.
+const SEEDS: &str = "ATOMIX_SEEDS";
+
+/// A seed, and which of its drawn faults happen. Its text is `17`, `17/2,5` or `17/none`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Case {
+    pub(crate) seed: u64,
+    /// Numbers of the faults that happen, from 1. `None` stands for all.
+    pub(super) faults: Option<Vec<u32>>,
+}
+
+impl Case {
+    pub(super) fn whole(seed: u64) -> Self {
+        Case { seed, faults: None }
+    }
+
+    pub(crate) fn keeps(&self, fault: u32) -> bool {
+        self.faults.as_ref().is_none_or(|faults| faults.contains(&fault))
+    }
+}
+
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.faults.as_deref() {
+            None => write!(f, "{}", self.seed),
+            Some([]) => write!(f, "{}/none", self.seed),
+            Some(faults) => {
+                write!(f, "{}/{}", self.seed, Vec::from_iter(faults.iter().map(u32::to_string)).join(","))
+            }
+        }
+    }
+}
+
+/// Returns the case that the environment asks this simulation to replay. `ordinal` counts the simulations of a test function from 1.
+pub(super) fn replayed(ordinal: usize) -> Result<Option<Case>, String> {
+    let Some(text) = variable(SEED) else { return Ok(None) };
+    let (meant, case) = parse_case(&text).ok_or_else(|| {
+        format!("{SEED} is {text:?}: write one seed such as 17, or copy the value from a report, such as 17/2,5; for a range, use {SEEDS}")
+    })?;
+    Ok(meant.is_none_or(|meant| meant == ordinal).then_some(case))
+}
+
+/// Returns the seeds that the environment asks for.
+pub(super) fn seeds() -> Result<Option<Range<u64>>, String> {
+    let parse = |text: String| {
+        parse_seeds(&text).ok_or_else(|| {
+            format!("{SEEDS} is {text:?}: write a range such as 1000..2000; for one seed, use {SEED}")
+        })
+    };
+    variable(SEEDS).map(parse).transpose()
+}
+
+/// An empty variable counts as absent, because scripts set unused ones so.
+fn variable(name: &str) -> Option<String> {
+    Some(env::var_os(name)?.to_string_lossy().trim().to_owned()).filter(|text| !text.is_empty())
+}
+
+fn number<T: std::str::FromStr>(text: &str) -> Option<T> {
+    text.trim().replace('_', "").parse().ok()
+}
+
+/// Reads a case, which may begin with the ordinal of its simulation and a colon.
+fn parse_case(text: &str) -> Option<(Option<usize>, Case)> {
+    let (ordinal, case) = match text.split_once(':') {
+        Some((ordinal, case)) => (Some(number(ordinal).filter(|ordinal| *ordinal > 0)?), case),
+        None => (None, text),
+    };
+    let (seed, faults) = match case.split_once('/') {
+        None => (case, None),
+        Some((seed, "none")) => (seed, Some(Vec::new())),
+        Some((seed, faults)) => (seed, Some(faults.split(',').map(number).collect::<Option<_>>()?)),
+    };
+    Some((ordinal, Case { seed: number(seed)?, faults }))
+}
+
+fn parse_seeds(text: &str) -> Option<Range<u64>> {
+    let (first, end) = text.split_once("..")?;
+    let end = match end.strip_prefix('=') {
+        Some(last) => number::<u64>(last)?.checked_add(1)?,
+        None => number(end)?,
+    };
+    Some(number(first)?..end).filter(|seeds| !seeds.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_case_reads_as_it_is_written() {
+        for text in ["17", "17/2,5", "17/none", "18446744073709551615/1"] {
+            assert_eq!(
+                parse_case(text).map(|(ordinal, case)| (ordinal, case.to_string())),
+                Some((None, text.into()))
+            );
+        }
+        assert_eq!(parse_case("2:1_000"), Some((Some(2), Case::whole(1_000))));
+        for text in ["seed", "-1", "1..5", "17/", "17/2,,5", "0:17", "17/x"] {
+            assert_eq!(parse_case(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn seeds_are_a_range_as_in_rust() {
+        for (text, seeds) in [
+            ("5..9", Some(5..9)),
+            ("1_000 ..= 1_001", Some(1_000..1_002)),
+            ("9..5", None),
+            ("9", None),
+            ("9..", None),
+        ] {
+            assert_eq!(parse_seeds(text), seeds, "{text}");
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Runs each case in a new process of the test's executable.
+//!
+//! Tokio seeds `select!` and `watch` from a counter of the whole process, and only `--cfg tokio_unstable` can change that. So a run
+//! replays only in a process of its own. That child calls the test function again. It gets the outcomes of the function's earlier
+//! simulations from its parent, runs one case of the next one, and exits.
+
+use std::cell::RefCell;
+use std::io::{self, Read, Write};
+use std::process::{Command, Stdio};
+use std::sync::LazyLock;
+use std::{env, thread};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Case, Settings, case, ending};
+use crate::{Failure, Run, Summary, World};
+
+/// The variable that tells a process that it is a child.
+const CHILD: &str = "ATOMIX_SIM_CHILD";
+/// Separates what a child's program prints from its result.
+const RESULT: &[u8] = b"\n\0atomix-sim result\0";
+/// Most bytes of a child's output in a report.
+const PRINTED_BYTES: usize = 4 << 10;
+
+pub(super) const OTHER_SIMULATIONS: &str = "a seed's process has met other simulations than its parent: the test function must take the same way each time it runs";
+
+/// What a simulation has returned to its test function.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Outcome {
+    Passed(Summary),
+    Failed(String),
+    Ran(Vec<Run>),
+}
+
+/// What a parent tells its child.
+#[derive(Serialize, Deserialize)]
+struct Orders {
+    earlier: Vec<Outcome>,
+    case: Case,
+    /// Whether a panic also prints its usual message and backtrace.
+    is_replay: bool,
+}
+
+/// The orders of this process, if it is a child.
+static ORDERS: LazyLock<Option<Orders>> =
+    LazyLock::new(|| {
+        env::var_os(CHILD)?;
+        let mut bytes = Vec::new();
+        let orders = io::stdin().read_to_end(&mut bytes).ok().and_then(|_| postcard::from_bytes(&bytes).ok());
+        Some(orders.unwrap_or_else(|| {
+            panic!("{CHILD} is the simulator's own variable: remove it from the environment")
+        }))
+    });
+
+thread_local! {
+    /// The outcomes of the simulations that this test function has run.
+    static EARLIER: RefCell<Vec<Outcome>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Returns the outcome of a simulation. A parent gets it from `search`. A child that has reached its simulation does not return.
+pub(super) fn outcome(
+    settings: &Settings,
+    scenario: impl FnOnce(&mut World) + Send,
+    search: impl FnOnce(&Runner) -> Outcome,
+) -> Outcome {
+    assert!(!ending::is_running(), "a simulation can't run inside another one");
+    let earlier = EARLIER.with_borrow(Vec::clone);
+    let outcome = match &*ORDERS {
+        None => search(&Runner::new(earlier)),
+        Some(orders) => match orders.earlier.get(earlier.len()) {
+            Some(outcome) => outcome.clone(),
+            None => ending::run(&orders.case, settings, orders.is_replay, scenario, report_and_exit),
+        },
+    };
+    EARLIER.with_borrow_mut(|earlier| earlier.push(outcome.clone()));
+    outcome
+}
+
+fn report_and_exit(run: &Run) -> ! {
+    let result = postcard::to_allocvec(run).expect("a run is plain data");
+    // A task that blocks may hold the lock of `stdout`, so the result has a handle of its own.
+    let stdout = std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned().map(std::fs::File::from);
+    let written = stdout.and_then(|mut stdout| stdout.write_all(&[RESULT, &result].concat()));
+    std::process::exit(i32::from(written.is_err()))
+}
+
+/// Starts the children of one simulation.
+pub(super) struct Runner {
+    /// Name of the test, if a test harness runs it.
+    test: Option<String>,
+    earlier: Vec<Outcome>,
+}
+
+/// The result of a child, and what its program has printed.
+pub(super) struct Ended {
+    pub(super) run: Run,
+    pub(super) printed: String,
+}
+
+impl Runner {
+    fn new(earlier: Vec<Outcome>) -> Self {
+        // The test harness names a test's thread after it.
+        Runner { test: thread::current().name().filter(|name| *name != "main").map(Into::into), earlier }
+    }
+
+    /// Returns the number of this simulation in its test function, from 1.
+    pub(super) fn ordinal(&self) -> usize {
+        self.earlier.len() + 1
+    }
+
+    /// Returns the command that replays a case.
+    pub(super) fn replay_command(&self, case: &Case) -> String {
+        let value =
+            if self.earlier.is_empty() { case.to_string() } else { format!("{}:{case}", self.ordinal()) };
+        let Some(test) = &self.test else { return format!("run it again with {}={value}", case::SEED) };
+        let package = env::var("CARGO_PKG_NAME").map(|name| format!(" -p {name}")).unwrap_or_default();
+        let is_ignored =
+            env::args_os().any(|argument| argument == "--ignored" || argument == "--include-ignored");
+        let ignored = if is_ignored { " --include-ignored" } else { "" };
+        format!("{}={value} cargo test{package} -- --exact {test} --nocapture{ignored}", case::SEED)
+    }
+
+    /// Runs a case. Fails if the child does not reach the simulation.
+    pub(super) fn run(&self, case: &Case, is_replay: bool) -> Result<Ended, String> {
+        let output = self
+            .output(case, is_replay)
+            .map_err(|error| format!("the test can't start a process for a seed: {error}"))?;
+        let at = output.stdout.windows(RESULT.len()).position(|window| window == RESULT);
+        let (stdout, result) = output.stdout.split_at(at.unwrap_or(output.stdout.len()));
+        let printed = [stdout, &output.stderr].map(String::from_utf8_lossy).concat();
+        if let Some(Ok((run, _))) = result.get(RESULT.len()..).map(postcard::take_from_bytes) {
+            return Ok(Ended { run, printed });
+        }
+        let last = &printed[printed.ceil_char_boundary(printed.len().saturating_sub(PRINTED_BYTES))..];
+        if !printed.contains(ending::BEGUN) {
+            return Err(format!(
+                "the process of a seed has not reached the simulation. It calls the test function again, so that function must start \
+                 the simulation on its own thread, and take the same way each time. The process has printed:\n{last}"
+            ));
+        }
+        let message = format!(
+            "the program has ended the whole simulation, with {}:\n{}",
+            output.status,
+            last.replace(ending::BEGUN, "")
+        );
+        Ok(Ended { run: ending::without_timeline(case.seed, Failure { message, place: None }), printed })
+    }
+
+    fn output(&self, case: &Case, is_replay: bool) -> io::Result<std::process::Output> {
+        let mut command = Command::new(env::current_exe()?);
+        match &self.test {
+            Some(test) => command.args([test, "--exact", "--include-ignored", "--nocapture", "--quiet"]),
+            None => command.args(env::args_os().skip(1)),
+        };
+        command.env(CHILD, "1").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let orders = postcard::to_allocvec(&(&self.earlier, case, is_replay)).expect("orders are plain data");
+        let mut child = command.spawn()?;
+        let stdin = child.stdin.take();
+        thread::scope(|scope| {
+            // The child may print much before it reads. If it never reads, its output tells why.
+            scope.spawn(move || stdin.map(|mut stdin| stdin.write_all(&orders)));
+            child.wait_with_output()
+        })
+    }
+}

@@ -1,0 +1,192 @@
+//! One run, inside its child process, and all the ways in which it ends: by its scenario's end, a panic, a stray thread or a stall.
+//!
+//! Nothing unwinds after a failure. The thread that fails stops for good, and the test's thread reports and exits.
+
+use std::backtrace::Backtrace;
+use std::panic::{self, AssertUnwindSafe, PanicHookInfo, catch_unwind};
+use std::sync::OnceLock;
+use std::time::Duration;
+use std::{mem, thread};
+
+use rand::RngExt;
+
+use super::{Case, Settings};
+use crate::os::{self, Role};
+use crate::state::{SECOND, State, state, state_after_panic, stream};
+use crate::{Failure, Run, Source, World, events};
+
+/// A child prints this when its run begins.
+pub(super) const BEGUN: &str = "\0atomix-sim begins\0\n";
+/// Stack of the thread that runs all tasks. The main thread of a real program has as much.
+const STACK_BYTES: usize = 8 << 20;
+/// Number of looks at the progress within the patience. A machine that suspends the test uses up only one.
+const LOOKS: u32 = 10;
+
+/// The test's thread, which waits for the end of the run.
+static WATCHER: OnceLock<thread::Thread> = OnceLock::new();
+static ENDED: OnceLock<Run> = OnceLock::new();
+
+/// Whether this process runs a case.
+pub(super) fn is_running() -> bool {
+    WATCHER.get().is_some()
+}
+
+/// Runs a case on a new thread, and passes its result to `exit`.
+pub(super) fn run(
+    case: &Case,
+    settings: &Settings,
+    prints_panics: bool,
+    scenario: impl FnOnce(&mut World) + Send,
+    exit: fn(&Run) -> !,
+) -> ! {
+    eprint!("{BEGUN}");
+    WATCHER.get_or_init(thread::current);
+    state().seed = case.seed;
+    let usual = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| {
+        if prints_panics {
+            usual(panic);
+        }
+        on_panic(panic);
+    }));
+    // A new thread has new keys for `HashMap`.
+    let simulate = || {
+        os::simulate_thread(Role::Scheduler, stream(case.seed, "os").random());
+        os::set_clock(SECOND);
+        let _timeline = tracing::dispatcher::set_default(&events::dispatch(settings.level));
+        let mut world = World::new(case.clone(), settings);
+        match catch_unwind(AssertUnwindSafe(|| scenario(&mut world))) {
+            Ok(()) => stop(None),
+            Err(_) => fail("a tolerated panic has ended the scenario itself".into()),
+        }
+    };
+    thread::scope(|scope| {
+        let builder = thread::Builder::new().name("simulation".into()).stack_size(STACK_BYTES);
+        builder.spawn_scoped::<_, ()>(scope, simulate).expect("a thread starts");
+        exit(watch(settings.patience))
+    })
+}
+
+/// Waits for the end of the run. Ends it if it makes no step within the patience.
+fn watch(patience: Duration) -> &'static Run {
+    let (mut steps, mut looks) = (0, 0);
+    loop {
+        thread::park_timeout(patience / LOOKS);
+        if let Some(run) = ENDED.get() {
+            return run;
+        }
+        let mut state = state();
+        looks = if mem::replace(&mut steps, state.steps) == state.steps { looks + 1 } else { 0 };
+        if looks >= LOOKS {
+            let message = stall(&state, patience);
+            return ENDED.get_or_init(|| state.end_run(Some(Failure { message, place: None })));
+        }
+    }
+}
+
+fn stall(state: &State, patience: Duration) -> String {
+    let who = match (state.current, state.journal.spans.last()) {
+        (Some(life), Some(span)) => format!("the task `{span}` of `{}`", state.machines[life.machine].name),
+        (Some(life), None) => format!("a task of `{}`", state.machines[life.machine].name),
+        (None, _) => "the scenario".into(),
+    };
+    format!(
+        "{who} {STALL} for {patience:?} of real time. Simulated time passes only while all tasks wait: await a timer or a channel \
+         instead of polling, and don't wait for async code in `spawn_blocking`"
+    )
+}
+
+/// Part of the message of a run that has stalled.
+pub(super) const STALL: &str = "spins or blocks";
+
+fn on_panic(panic: &PanicHookInfo<'_>) {
+    let mut message = panic.payload_as_str().unwrap_or("a panic without a message").to_owned();
+    if message.contains("IO is disabled") {
+        message = "the program opens a real socket: connect with `Process::atomix`, `Process::dial` or a `Service` instead".into();
+    }
+    let failure = Failure {
+        message,
+        place: panic.location().map(|place| format!("{}:{}", place.file(), place.line())),
+    };
+    let Some(mut state) = state_after_panic() else {
+        ENDED.get_or_init(|| without_timeline(0, failure));
+        stop_thread();
+    };
+    if state.journal.tolerated.iter().any(|text| failure.message.contains(text)) {
+        let machine = state.current.map(|life| life.machine);
+        return state.say(machine, Source::Program, format!("panics: {}", failure.message));
+    }
+    drop(state);
+    stop(Some(failure))
+}
+
+/// Fails the run if a program has started a thread.
+pub(crate) fn fail_on_stray_thread() {
+    let Some(backtrace) = os::STRAY_THREAD.get() else { return };
+    // The new thread sets its name itself.
+    let name = (0..100).find_map(|_| {
+        thread::sleep(Duration::from_millis(5));
+        os::STRAY_NAME.get()
+    });
+    let thread = name.map_or("a thread without a name".into(), |name| format!("the thread `{name}`"));
+    let place = starter(backtrace).map(|function| format!(" in `{function}`")).unwrap_or_default();
+    fail(format!(
+        "the program starts {thread}{place}. The simulator can't schedule it, so the run may not replay: use a task or \
+         `spawn_blocking`, or call `Simulation::allow_threads`"
+    ))
+}
+
+/// Returns the innermost function of a backtrace that belongs neither to the standard library nor to the simulator.
+fn starter(backtrace: &Backtrace) -> Option<String> {
+    let text = backtrace.to_string();
+    let functions = text.lines().filter_map(|line| Some(line.split_once(": ")?.1));
+    let is_ours = |function: &&str| {
+        let path = function.trim_start_matches('<');
+        !path.contains("::")
+            || ["std::", "core::", "alloc::", "atomix_sim::"].iter().any(|name| path.starts_with(name))
+    };
+    functions.into_iter().find(|function| !is_ours(function)).map(Into::into)
+}
+
+/// Fails the run.
+pub(crate) fn fail(message: String) -> ! {
+    stop(Some(Failure { message, place: None }))
+}
+
+fn stop(failure: Option<Failure>) -> ! {
+    let mut state = state();
+    ENDED.get_or_init(|| state.end_run(failure));
+    drop(state);
+    stop_thread()
+}
+
+fn stop_thread() -> ! {
+    WATCHER.get().into_iter().for_each(thread::Thread::unpark);
+    loop {
+        thread::park();
+    }
+}
+
+/// Returns the result of a run that has failed and has left no record.
+pub(super) fn without_timeline(seed: u64, failure: Failure) -> Run {
+    State { seed, ..State::default() }.end_run(Some(failure))
+}
+
+impl State {
+    fn end_run(&mut self, failure: Option<Failure>) -> Run {
+        if let Some(failure) = &failure {
+            self.say(self.current.map(|life| life.machine), Source::Failure, failure.to_string());
+        }
+        let journal = mem::take(&mut self.journal);
+        let (time, faults, digest) = (Duration::from_micros(self.now), journal.drawn, journal.digest);
+        Run {
+            seed: self.seed,
+            failure,
+            time,
+            faults,
+            digest,
+            timeline: journal.timeline,
+            marks: journal.marks,
+        }
+    }
+}

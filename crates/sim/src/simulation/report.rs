@@ -1,0 +1,58 @@
+//! The texts with which a simulation fails.
+
+use std::fmt::Write;
+
+use super::Case;
+use crate::{Line, Run, Source};
+
+/// Lines before the failure that a report shows.
+const LAST_LINES: usize = 16;
+/// Lines before and after an earlier fault that a report shows.
+const AROUND_FAULT: usize = 2;
+/// Most faults that a report shows with the lines around them.
+const FEW_FAULTS: usize = 4;
+
+/// Describes a run that has failed. `drawn` is the number of its faults before shrinking.
+pub(super) fn failure(run: &Run, case: &Case, drawn: u32, replay: &str) -> String {
+    let faults = match case.faults.as_ref().map(Vec::len) {
+        _ if drawn == 0 => String::new(),
+        Some(0) => ", also without its drawn faults".into(),
+        Some(kept) => format!(", with {kept} of its {drawn} faults"),
+        None => format!(", after {drawn} faults"),
+    };
+    format!("seed {} fails{faults}:\n{}replay: {replay}", run.seed, short(&run.timeline))
+}
+
+/// Shows all faults and the last lines, without the log of Atomix.
+fn short(timeline: &[Line]) -> String {
+    let lines: Vec<&Line> = timeline.iter().filter(|line| line.source != Source::Library).collect();
+    let faults: Vec<usize> = (0..lines.len()).filter(|at| lines[*at].source == Source::Fault).collect();
+    let around = if faults.len() <= FEW_FAULTS { AROUND_FAULT } else { 0 };
+    let (mut text, mut next) = (String::new(), 0);
+    for (at, line) in lines.iter().enumerate() {
+        if lines.len() - at <= LAST_LINES || faults.iter().any(|fault| fault.abs_diff(at) <= around) {
+            let gap = if at > next { "    ...\n" } else { "" };
+            let _ = writeln!(text, "{gap}{line}");
+            next = at + 1;
+        }
+    }
+    text
+}
+
+/// Checks that two runs of a seed are the same. Otherwise describes where they part.
+pub(super) fn compare(first: &Run, second: &Run) -> Result<(), String> {
+    if first == second {
+        return Ok(());
+    }
+    let same = first.timeline.iter().zip(&second.timeline).take_while(|(one, other)| one == other).count();
+    let next = |run: &Run| run.timeline.get(same).map_or("(the run ends)".into(), ToString::to_string);
+    let last: String =
+        first.timeline[same.saturating_sub(3)..same].iter().map(|line| format!("{line}\n")).collect();
+    Err(format!(
+        "two runs of seed {} differ, so a failure may not replay. Does the program use threads, files, its process id or addresses of \
+         memory?\nBoth runs have:\n{last}They part at or before these lines:\n{}\n{}",
+        first.seed,
+        next(first),
+        next(second)
+    ))
+}

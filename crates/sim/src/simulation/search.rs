@@ -1,0 +1,132 @@
+//! Runs the cases of a simulation on all cores, and shrinks one that fails.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use parking_lot::Mutex;
+
+use super::child::Runner;
+use super::{Case, ending, report};
+use crate::{Run, Summary};
+
+/// One of this many seeds runs twice, to check that the program replays.
+const REPEAT_EVERY: usize = 16;
+/// Most runs that shrinking may take.
+const SHRINK_RUNS: usize = 200;
+
+/// Calls `job` for the numbers below `count`, on all cores, until it returns a result. Returns the result of the lowest number.
+fn first_of<T: Send>(count: usize, job: impl Fn(usize) -> Option<T> + Sync) -> Option<T> {
+    let (next, found) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let work = || {
+        loop {
+            let number = next.fetch_add(1, Ordering::Relaxed);
+            if number >= count {
+                return;
+            }
+            if let Some(result) = job(number) {
+                next.fetch_max(count, Ordering::Relaxed);
+                found.lock().push((number, result));
+            }
+        }
+    };
+    let workers = thread::available_parallelism().map_or(1, usize::from).min(count);
+    thread::scope(|scope| (0..workers).for_each(|_| _ = scope.spawn(work)));
+    found.into_inner().into_iter().min_by_key(|(number, _)| *number).map(|(_, result)| result)
+}
+
+/// Runs all cases, and returns their runs in order.
+pub(super) fn run_all(runner: &Runner, cases: &[Case]) -> Result<Vec<Run>, String> {
+    let runs = Mutex::new(vec![None; cases.len()]);
+    let error = first_of(cases.len(), |number| {
+        runner.run(&cases[number], false).map(|ended| runs.lock()[number] = Some(ended.run)).err()
+    });
+    error.map_or_else(|| Ok(runs.into_inner().into_iter().flatten().collect()), Err)
+}
+
+/// Runs the seeds until one fails, and returns its report.
+pub(super) fn check(runner: &Runner, seeds: &[u64]) -> Result<Summary, String> {
+    let summary = Mutex::new(Summary::default());
+    let try_seed = |number: usize| {
+        let case = Case::whole(seeds[number]);
+        let run = runner.run(&case, false)?.run;
+        if run.failure.is_some() {
+            return Ok(Some(run));
+        }
+        if number.is_multiple_of(REPEAT_EVERY) {
+            report::compare(&run, &runner.run(&case, false)?.run)?;
+        }
+        summary.lock().add(&run);
+        Ok::<_, String>(None)
+    };
+    match first_of(seeds.len(), |number| try_seed(number).transpose()).transpose()? {
+        None => Ok(summary.into_inner()),
+        Some(failed) => Err(explain(runner, failed)?),
+    }
+}
+
+/// Returns the report of a run that has failed.
+fn explain(runner: &Runner, failed: Run) -> Result<String, String> {
+    let whole = Case::whole(failed.seed);
+    // Each further run of a stall would take the whole patience.
+    if failed
+        .failure
+        .as_ref()
+        .is_some_and(|failure| failure.place.is_none() && failure.message.contains(ending::STALL))
+    {
+        return Ok(report::failure(&failed, &whole, failed.faults, &runner.replay_command(&whole)));
+    }
+    if let Err(difference) = report::compare(&failed, &runner.run(&whole, false)?.run) {
+        let report = report::failure(&failed, &whole, failed.faults, &runner.replay_command(&whole));
+        return Ok(format!("{report}\n\n{difference}"));
+    }
+    let drawn = failed.faults;
+    let (case, run) = shrink(runner, failed);
+    Ok(report::failure(&run, &case, drawn, &runner.replay_command(&case)))
+}
+
+/// Leaves out faults while the run still fails at the same place: first in large groups, and at last one by one.
+fn shrink(runner: &Runner, failed: Run) -> (Case, Run) {
+    let place = |run: &Run| run.failure.as_ref().map(|failure| failure.place.clone());
+    let (seed, wanted) = (failed.seed, place(&failed));
+    let mut kept: Vec<u32> = (1..=failed.faults).collect();
+    let (mut smallest, mut group) = (failed, kept.len());
+    let runs = AtomicUsize::new(0);
+    while group > 0 && runs.load(Ordering::Relaxed) < SHRINK_RUNS {
+        let groups: Vec<&[u32]> = kept.chunks(group).collect();
+        let smaller = first_of(groups.len(), |left_out| {
+            runs.fetch_add(1, Ordering::Relaxed);
+            let fewer: Vec<u32> =
+                kept.iter().copied().filter(|fault| !groups[left_out].contains(fault)).collect();
+            let run = runner.run(&Case { seed, faults: Some(fewer.clone()) }, false).ok()?.run;
+            (place(&run) == wanted).then_some((fewer, run))
+        });
+        match smaller {
+            Some((fewer, run)) => {
+                // The run may now fail before some of its faults.
+                kept = fewer.into_iter().filter(|fault| *fault <= run.faults).collect();
+                smallest = run;
+                group = group.min(kept.len());
+            }
+            None => group /= 2,
+        }
+    }
+    (Case { seed, faults: Some(kept) }, smallest)
+}
+
+/// Runs one case, and prints its whole timeline.
+pub(super) fn replay(runner: &Runner, case: &Case) -> Result<Summary, String> {
+    let ended = runner.run(case, true)?;
+    ended.run.timeline.iter().for_each(|line| println!("{line}"));
+    println!("seed {case} has the digest {:016x}", ended.run.digest);
+    // The test harness of the child prints its first line too.
+    let printed = ended.printed.replace(ending::BEGUN, "").replacen("running 1 test", "", 1);
+    if !printed.trim().is_empty() {
+        println!("the run has printed:\n{}", printed.trim());
+    }
+    if let Some(failure) = &ended.run.failure {
+        return Err(format!("seed {case} fails: {failure}"));
+    }
+    let mut summary = Summary::default();
+    summary.add(&ended.run);
+    Ok(summary)
+}

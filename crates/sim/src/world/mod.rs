@@ -1,0 +1,271 @@
+//! The machines of a run, as the test sets them up and lets time pass.
+
+mod scheduler;
+
+use std::cell::Cell;
+use std::fmt;
+use std::ops::Range;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use atomix::ReplicaBuilder;
+use rand::RngExt;
+
+use self::scheduler::Running;
+use crate::simulation::{Case, Settings};
+use crate::state::{Random, Time, micros, state, stream};
+use crate::{Process, Result, Service};
+
+type Program = Rc<dyn Fn(Process) -> Pin<Box<dyn Future<Output = Result>>>>;
+
+/// Machines, their network, and the time. Time passes only in the methods that say so.
+///
+/// Each machine runs one program, and has a name. Faults and addresses refer to it by that name.
+pub struct World {
+    /// One for each machine.
+    pub(crate) slots: Vec<Slot>,
+    pub(crate) case: Case,
+    /// Draws for the faults. They have their own stream, so that a changed program meets the same faults.
+    pub(crate) faults: Random,
+    /// Draws for the test.
+    test: Random,
+    tick: Time,
+    allows_threads: bool,
+}
+
+pub(crate) struct Slot {
+    pub(crate) kind: Kind,
+    pub(crate) program: Option<Program>,
+    pub(crate) running: Option<Running>,
+}
+
+/// What a machine is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// A server without a program of the test.
+    Server,
+    /// A program of the test, which may embed a server.
+    Program,
+    /// A program that runs once, and that drawn faults spare.
+    Visitor,
+    Service,
+}
+
+impl World {
+    pub(crate) fn new(case: Case, settings: &Settings) -> Self {
+        let [faults, test] = ["faults", "test"].map(|name| stream(case.seed, name));
+        let tick = micros(settings.tick).max(1);
+        World { slots: Vec::new(), case, faults, test, tick, allows_threads: settings.allows_threads }
+    }
+
+    /// Starts a cluster on the machines `server-1`, `server-2` and so on.
+    #[track_caller]
+    pub fn cluster(&mut self, servers: usize) {
+        self.cluster_with(servers, |replica| replica);
+    }
+
+    /// As [`World::cluster`], with other settings or further kinds of resources.
+    #[track_caller]
+    pub fn cluster_with(&mut self, servers: usize, set: impl Fn(ReplicaBuilder) -> ReplicaBuilder + 'static) {
+        let program = boxed(async move |process| {
+            let replica = set(process.replica()).bootstrap(process.servers()).await?;
+            panic!("the server has stopped: {}", replica.failed().await)
+        });
+        self.add_servers((1..=servers).map(|number| format!("server-{number}")), Kind::Server, &program);
+    }
+
+    /// Starts a program that embeds a server on each of these machines. They form the cluster. Otherwise as [`World::processes`].
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # atomix_sim::Simulation::seeds(0..1).check(|world| {
+    /// world.replicas(["red", "green", "blue"], async |process| {
+    ///     let replica = process.replica().bootstrap(process.servers()).await?;
+    ///     replica.ready().await?;
+    ///     Err(replica.failed().await.into())
+    /// });
+    /// world.run_with_faults(Duration::from_secs(5));
+    /// # });
+    /// ```
+    #[track_caller]
+    pub fn replicas(
+        &mut self,
+        names: impl IntoIterator<Item: AsRef<str>>,
+        program: impl AsyncFn(Process) -> Result + 'static,
+    ) {
+        self.add_servers(names, Kind::Program, &boxed(program));
+    }
+
+    #[track_caller]
+    fn add_servers(&mut self, names: impl IntoIterator<Item: AsRef<str>>, kind: Kind, program: &Program) {
+        assert!(state().servers.is_empty(), "a world has one cluster: call `cluster` or `replicas` once");
+        for name in names {
+            let machine = self.add(name.as_ref(), kind, Some(program.clone()));
+            state().servers.push(machine);
+        }
+        assert!(!state().servers.is_empty(), "a cluster needs a server");
+    }
+
+    /// Starts a program on each of these machines.
+    ///
+    /// The program starts again after a crash, and a second after it has returned an error. An error before the first fault fails the
+    /// run, because nothing excuses it. So does a panic in any task. After `Ok`, the process ends with all its tasks, as `main` would.
+    #[track_caller]
+    pub fn processes(
+        &mut self,
+        names: impl IntoIterator<Item: AsRef<str>>,
+        program: impl AsyncFn(Process) -> Result + 'static,
+    ) {
+        let program = boxed(program);
+        for name in names {
+            self.add(name.as_ref(), Kind::Program, Some(program.clone()));
+        }
+    }
+
+    /// Runs a program once, on a new machine, and returns its result. Time passes until then. Use it to prepare or check the cluster.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # atomix_sim::Simulation::seeds(0..1).check(|world| {
+    /// world.cluster(3);
+    /// let count = world.complete("auditor", Duration::from_secs(10), async |process| {
+    ///     Ok(process.atomix().await?.long("/count").await?.get().await?)
+    /// });
+    /// assert_eq!(count, 0);
+    /// # });
+    /// ```
+    ///
+    /// # Panics
+    /// If the program returns an error, or does not end within the limit.
+    #[track_caller]
+    pub fn complete<T: 'static>(
+        &mut self,
+        name: &str,
+        limit: Duration,
+        program: impl AsyncFnOnce(Process) -> Result<T> + 'static,
+    ) -> T {
+        let result = Rc::new(Cell::new(None));
+        let (program, ended) = (Cell::new(Some(program)), result.clone());
+        let machine = self.visit(name, async move |process| {
+            if let Some(program) = program.take() {
+                ended.set(Some(program(process).await));
+            }
+            Ok(())
+        });
+        self.run_while(limit, |world| world.slots[machine].running.is_some());
+        match result.take() {
+            Some(Ok(value)) => value,
+            Some(Err(error)) => panic!("the program `{name}` has failed: {error}"),
+            None => panic!("the program `{name}` has not ended within {limit:?}"),
+        }
+    }
+
+    /// Starts a program that runs once. An earlier visitor with this name has ended, and leaves it the machine.
+    #[track_caller]
+    pub(crate) fn visit(&mut self, name: &str, program: impl AsyncFn(Process) -> Result + 'static) -> usize {
+        let known = state().find(name);
+        match known.filter(|machine| self.slots[*machine].kind == Kind::Visitor) {
+            Some(machine) => {
+                self.end(machine, false);
+                self.slots[machine].program = Some(boxed(program));
+                self.start(machine);
+                machine
+            }
+            None => self.add(name, Kind::Visitor, Some(boxed(program))),
+        }
+    }
+
+    /// Puts a value on a machine of its own.
+    #[track_caller]
+    pub fn service<T>(&mut self, name: &str, value: T) -> Service<T> {
+        Service::new(self.add(name, Kind::Service, None), value)
+    }
+
+    #[track_caller]
+    fn add(&mut self, name: &str, kind: Kind, program: Option<Program>) -> usize {
+        let is_plain = |character: char| character.is_alphanumeric() || "-_.".contains(character);
+        assert!(
+            !name.is_empty() && name.chars().all(is_plain),
+            "{name:?} can't be the name of a machine, because addresses contain it: use letters, digits and `-_.`"
+        );
+        assert!(state().find(name).is_none(), "two machines have the name `{name}`: rename one");
+        let machine = state().add_machine(name);
+        self.slots.push(Slot { kind, program, running: None });
+        self.start(machine);
+        machine
+    }
+
+    /// Returns the number of the machine with this name.
+    #[track_caller]
+    pub(crate) fn machine(&self, name: &str) -> usize {
+        let names: Vec<String> = state().machines.iter().map(|machine| machine.name.clone()).collect();
+        match names.iter().position(|other| other == name) {
+            Some(machine) => machine,
+            None => panic!("no machine has the name `{name}`: choose one of {}", names.join(", ")),
+        }
+    }
+
+    /// Lets this much time pass.
+    pub fn run_for(&mut self, time: Duration) {
+        self.run_while(time, |_| true);
+    }
+
+    /// Lets time pass until a condition holds.
+    ///
+    /// # Panics
+    /// If the condition does not hold within the limit.
+    #[track_caller]
+    pub fn run_until(&mut self, limit: Duration, mut condition: impl FnMut() -> bool) {
+        assert!(self.run_while(limit, |_| !condition()), "the condition did not hold within {limit:?}");
+    }
+
+    /// Lets time pass while a condition holds. Returns `false` if it still holds after the limit.
+    pub(crate) fn run_while(&mut self, limit: Duration, mut condition: impl FnMut(&World) -> bool) -> bool {
+        let end = state().now + micros(limit);
+        while condition(self) {
+            if !self.step(end) {
+                return !condition(self);
+            }
+        }
+        true
+    }
+
+    /// Returns the seed of this run.
+    #[must_use]
+    pub fn seed(&self) -> u64 {
+        self.case.seed
+    }
+
+    /// Draws a number that the seed decides.
+    ///
+    /// # Panics
+    /// If the range is empty.
+    #[track_caller]
+    pub fn random(&mut self, range: Range<u64>) -> u64 {
+        assert!(!range.is_empty(), "the range {range:?} is empty");
+        self.test.random_range(range)
+    }
+
+    /// Lets panics whose message contains this text unwind as usual, instead of failing the run. It is for handlers that panic on purpose.
+    pub fn tolerate_panics(&mut self, text: &str) {
+        state().journal.tolerated.push(text.into());
+    }
+}
+
+fn boxed(program: impl AsyncFn(Process) -> Result + 'static) -> Program {
+    let program = Rc::new(program);
+    Rc::new(move |process| {
+        let program = program.clone();
+        Box::pin(async move { program(process).await })
+    })
+}
+
+impl fmt::Debug for World {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("World")
+            .field("seed", &self.case.seed)
+            .field("now", &crate::now())
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,235 @@
+//! Takes the next event, and runs the process that it concerns.
+//!
+//! Tokio does not tell when its next timer is due. So each process also runs once in each tick, and its timers fire late by at most a
+//! tick, as on a busy machine.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use atomix::host::{Blocking, Step};
+use rand::RngExt;
+
+use super::{Kind, World};
+use crate::disk::{self, Change};
+use crate::network::{Body, Packet};
+use crate::runtime::Runtime;
+use crate::simulation::ending;
+use crate::state::{Event, Life, SECOND, Time, micros, state};
+use crate::{Process, Result, Source, os};
+
+/// A process that has not ended.
+pub(crate) struct Running {
+    life: Life,
+    runtime: Rc<Runtime>,
+    /// The result of the program, once it has returned.
+    result: Rc<Cell<Option<Result>>>,
+    next_tick: Time,
+}
+
+impl World {
+    /// Handles the next event or tick. Returns `false` if there is none until `end`.
+    pub(super) fn step(&mut self, end: Time) -> bool {
+        let ticks = self.slots.iter().enumerate();
+        let tick =
+            ticks.filter_map(|(machine, slot)| Some((slot.running.as_ref()?.next_tick, machine))).min();
+        let limit = tick.map_or(end, |(time, _)| time.min(end));
+        let event = {
+            let mut state = state();
+            let first = state.events.first_entry().filter(|first| first.key().0 <= limit);
+            let event = first.map(|first| first.remove_entry());
+            state.now = event.as_ref().map_or(limit, |((time, _), _)| *time);
+            state.steps += 1;
+            os::set_clock(state.now + SECOND);
+            event
+        };
+        match (event, tick) {
+            (Some(((_, order), Event::Packet(packet))), _) => self.deliver(order, packet),
+            (Some((_, Event::Thread(thread))), _) => self.step_thread(thread),
+            (Some((_, Event::Wake(machine))), _) => self.run_process(machine),
+            (Some((_, Event::World(act))), _) => act(self),
+            (None, Some((time, machine))) if time <= end => self.run_process(machine),
+            (None, _) => return false,
+        }
+        true
+    }
+
+    fn deliver(&mut self, order: u64, packet: Packet) {
+        let Some(Packet { to, body, .. }) = state().pass(order, packet) else { return };
+        match body {
+            Body::Segment(socket, segment) => state().arrive(socket, segment),
+            Body::Call(call) => {
+                let life = state().life(to);
+                self.as_process(life, |_| call());
+            }
+        }
+        self.run_process(to);
+    }
+
+    /// Runs code as that of a process, and passes the reading of its clock.
+    fn as_process<R>(&self, life: Life, run: impl FnOnce(Time) -> R) -> R {
+        let shown = {
+            let mut state = state();
+            state.current = Some(life);
+            state.machines[life.machine].clock.read(state.now)
+        };
+        os::set_clock(shown);
+        let result = run(shown);
+        if !self.allows_threads {
+            ending::fail_on_stray_thread();
+        }
+        let mut state = state();
+        state.current = None;
+        os::set_clock(state.now + SECOND);
+        result
+    }
+
+    /// Starts the program of a machine, unless it runs.
+    pub(crate) fn start(&mut self, machine: usize) {
+        let slot = &self.slots[machine];
+        let Some(program) = slot.program.clone().filter(|_| slot.running.is_none()) else { return };
+        let (life, seed, next_tick) = {
+            let state = &mut *state();
+            state.machines[machine].has_power = true;
+            state.release();
+            let life = state.life(machine);
+            if life.number > 0 && slot.kind != Kind::Visitor {
+                state.say(Some(machine), Source::World, "starts again".into());
+            }
+            let devices = &mut state.machines[machine].devices;
+            (life, devices.random(), state.now + devices.random_range(0..self.tick))
+        };
+        let runtime = Rc::new(self.as_process(life, |shown| Runtime::new(seed, shown)));
+        let result = Rc::<Cell<_>>::default();
+        let returned = result.clone();
+        runtime.tokio.spawn_local(async move { returned.set(Some(program(Process { life }).await)) });
+        self.slots[machine].running = Some(Running { life, runtime, result, next_tick });
+    }
+
+    fn run_process(&mut self, machine: usize) {
+        let Some(running) = &mut self.slots[machine].running else { return };
+        {
+            let mut state = state();
+            let now = state.now;
+            let paused_until = &mut state.machines[machine].paused_until;
+            if let Some(until) = paused_until.filter(|until| now < *until) {
+                running.next_tick = until;
+                return;
+            }
+            running.next_tick = now + self.tick;
+            if paused_until.take().is_some() {
+                state.say(Some(machine), Source::World, "resumes".into());
+            }
+        }
+        let Some(running) = &self.slots[machine].running else { return };
+        let returned = self.as_process(running.life, |shown| {
+            running.runtime.run(shown);
+            // Formatting and dropping an error run code of the program.
+            running.result.take().map(|result| result.map_err(|error| error.to_string()))
+        });
+        if let Some(result) = returned {
+            self.exit(machine, result);
+        }
+    }
+
+    /// Ends a process whose program has returned.
+    fn exit(&mut self, machine: usize, result: Result<(), String>) {
+        let mut locked = state();
+        match result {
+            Ok(()) if self.slots[machine].kind == Kind::Visitor => {}
+            Ok(()) => locked.say(Some(machine), Source::World, "ends".into()),
+            Err(error) if !locked.journal.has_faults => {
+                locked.current = Some(locked.life(machine));
+                drop(locked);
+                ending::fail(format!("the program returns an error before the first fault: {error}"));
+            }
+            Err(error) => {
+                locked.say(Some(machine), Source::World, format!("ends: {error}"));
+                locked.mark("program restarted after an error");
+                let restart = locked.now + SECOND;
+                locked.at(restart, move |world| world.start(machine));
+            }
+        }
+        drop(locked);
+        self.end(machine, false);
+    }
+
+    fn step_thread(&mut self, thread: usize) {
+        let (life, mut work) = {
+            let mut state = state();
+            let (now, life) = (state.now, state.threads[thread].life);
+            if state.threads[thread].due.take_if(|due| *due == now).is_none() {
+                return;
+            }
+            if let Some(until) = state.machines[life.machine].paused_until.filter(|until| now < *until) {
+                return state.plan_thread(thread, until);
+            }
+            let Some(work) = state.threads[thread].work.take() else { return };
+            state.note(thread as u64, &[]);
+            (life, work)
+        };
+        let step = self.step_work(life, &mut *work);
+        if !state().is_alive(life) {
+            self.as_process(life, |_| drop(work));
+            return self.bury(life.machine);
+        }
+        if step == Step::End {
+            self.as_process(life, |_| drop(work));
+            return self.run_process(life.machine);
+        }
+        let mut state = state();
+        state.threads[thread].work = Some(work);
+        match step {
+            Step::Wait(None) => {}
+            Step::Wait(Some(time)) => {
+                let rate = state.machines[life.machine].clock.rate;
+                let due = state.now + micros(time.min(Duration::from_secs(1 << 30)).div_f64(rate)) + 1;
+                state.plan_thread(thread, due);
+            }
+            Step::Again | Step::End => {
+                state.wake_thread(thread);
+                drop(state);
+                self.run_process(life.machine);
+            }
+        }
+    }
+
+    /// Does one step of blocking work. If the machine is about to crash, the crash can fall between two changes of the disk.
+    fn step_work(&self, life: Life, work: &mut dyn Blocking) -> Step {
+        let is_doomed = state().machines[life.machine].doom.is_some();
+        let running = self.slots[life.machine].running.as_ref().filter(|_| is_doomed);
+        self.as_process(life, |shown| {
+            let Some(runtime) = running.map(|running| running.runtime.clone()) else { return work.step() };
+            let interrupt = move |change: Change| {
+                let odds = if change == Change::Sync { 2 } else { 8 };
+                if state().is_alive(life) && state().machines[life.machine].devices.random_ratio(1, odds) {
+                    // The tasks of a real process run beside its disk. So what the job has reported so far gets out.
+                    runtime.run(shown);
+                    state().strike(life.machine, Some(change));
+                }
+            };
+            disk::observed(interrupt, || work.step())
+        })
+    }
+
+    /// Ends a process at once, if it runs.
+    pub(crate) fn end(&mut self, machine: usize, loses_power: bool) {
+        if self.slots[machine].running.is_some() {
+            state().end_life(machine, loses_power);
+            self.bury(machine);
+        }
+    }
+
+    /// Drops the tasks and the threads of a process that has ended.
+    pub(crate) fn bury(&mut self, machine: usize) {
+        let Some(running) = self.slots[machine].running.take() else { return };
+        let life = running.life;
+        let threads: Vec<_> = state()
+            .threads
+            .iter_mut()
+            .filter(|thread| thread.life == life)
+            .map(|thread| thread.work.take())
+            .collect();
+        self.as_process(life, |_| drop((running, threads)));
+    }
+}

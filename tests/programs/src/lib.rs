@@ -1,0 +1,78 @@
+//! The frame of the programs in `tests`: each seed draws its own deployment.
+//!
+//! The programs use only the public API. They check what the page of each resource promises.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use atomix::resource::Registry;
+use atomix::{Atomix, ReplicaBuilder};
+use atomix_sim::{Process, Result, Simulation, World, mark};
+
+/// The machines on which [`deploy`] starts the program.
+pub const PROGRAMS: [&str; 3] = ["alice", "bob", "carol"];
+
+/// Runs a scenario for the seeds below `seeds`, and prints how often each mark was reached.
+///
+/// # Panics
+/// If a seed fails, or no seed reaches one of the marks.
+#[track_caller]
+pub fn simulate(marks: &[&str], seeds: u64, scenario: impl FnOnce(&mut World) + Send) {
+    println!("{}", Simulation::seeds(0..seeds).must_reach(marks).check(scenario));
+}
+
+/// Starts a cluster, and the program on three machines.
+///
+/// The seed chooses the number of servers, whether the programs embed them, whether clients recover, and whether leaders use a lease.
+pub fn deploy(world: &mut World, program: impl AsyncFn(Process, Atomix) -> Result + 'static) {
+    deploy_with(world, |registry| registry, program);
+}
+
+/// As [`deploy`], with further kinds of resources.
+pub fn deploy_with(
+    world: &mut World,
+    kinds: fn(Registry) -> Registry,
+    program: impl AsyncFn(Process, Atomix) -> Result + 'static,
+) {
+    let recovers = world.random(0..2) == 0;
+    let lease = Duration::from_millis(if world.random(0..4) == 0 { 250 } else { 0 });
+    let settings = move |replica: ReplicaBuilder| replica.registry(kinds).lease_reads(lease);
+    mark(if recovers { "deployment: clients recover" } else { "deployment: programs restart" });
+    let servers = match world.random(0..8) {
+        0..3 => return embed(world, settings, recovers, program),
+        3..5 => 1,
+        5..7 => 3,
+        _ => 5,
+    };
+    mark(&format!("deployment: {servers} servers"));
+    world.cluster_with(servers, settings);
+    world.processes(PROGRAMS, async move |process| {
+        let client = if recovers { process.client().recover() } else { process.client() };
+        program(process, client.connect(process.servers()).await?).await
+    });
+}
+
+fn embed(
+    world: &mut World,
+    settings: impl Fn(ReplicaBuilder) -> ReplicaBuilder + 'static,
+    recovers: bool,
+    program: impl AsyncFn(Process, Atomix) -> Result + 'static,
+) {
+    mark("deployment: embedded servers");
+    let program = Rc::new(program);
+    world.replicas(PROGRAMS, async move |process| {
+        let builder = settings(process.replica());
+        let replica = if recovers { builder.recover() } else { builder }.bootstrap(process.servers()).await?;
+        let work = async {
+            replica.ready().await?;
+            program(process, replica.atomix()).await?;
+            // The other programs still need this server.
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            error = replica.failed() => panic!("the server has stopped: {error}"),
+            ended = work => ended,
+        }
+    });
+}
