@@ -1,0 +1,145 @@
+//! Entries with a time to live are not gone early, and are gone in the end. A later write ends the deadline.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use atomix::{Atomix, DistributedMap, DistributedMultiMap, DistributedSet, DistributedValue};
+use atomix_sim::{mark, now};
+
+use crate::item::Item;
+use crate::program::{PATIENCE, Program, Step, check, run};
+use crate::subjects::own::DistributedShelf;
+
+const MARKS: &str = "map.with_ttl map.put_for set.with_ttl multimap.with_ttl value.set_for own.timer \
+    expiry.alive expiry.ended";
+
+const LONGEST_MS: i64 = 4_000;
+
+/// The entries by their keys. A key also decides the resource and the method: see [`Resources::write`].
+type Entries = RefCell<BTreeMap<i64, Entry>>;
+
+#[derive(Clone, Copy)]
+struct Entry {
+    /// The entry exists at least until then. Zero until its write has succeeded.
+    alive_until: Duration,
+    /// Whether the entry exists in the end. `None` if that is unknown.
+    stays: Option<bool>,
+}
+
+#[test]
+fn entries_live_for_their_time() {
+    check(MARKS, 10, |world| {
+        let entries = Rc::new(Entries::default());
+        let shared = entries.clone();
+        run(world, async move |program| {
+            let resources = Resources::open(&program.atomix).await?;
+            program.repeat(async || step(program, &resources, &shared).await).await
+        });
+        let written = entries.borrow().clone();
+        // The slack covers slow clocks, and the last write's way to the leader.
+        world.run_for(Duration::from_millis(LONGEST_MS.unsigned_abs() + 1_000));
+        world.complete("auditor", PATIENCE, async move |process| {
+            let resources = Resources::open(&process.atomix().await?).await?;
+            for key in written.keys() {
+                let exists = resources.exists(*key).await?;
+                let stays = entries.borrow()[key].stays;
+                assert!(
+                    stays.is_none_or(|stays| stays == exists),
+                    "whether {key} exists in the end: {exists}"
+                );
+            }
+            Ok(())
+        });
+    });
+}
+
+async fn step(program: &Program, resources: &Resources, entries: &Entries) -> Step {
+    // The entry with the nearest deadline is the first to show an early removal.
+    let soon = now() + Duration::from_millis(30);
+    let alive = entries.borrow().clone().into_iter().filter(|(_, entry)| entry.alive_until > soon);
+    if let Some((key, Entry { alive_until, .. })) = alive.min_by_key(|(_, entry)| entry.alive_until) {
+        let exists = resources.exists(key).await?;
+        assert!(exists || now() >= alive_until, "{key} is gone, but lives until {alive_until:?}");
+        mark("expiry.alive");
+    }
+    if !program.one_in(3) {
+        return Ok(());
+    }
+    let (key, ttl) =
+        (program.serial(), Duration::from_millis(program.random(100..LONGEST_MS).unsigned_abs()));
+    let record = |alive_until, stays| entries.borrow_mut().insert(key, Entry { alive_until, stays });
+    // A timer can end early by the drift of the leader's clock, and by one millisecond (T2).
+    let alive_until = now() + ttl.div_f64(1.05) - Duration::from_millis(1);
+    record(Duration::ZERO, Some(false));
+    mark(resources.write(key, ttl).await?);
+    record(alive_until, Some(false));
+    if program.one_in(3) {
+        record(alive_until, None);
+        if resources.keep(key).await? {
+            record(alive_until, Some(true));
+            mark("expiry.ended");
+        } else {
+            record(alive_until, Some(false));
+        }
+    }
+    Ok(())
+}
+
+struct Resources {
+    atomix: Atomix,
+    map: DistributedMap<i64, i64>,
+    set: DistributedSet<i64>,
+    multimap: DistributedMultiMap<i64, i64>,
+    shelf: DistributedShelf,
+}
+
+impl Resources {
+    async fn open(atomix: &Atomix) -> Step<Self> {
+        Ok(Resources {
+            atomix: atomix.clone(),
+            map: atomix.map("/map").await?,
+            set: atomix.set("/set").await?,
+            multimap: atomix.multimap("/multimap").await?,
+            shelf: atomix.get("/shelf").await?,
+        })
+    }
+
+    async fn value(&self, key: i64) -> Step<DistributedValue<i64>> {
+        self.atomix.value(&format!("/values/{key}")).await
+    }
+
+    /// Writes an entry with a time to live. Returns the name of the method.
+    async fn write(&self, key: i64, ttl: Duration) -> Step<&'static str> {
+        Ok(match key % 6 {
+            0 => self.map.with_ttl(ttl).put_if_absent(&key, &0).await.map(|_| "map.with_ttl")?,
+            1 => self.map.put_for(&key, &0, ttl).await.map(|_| "map.put_for")?,
+            2 => self.set.with_ttl(ttl).add(&key).await.map(|_| "set.with_ttl")?,
+            3 => self.multimap.with_ttl(ttl).put(&0, &key).await.map(|_| "multimap.with_ttl")?,
+            4 => self.value(key).await?.set_for(&0, ttl).await.map(|()| "value.set_for")?,
+            _ => self.shelf.lend(key, ttl).await.map(|()| "own.timer")?,
+        })
+    }
+
+    /// Writes an entry again, without a time to live. Returns whether it stays: a set keeps an entry as it is.
+    async fn keep(&self, key: i64) -> Step<bool> {
+        Ok(match key % 6 {
+            0 | 1 => self.map.put(&key, &1).await.map(|_| true)?,
+            2 => self.set.add(&key).await?,
+            3 => self.multimap.put(&0, &key).await?,
+            4 => self.value(key).await?.set(&1).await.map(|()| true)?,
+            _ => self.shelf.swap(key, Item::small(1)).await.map(|_| true)?,
+        })
+    }
+
+    async fn exists(&self, key: i64) -> Step<bool> {
+        Ok(match key % 6 {
+            0 | 1 => self.map.contains_key(&key).await?,
+            2 => self.set.contains(&key).await?,
+            3 => self.multimap.contains(&0, &key).await?,
+            4 => self.value(key).await?.get().await?.is_some(),
+            _ => self.shelf.slots().await?.iter().any(|(slot, _)| *slot == key),
+        })
+    }
+}

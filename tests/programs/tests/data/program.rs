@@ -1,0 +1,116 @@
+//! What all programs share: their pace, the errors that faults excuse, and the check for progress.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use atomix::{Atomix, ClientState, Error, NotDone, ResourceError};
+use atomix_programs::{deploy_with, simulate};
+use atomix_sim::{Process, World, now};
+use tokio::time::{sleep, timeout};
+
+use crate::subjects::own::Shelf;
+
+/// The result of a step. A fault can end any step.
+pub(crate) type Step<T = ()> = Result<T, Error>;
+
+/// Programs act at multiples of this time, so that their calls overlap.
+const BEAT: Duration = Duration::from_millis(200);
+/// Longest wait for something that must happen once the faults are over.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+
+/// One start of a program.
+pub(crate) struct Program {
+    pub(crate) process: Process,
+    pub(crate) atomix: Atomix,
+    shared: Rc<Shared>,
+}
+
+#[derive(Default)]
+struct Shared {
+    last_serial: Cell<i64>,
+    /// Machines whose program has completed a step.
+    progressed: RefCell<BTreeSet<String>>,
+}
+
+impl Program {
+    pub(crate) fn random(&self, range: Range<i64>) -> i64 {
+        range.start + self.process.random(0..range.start.abs_diff(range.end)).cast_signed()
+    }
+
+    pub(crate) fn one_in(&self, times: i64) -> bool {
+        self.random(0..times) == 0
+    }
+
+    /// Returns a number that no other call of this run gets.
+    pub(crate) fn serial(&self) -> i64 {
+        self.shared.last_serial.update(|serial| serial + 1);
+        self.shared.last_serial.get()
+    }
+
+    /// Waits for the next beat.
+    pub(crate) async fn beat(&self) {
+        sleep(BEAT - Duration::from_micros((now().as_micros() % BEAT.as_micros()) as u64)).await;
+    }
+
+    /// Runs `step` at each beat, until the client has ended for good.
+    pub(crate) async fn repeat(&self, mut step: impl AsyncFnMut() -> Step) -> Step {
+        let recovers = self.atomix.session().await?.client().is_some();
+        while *self.atomix.states().borrow() != ClientState::Ended {
+            self.beat().await;
+            match step().await {
+                Ok(()) => drop(self.shared.progressed.borrow_mut().insert(self.process.name())),
+                Err(error) => excuse(&error),
+            }
+        }
+        assert!(!recovers, "a client that recovers has ended: {:?}", self.atomix.session_end());
+        Err(Error::SessionEnded)
+    }
+}
+
+/// Returns whether a client reports its end. A task of the client reports it, just after the calls have ended.
+pub(crate) async fn ends(atomix: &Atomix) -> bool {
+    let mut states = atomix.states();
+    let ended = timeout(PATIENCE, states.wait_for(|state| *state == ClientState::Ended)).await;
+    ended.is_ok_and(|state| state.is_ok())
+}
+
+/// Panics unless a fault can cause this error.
+#[track_caller]
+pub(crate) fn excuse(error: &Error) {
+    use NotDone::{Busy, Full, Recovering, SessionEnded, TimedOut};
+    let is_excused = match error {
+        Error::Resource(ResourceError::NotDone(reason)) => {
+            matches!(reason, Busy | Full | Recovering | SessionEnded | TimedOut)
+        }
+        Error::Resource(ResourceError::Unknown(_) | ResourceError::PartlyDone(_)) => true,
+        Error::SessionEnded | Error::Unreachable { .. } | Error::Lost(_) | Error::StreamEnded(_) => true,
+        _ => false,
+    };
+    assert!(is_excused, "no fault explains this error: {error:?}");
+    tracing::info!("a step fails: {error}");
+}
+
+/// Runs `program` on each machine under faults. Then waits until each has completed a step again.
+pub(crate) fn run(world: &mut World, program: impl AsyncFn(&Program) -> Step + 'static) {
+    let (shared, program) = (Rc::new(Shared::default()), Rc::new(program));
+    let of_programs = shared.clone();
+    deploy_with(
+        world,
+        |registry| registry.with::<Shelf>(),
+        async move |process: Process, atomix: Atomix| -> atomix_sim::Result {
+            let started = Program { process, atomix, shared: of_programs.clone() };
+            Ok(program(&started).await.inspect_err(excuse)?)
+        },
+    );
+    world.run_with_faults(Duration::from_secs(20));
+    shared.progressed.borrow_mut().clear();
+    world.run_until(PATIENCE, || shared.progressed.borrow().len() == 3);
+}
+
+/// Runs a scenario for some seeds. Each of the `marks`, which white space separates, must occur.
+pub(crate) fn check(marks: &str, seeds: u64, scenario: fn(&mut World)) {
+    simulate(&marks.split_whitespace().collect::<Vec<_>>(), seeds, scenario);
+}
