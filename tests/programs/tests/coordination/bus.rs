@@ -10,7 +10,7 @@ use atomix_programs::simulate;
 use atomix_sim::{Result, mark, now};
 use tokio::time::{Instant, timeout};
 
-use crate::client::{Client, exercise, lasts_until, within};
+use crate::client::{Client, exercise, expect, lasts_until, within};
 use crate::ledger::{Ledger, Message};
 
 #[rustfmt::skip]
@@ -22,9 +22,7 @@ const SHARED: &str = "shared";
 
 #[test]
 fn bus_requests_are_handled_at_most_once() {
-    simulate(MARKS, 10, |world| {
-        exercise(world, Model::default(), program, async |_: &Atomix, _: &Model| Ok(()))
-    });
+    simulate(MARKS, 10, |world| exercise(world, Model::default(), program, audit));
 }
 
 #[derive(Default)]
@@ -47,11 +45,13 @@ async fn program(client: &Client, model: &Model) -> Result {
     let (own, shared) = (bus.consumer(&name), bus.consumer(SHARED));
     let (mut own, mut shared) = (own.await?, shared.await?);
     model.programs.borrow_mut().insert(name);
+    // A new consumer registers all names again, which would hide a recovery that does not.
+    let offers = client.one_in(2);
     let activities = async {
         tokio::join!(
             consume(client, model, &mut own),
             consume(client, model, &mut shared),
-            client.repeat("offer", async || offer(client, model, &bus).await),
+            client.repeat("offer", async || if offers { offer(client, model, &bus).await } else { Ok(()) }),
             client.repeat("ask an offer", async || ask_offer(client, model, &bus, &*session).await),
             client.repeat("ask any", async || ask(client, model, &bus, SHARED)
                 .await
@@ -67,6 +67,22 @@ async fn program(client: &Client, model: &Model) -> Result {
         )
     };
     client.run(activities).await
+}
+
+/// Checks that a new client reaches each program, and that dropped consumers are withdrawn.
+async fn audit(atomix: &Atomix, model: &Model) -> Result {
+    let bus = atomix.bus("/bus").await?;
+    bus.open("auditor:9000").await?;
+    let (programs, offers) = (model.programs.borrow().clone(), model.offers.borrow().clone());
+    for name in programs {
+        let message = model.ledger.message(0);
+        model.ledger.answered(message.number, bus.producer(&name).send(&message).await)?;
+    }
+    for name in offers.into_keys() {
+        let answer = bus.producer(&name).send::<_, Message>(&model.ledger.message(0)).await;
+        expect("a dropped consumer", answer.err(), Some(BusError::NoConsumer(name)))?;
+    }
+    Ok(())
 }
 
 /// Answers each request with itself, but drops a few.

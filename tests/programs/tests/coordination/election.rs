@@ -1,7 +1,7 @@
 //! Leader elections.
 
 use atomix::coordination::election::Elections;
-use atomix::{Atomix, DistributedLeaderElection, StreamEnd};
+use atomix::{Atomix, DistributedLeaderElection, LockError, NotDone, ResourceError, StreamEnd};
 use atomix_programs::simulate;
 use atomix_sim::{Result, mark};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -59,7 +59,14 @@ async fn lead(
         Some(elections) if !client.one_in(5) => elections,
         _ => candidacy.insert(election.on_election().await.inspect(|_| mark("election.on_election"))?),
     };
-    let Some(leadership) = client.impatiently(elections.next()).await.transpose()? else { return Ok(()) };
+    let Some(elected) = client.impatiently(elections.next()).await else { return Ok(()) };
+    if client.recovers
+        && let Err(error) = &elected
+    {
+        let is_full = *error == LockError::Resource(ResourceError::NotDone(NotDone::Full));
+        assert!(is_full, "the candidacy of a client that recovers has ended: {error}");
+    }
+    let leadership = elected?;
     mark("election.next");
     let epoch = leadership.epoch();
     let held = model.leaderships.exclusive(epoch, leadership);

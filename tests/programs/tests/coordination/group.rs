@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use atomix::coordination::group::{MemberChange, MemberStream, Status, Task, Tasks};
-use atomix::{Atomix, DistributedMembershipGroup, GroupMember, Session};
+use atomix::{Atomix, DistributedMembershipGroup, GroupError, GroupMember, Session};
 use atomix_programs::simulate;
 use atomix_sim::{Result, mark, now};
 use serde::{Deserialize, Serialize};
@@ -84,12 +84,14 @@ impl Model {
             promises.iter().filter(|(id, promise)| promise.until > now() && !self.is_contested(id))
         {
             let found = find(id);
-            let is_kept = found.as_ref().map(entry).is_some_and(|(_, (version, status))| {
-                version >= Some(promise.version) && status == Status::Alive
-            });
+            let is_kept = found.as_ref().is_some_and(|member| is_alive_with(member, promise.version));
             assert!(is_kept, "{id} with version {} is listed as {found:?}", promise.version);
         }
     }
+}
+
+fn is_alive_with(member: &Member, version: u64) -> bool {
+    member.status() == Status::Alive && member.data().is_ok_and(|found| found >= version)
 }
 
 fn entry(member: &Member) -> (String, (Option<u64>, Status)) {
@@ -159,14 +161,10 @@ async fn be_member(client: &Client, model: &Model, group: &Group) -> Result {
             mark("group.left");
             return Ok(());
         }
-        // A client that has recovered joins again by itself.
-        while !model.is_contested(id) && !is_alive(group, id).await {
+        version = set_data(model, group).await.unwrap_or(version);
+        // A client that has recovered joins again by itself, with its data.
+        while !model.is_contested(id) && !is_listed(group, id, version).await {
             sleep(Duration::from_millis(200)).await;
-        }
-        let next = model.next_version();
-        if group.set_data(&next).await.is_ok() {
-            mark("group.set_data");
-            version = next;
         }
     }
     if group.leave().await? {
@@ -177,9 +175,25 @@ async fn be_member(client: &Client, model: &Model, group: &Group) -> Result {
     Ok(())
 }
 
-async fn is_alive(group: &Group, id: &str) -> bool {
+/// Tries to change the data, also during a recovery. Returns the new version, or `None` if the client is no member.
+async fn set_data(model: &Model, group: &Group) -> Option<u64> {
+    loop {
+        let version = model.next_version();
+        match group.set_data(&version).await {
+            Ok(()) => {
+                mark("group.set_data");
+                return Some(version);
+            }
+            Err(GroupError::NoMember) => return None,
+            Err(GroupError::Resource(_)) => sleep(Duration::from_millis(20)).await,
+            Err(error) => panic!("small data is refused: {error}"),
+        }
+    }
+}
+
+async fn is_listed(group: &Group, id: &str, version: u64) -> bool {
     let members = group.members().await.unwrap_or_default();
-    members.iter().any(|member| member.id() == id && member.status() == Status::Alive)
+    members.iter().any(|member| member.id() == id && is_alive_with(member, version))
 }
 
 /// Sometimes joins through a second handle, and drops it. The member dies, and the group forgets it.

@@ -1,9 +1,11 @@
 //! Locks, read-write locks, semaphores, and a store behind a fence.
 
+use std::time::Duration;
+
 use atomix::coordination::{Fence, FenceError, Token};
 use atomix::{Atomix, DistributedLock, DistributedReadWriteLock, DistributedSemaphore, LockError};
 use atomix_programs::simulate;
-use atomix_sim::{Result, Service, mark};
+use atomix_sim::{Fault, Result, Service, mark};
 
 use crate::client::{Client, exercise, expect};
 use crate::guards::{Grants, Ways};
@@ -17,7 +19,7 @@ const MARKS: &[&str] = &[
     "semaphore.acquire", "semaphore.try_acquire", "semaphore.try_acquire_for", "semaphore.available",
     "semaphore.inspect",
     "lock_guard.run", "lock_guard.unlock", "read_guard.run", "read_guard.unlock", "permit.run",
-    "permit.release", "guard.lost", "fence.check", "fence.greatest",
+    "permit.release", "guard.lost", "fence.check", "fence.greatest", "fence.stale",
 ];
 const PERMITS: u32 = 3;
 
@@ -31,6 +33,10 @@ fn locks_and_semaphores_exclude() {
             semaphore: Grants::new("semaphore", PERMITS),
             store: world.service("store", Store { fence: Fence::in_memory(), count: 0 }),
         };
+        // Few drawn faults pause a holder at the store until the next one has been there.
+        if world.random(0..3) == 0 {
+            world.inject("store", Fault::PauseAtCall, Duration::from_secs(8));
+        }
         exercise(world, model, program, audit);
     });
 }
@@ -47,6 +53,16 @@ struct Model {
 struct Store {
     fence: Fence,
     count: u64,
+}
+
+impl Store {
+    fn admit(&mut self, token: Token) -> Result<(), FenceError> {
+        self.fence.check(token).inspect_err(|_| mark("fence.stale"))?;
+        mark("fence.check");
+        assert_eq!(self.fence.greatest(), Some(token), "the fence accepts a former holder");
+        mark("fence.greatest");
+        Ok(())
+    }
 }
 
 async fn program(client: &Client, model: &Model) -> Result {
@@ -106,12 +122,9 @@ async fn count(client: &Client, model: &Model, lock: &DistributedLock) -> Result
 }
 
 async fn increment(store: &Service<Store>, token: Token) -> Result<(), FenceError> {
-    let read = store.call(move |store| store.fence.check(token).map(|()| store.count)).await?;
+    let read = store.call(move |store| store.admit(token).map(|()| store.count)).await?;
     let write = move |store: &mut Store| {
-        store.fence.check(token)?;
-        mark("fence.check");
-        assert_eq!(store.fence.greatest(), Some(token));
-        mark("fence.greatest");
+        store.admit(token)?;
         assert_eq!(store.count, read, "another holder has written between this one's read and write");
         store.count += 1;
         Ok(())
