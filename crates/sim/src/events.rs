@@ -55,8 +55,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Timeline {
         let spans: String = spans.map(|span| format!("{}: ", span.name())).collect();
         let mut state = state();
         let life = state.current;
-        // A killed process logs nothing, so its destructors must not.
-        if life.is_some_and(|life| !state.is_alive(life)) {
+        if state.runs_dead_code() {
             return;
         }
         let source = if is_library(event.metadata()) { Source::Library } else { Source::Program };

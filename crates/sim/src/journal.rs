@@ -60,7 +60,10 @@ impl State {
 /// });
 /// ```
 pub fn mark(name: &str) {
-    state().mark(name);
+    let mut state = state();
+    if !state.runs_dead_code() {
+        state.mark(name);
+    }
 }
 
 /// Returns the true time since the run began. Checks use it to compare events of different machines, whose own clocks differ.

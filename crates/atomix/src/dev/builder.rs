@@ -71,7 +71,7 @@ impl ClusterBuilder {
         };
         let server = |port| Server { port, memory: MemoryStorage::new(), running: None };
         let servers = ports.into_iter().map(server).collect();
-        let mut cluster = Cluster { settings: self, servers, network: Network(transport), host };
+        let mut cluster = Cluster { settings: self, servers, network: Network(transport), host, is_paused };
         match cluster.start().await {
             Ok(()) => Ok(cluster),
             // A server that has stopped by itself knows the cause.

@@ -21,6 +21,8 @@ use crate::{Address, Atomix, AtomixBuilder, Error, Host, NotDone, Replica, Resou
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Time between two looks for a leader.
 const POLL: Duration = Duration::from_millis(10);
+/// Time between two heartbeats of a single server in virtual time.
+const SINGLE_HEARTBEAT: Duration = Duration::from_millis(500);
 
 /// Servers in this process that listen on loopback. They are numbered from zero. Dropping the cluster stops them.
 ///
@@ -49,6 +51,8 @@ pub struct Cluster {
     servers: Vec<Server>,
     network: Network,
     host: Arc<dyn Host>,
+    /// Whether the cluster runs on tokio's paused clock.
+    is_paused: bool,
 }
 
 #[derive(Debug)]
@@ -215,6 +219,12 @@ impl Cluster {
             .transport(gate.transport())
             .host(self.host.clone())
             .server_host(gate.host());
+        let builder = if self.is_paused && addresses.len() == 1 {
+            // No follower needs the heartbeats of a single server, and they would be most of the work in a simulated hour.
+            builder.heartbeat(SINGLE_HEARTBEAT).election_timeout(3 * SINGLE_HEARTBEAT, 6 * SINGLE_HEARTBEAT)
+        } else {
+            builder
+        };
         let builder = match &self.settings.data_dir {
             Some(directory) => builder.data_dir(directory.join(format!("server-{server}"))),
             None => builder.storage(Box::new(self.servers[server].memory.clone())),

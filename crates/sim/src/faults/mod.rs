@@ -80,6 +80,8 @@ impl Fault {
 impl World {
     /// Lets this much time pass under the [usual faults](Fault::USUAL). The seed draws one every 2.5 seconds on average. Afterwards all
     /// faults are over, but the cluster may still need time to recover.
+    ///
+    /// Meanwhile all machines are busy: their timers fire up to a [tick](crate::Simulation::tick) late.
     pub fn run_with_faults(&mut self, time: Duration) {
         self.run_with(Fault::USUAL, time);
     }
@@ -93,11 +95,13 @@ impl World {
         let share = self.faults.random_range(0.15..0.7);
         let some: Vec<Fault> = possible.iter().copied().filter(|_| self.faults.random_bool(share)).collect();
         let kinds = if some.is_empty() { possible } else { some };
+        self.is_busy = true;
         loop {
             let now = state().now;
             let begin = now + self.faults.random_range(0..GAP);
             self.run_for(Duration::from_micros(begin.min(end) - now));
             if begin >= end {
+                self.is_busy = false;
                 return;
             }
             let Some(strike) = self.draw(&kinds, end) else { continue };

@@ -46,7 +46,7 @@ impl Process {
     }
 }
 
-/// Takes the place of tokio's `TcpListener`. See [`Process::bind`].
+/// Takes the place of tokio's `TcpListener`. See [`Process::bind`]. With the feature `axum`, `axum::serve` accepts it.
 #[derive(Debug)]
 pub struct Listener(Port);
 
@@ -62,6 +62,21 @@ impl Listener {
     #[must_use]
     pub fn address(&self) -> String {
         self.0.address()
+    }
+}
+
+#[cfg(feature = "axum")]
+impl axum::serve::Listener for Listener {
+    type Io = Stream;
+    /// The name of a machine.
+    type Addr = String;
+
+    async fn accept(&mut self) -> (Stream, String) {
+        Listener::accept(self).await
+    }
+
+    fn local_addr(&self) -> io::Result<String> {
+        Ok(self.address())
     }
 }
 

@@ -6,6 +6,8 @@
 
 use std::cell::RefCell;
 use std::io::{self, Read, Write};
+use std::os::unix::process::CommandExt;
+use std::panic::Location;
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::{env, thread};
@@ -36,6 +38,8 @@ pub(super) enum Outcome {
 #[derive(Serialize, Deserialize)]
 struct Orders {
     earlier: Vec<Outcome>,
+    /// Place of the call that has started the simulation.
+    place: String,
     case: Case,
     /// Whether a panic also prints its usual message and backtrace.
     is_replay: bool,
@@ -58,30 +62,40 @@ thread_local! {
 }
 
 /// Returns the outcome of a simulation. A parent gets it from `search`. A child that has reached its simulation does not return.
+#[track_caller]
 pub(super) fn outcome(
     settings: &Settings,
     scenario: impl FnOnce(&mut World) + Send,
     search: impl FnOnce(&Runner) -> Outcome,
 ) -> Outcome {
     assert!(!ending::is_running(), "a simulation can't run inside another one");
-    let earlier = EARLIER.with_borrow(Vec::clone);
+    let thread = thread::current().name().map(String::from);
+    let thread =
+        thread.expect("a simulation must start on the test's own thread, whose name is that of the test");
+    let (earlier, place) = (EARLIER.with_borrow(Vec::clone), Location::caller().to_string());
     let outcome = match &*ORDERS {
-        None => search(&Runner::new(earlier)),
+        None => search(&Runner { test: Some(thread).filter(|name| name != "main"), earlier, place }),
         Some(orders) => match orders.earlier.get(earlier.len()) {
             Some(outcome) => outcome.clone(),
-            None => ending::run(&orders.case, settings, orders.is_replay, scenario, report_and_exit),
+            None if orders.place != place => panic!("{OTHER_SIMULATIONS}"),
+            None => ending::run(&orders.case, settings, orders.is_replay, scenario, report),
         },
     };
     EARLIER.with_borrow_mut(|earlier| earlier.push(outcome.clone()));
     outcome
 }
 
-fn report_and_exit(run: &Run) -> ! {
+/// Whether this process runs one seed for its parent.
+pub(super) fn is_child() -> bool {
+    ORDERS.is_some()
+}
+
+fn report(run: &Run) {
     let result = postcard::to_allocvec(run).expect("a run is plain data");
     // A task that blocks may hold the lock of `stdout`, so the result has a handle of its own.
     let stdout = std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned().map(std::fs::File::from);
-    let written = stdout.and_then(|mut stdout| stdout.write_all(&[RESULT, &result].concat()));
-    std::process::exit(i32::from(written.is_err()))
+    // Without a result, the parent reports what this process has printed.
+    let _ = stdout.and_then(|mut stdout| stdout.write_all(&[RESULT, &result].concat()));
 }
 
 /// Starts the children of one simulation.
@@ -89,6 +103,7 @@ pub(super) struct Runner {
     /// Name of the test, if a test harness runs it.
     test: Option<String>,
     earlier: Vec<Outcome>,
+    place: String,
 }
 
 /// The result of a child, and what its program has printed.
@@ -98,11 +113,6 @@ pub(super) struct Ended {
 }
 
 impl Runner {
-    fn new(earlier: Vec<Outcome>) -> Self {
-        // The test harness names a test's thread after it.
-        Runner { test: thread::current().name().filter(|name| *name != "main").map(Into::into), earlier }
-    }
-
     /// Returns the number of this simulation in its test function, from 1.
     pub(super) fn ordinal(&self) -> usize {
         self.earlier.len() + 1
@@ -139,7 +149,7 @@ impl Runner {
             ));
         }
         let message = format!(
-            "the program has ended the whole simulation, with {}:\n{}",
+            "the process of the seed has died, with {}:\n{}",
             output.status,
             last.replace(ending::BEGUN, "")
         );
@@ -147,13 +157,18 @@ impl Runner {
     }
 
     fn output(&self, case: &Case, is_replay: bool) -> io::Result<std::process::Output> {
-        let mut command = Command::new(env::current_exe()?);
+        let executable = env::current_exe()?;
+        // A build may replace the file during a long simulation. On Linux, this link keeps the one that runs.
+        let running = std::path::PathBuf::from(format!("/proc/{}/exe", std::process::id()));
+        let mut command = Command::new(if executable.exists() { &executable } else { &running });
+        command.arg0(&executable);
         match &self.test {
             Some(test) => command.args([test, "--exact", "--include-ignored", "--nocapture", "--quiet"]),
             None => command.args(env::args_os().skip(1)),
         };
         command.env(CHILD, "1").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let orders = postcard::to_allocvec(&(&self.earlier, case, is_replay)).expect("orders are plain data");
+        let orders = postcard::to_allocvec(&(&self.earlier, &self.place, case, is_replay))
+            .expect("orders are plain data");
         let mut child = command.spawn()?;
         let stdin = child.stdin.take();
         thread::scope(|scope| {

@@ -1,12 +1,14 @@
-//! One run, inside its child process, and all the ways in which it ends: by its scenario's end, a panic, a stray thread or a stall.
+//! One run, inside its child process, and all the ways in which it ends: by its scenario's end, a panic, an exit, a stray thread or a stall.
 //!
 //! Nothing unwinds after a failure. The thread that fails stops for good, and the test's thread reports and exits.
 
 use std::backtrace::Backtrace;
+use std::cell::Cell;
+use std::os::unix::process::parent_id;
 use std::panic::{self, AssertUnwindSafe, PanicHookInfo, catch_unwind};
 use std::sync::OnceLock;
 use std::time::Duration;
-use std::{mem, thread};
+use std::{mem, process, thread};
 
 use rand::RngExt;
 
@@ -31,49 +33,96 @@ pub(super) fn is_running() -> bool {
     WATCHER.get().is_some()
 }
 
-/// Runs a case on a new thread, and passes its result to `exit`.
+/// Runs a case on a new thread, passes its result to `report`, and ends this process.
 pub(super) fn run(
     case: &Case,
     settings: &Settings,
     prints_panics: bool,
     scenario: impl FnOnce(&mut World) + Send,
-    exit: fn(&Run) -> !,
+    report: fn(&Run),
 ) -> ! {
+    thread_local!(static ON_EXIT: Cell<Option<OnExit>> = const { Cell::new(None) });
     eprint!("{BEGUN}");
     WATCHER.get_or_init(thread::current);
     state().seed = case.seed;
-    let usual = panic::take_hook();
-    panic::set_hook(Box::new(move |panic| {
-        if prints_panics {
-            usual(panic);
-        }
-        on_panic(panic);
-    }));
+    PanicHook { prints_panics }.install();
     // A new thread has new keys for `HashMap`.
     let simulate = || {
+        ON_EXIT.set(Some(OnExit(report)));
         os::simulate_thread(Role::Scheduler, stream(case.seed, "os").random());
         os::set_clock(SECOND);
-        let _timeline = tracing::dispatcher::set_default(&events::dispatch(settings.level));
-        let mut world = World::new(case.clone(), settings);
-        match catch_unwind(AssertUnwindSafe(|| scenario(&mut world))) {
-            Ok(()) => stop(None),
-            Err(_) => fail("a tolerated panic has ended the scenario itself".into()),
+        let timeline = events::dispatch(settings.level);
+        let _timeline = tracing::dispatcher::set_default(&timeline);
+        let mut world = World::new(case.clone(), settings, timeline);
+        if catch_unwind(AssertUnwindSafe(|| scenario(&mut world))).is_err() {
+            fail("a panic has ended the scenario itself".into());
+        }
+        match world.idle_program() {
+            Some(name) => {
+                fail(format!("`{name}` has never run: let time pass, for example with `run_with_faults`"))
+            }
+            None => stop(None),
         }
     };
     thread::scope(|scope| {
         let builder = thread::Builder::new().name("simulation".into()).stack_size(STACK_BYTES);
         builder.spawn_scoped::<_, ()>(scope, simulate).expect("a thread starts");
-        exit(watch(settings.patience))
+        report(watch(settings.patience));
+        process::exit(0)
     })
+}
+
+/// Reports the run if a program calls `process::exit`, which drops the calling thread's variables.
+struct OnExit(fn(&Run));
+
+impl Drop for OnExit {
+    fn drop(&mut self) {
+        let message =
+            "the program exits, which would end all simulated processes: return from it instead".into();
+        if let Some(mut state) = state_after_panic() {
+            (self.0)(&state.end_run(Some(Failure { message, place: None })));
+        }
+    }
+}
+
+/// The hook that notices panics. Tokio would hide the panic of a task that no other task waits for.
+struct PanicHook {
+    prints_panics: bool,
+}
+
+impl PanicHook {
+    fn install(self) {
+        let earlier = panic::take_hook();
+        panic::set_hook(Box::new(move |panic| {
+            let hook = &self;
+            if hook.prints_panics {
+                earlier(panic);
+            }
+            on_panic(panic);
+        }));
+    }
+}
+
+impl Drop for PanicHook {
+    /// A program has set a hook of its own. This one goes on top of it.
+    fn drop(&mut self) {
+        if !thread::panicking() {
+            PanicHook { prints_panics: self.prints_panics }.install();
+        }
+    }
 }
 
 /// Waits for the end of the run. Ends it if it makes no step within the patience.
 fn watch(patience: Duration) -> &'static Run {
     let (mut steps, mut looks) = (0, 0);
+    let parent = parent_id();
     loop {
         thread::park_timeout(patience / LOOKS);
         if let Some(run) = ENDED.get() {
             return run;
+        }
+        if parent_id() != parent {
+            process::exit(1);
         }
         let mut state = state();
         looks = if mem::replace(&mut steps, state.steps) == state.steps { looks + 1 } else { 0 };
@@ -92,7 +141,7 @@ fn stall(state: &State, patience: Duration) -> String {
     };
     format!(
         "{who} {STALL} for {patience:?} of real time. Simulated time passes only while all tasks wait: await a timer or a channel \
-         instead of polling, and don't wait for async code in `spawn_blocking`"
+         instead of polling or blocking, also in `spawn_blocking`"
     )
 }
 
@@ -112,6 +161,9 @@ fn on_panic(panic: &PanicHookInfo<'_>) {
         ENDED.get_or_init(|| without_timeline(0, failure));
         stop_thread();
     };
+    if state.runs_dead_code() {
+        return;
+    }
     if state.journal.tolerated.iter().any(|text| failure.message.contains(text)) {
         let machine = state.current.map(|life| life.machine);
         return state.say(machine, Source::Program, format!("panics: {}", failure.message));

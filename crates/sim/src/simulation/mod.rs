@@ -6,7 +6,6 @@ pub(crate) mod ending;
 mod report;
 mod search;
 
-use std::ops::Range;
 use std::time::Duration;
 
 use tracing::Level;
@@ -14,6 +13,9 @@ use tracing::Level;
 pub(crate) use self::case::Case;
 use self::child::{Outcome, Runner};
 use crate::{Run, Summary, World};
+
+/// Most seeds of one simulation. They would take days.
+const MOST_SEEDS: usize = 10_000_000;
 
 /// A test that runs one scenario with many seeds.
 ///
@@ -56,7 +58,7 @@ pub(crate) struct Settings {
 }
 
 impl Simulation {
-    /// Returns a simulation with one run for each seed.
+    /// Returns a simulation with one run for each seed. It takes the first ten million, so the range may be endless.
     pub fn seeds(seeds: impl IntoIterator<Item = u64>) -> Self {
         let settings = Settings {
             tick: Duration::from_millis(10),
@@ -64,7 +66,9 @@ impl Simulation {
             level: Level::INFO,
             allows_threads: false,
         };
-        Simulation { seeds: seeds.into_iter().collect(), marks: Vec::new(), settings }
+        // A child gets its seed from its parent.
+        let seeds = seeds.into_iter().take(if child::is_child() { 0 } else { MOST_SEEDS }).collect();
+        Simulation { seeds, marks: Vec::new(), settings }
     }
 
     /// Lets [`Simulation::check`] fail unless some seed reaches each of these [marks](crate::mark).
@@ -73,7 +77,8 @@ impl Simulation {
         self
     }
 
-    /// Sets how late a timer may fire. The default is 10 ms. A shorter tick is slower.
+    /// Sets how late a timer may fire under drawn faults, and in the servers of [`World::cluster`]. The default is 10 ms. At other times, the
+    /// timers of programs are exact to a millisecond. A shorter tick is slower.
     pub fn tick(mut self, tick: Duration) -> Self {
         self.settings.tick = tick;
         self
@@ -121,7 +126,8 @@ impl Simulation {
         if let Some(case) = case::replayed(runner.ordinal())? {
             return search::replay(runner, &case);
         }
-        let seeds = case::seeds()?.map_or_else(|| self.seeds.clone(), Range::collect);
+        let seeds =
+            case::seeds()?.map_or_else(|| self.seeds.clone(), |seeds| seeds.take(MOST_SEEDS).collect());
         if seeds.is_empty() {
             return Err(
                 "the simulation has no seeds, so it can't fail: give it a range such as 0..100".into()

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::child::Runner;
 use super::{Case, ending, report};
-use crate::{Run, Summary};
+use crate::{Failure, Run, Summary};
 
 /// One of this many seeds runs twice, to check that the program replays.
 const REPEAT_EVERY: usize = 16;
@@ -67,12 +67,9 @@ pub(super) fn check(runner: &Runner, seeds: &[u64]) -> Result<Summary, String> {
 /// Returns the report of a run that has failed.
 fn explain(runner: &Runner, failed: Run) -> Result<String, String> {
     let whole = Case::whole(failed.seed);
-    // Each further run of a stall would take the whole patience.
-    if failed
-        .failure
-        .as_ref()
-        .is_some_and(|failure| failure.place.is_none() && failure.message.contains(ending::STALL))
-    {
+    // Each further run of a stall would take the whole patience. A process that has died has not told its faults.
+    let stalls = |failure: &Failure| failure.place.is_none() && failure.message.contains(ending::STALL);
+    if failed.failure.as_ref().is_some_and(stalls) || failed.faults == 0 && failed.time.is_zero() {
         return Ok(report::failure(&failed, &whole, failed.faults, &runner.replay_command(&whole)));
     }
     if let Err(difference) = report::compare(&failed, &runner.run(&whole, false)?.run) {

@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use atomix::ReplicaBuilder;
 use rand::RngExt;
+use tracing::Dispatch;
 
 use self::scheduler::Running;
 use crate::simulation::{Case, Settings};
-use crate::state::{Random, Time, micros, state, stream};
+use crate::state::{Random, SECOND, Time, micros, state, stream};
 use crate::{Process, Result, Service};
 
 type Program = Rc<dyn Fn(Process) -> Pin<Box<dyn Future<Output = Result>>>>;
@@ -31,6 +32,9 @@ pub struct World {
     /// Draws for the test.
     test: Random,
     tick: Time,
+    /// Whether the seed draws faults now.
+    pub(crate) is_busy: bool,
+    timeline: Dispatch,
     allows_threads: bool,
 }
 
@@ -38,6 +42,7 @@ pub(crate) struct Slot {
     pub(crate) kind: Kind,
     pub(crate) program: Option<Program>,
     pub(crate) running: Option<Running>,
+    has_run: bool,
 }
 
 /// What a machine is for.
@@ -53,10 +58,27 @@ pub(crate) enum Kind {
 }
 
 impl World {
-    pub(crate) fn new(case: Case, settings: &Settings) -> Self {
+    pub(crate) fn new(case: Case, settings: &Settings, timeline: Dispatch) -> Self {
         let [faults, test] = ["faults", "test"].map(|name| stream(case.seed, name));
-        let tick = micros(settings.tick).max(1);
-        World { slots: Vec::new(), case, faults, test, tick, allows_threads: settings.allows_threads }
+        let tick = micros(settings.tick).clamp(1, SECOND);
+        World {
+            slots: Vec::new(),
+            case,
+            faults,
+            test,
+            tick,
+            is_busy: false,
+            timeline,
+            allows_threads: settings.allows_threads,
+        }
+    }
+
+    /// Returns the name of a program that has never run.
+    pub(crate) fn idle_program(&self) -> Option<String> {
+        let machine = self.slots.iter().position(|slot| slot.kind == Kind::Program && !slot.has_run)?;
+        let state = state();
+        // A fault may keep a program from running.
+        (!state.journal.has_faults).then(|| state.machines[machine].name.clone())
     }
 
     /// Starts a cluster on the machines `server-1`, `server-2` and so on.
@@ -191,7 +213,7 @@ impl World {
         );
         assert!(state().find(name).is_none(), "two machines have the name `{name}`: rename one");
         let machine = state().add_machine(name);
-        self.slots.push(Slot { kind, program, running: None });
+        self.slots.push(Slot { kind, program, running: None, has_run: false });
         self.start(machine);
         machine
     }

@@ -1,7 +1,7 @@
 //! Takes the next event, and runs the process that it concerns.
 //!
 //! Tokio does not tell when its next timer is due. So each process also runs once in each tick, and its timers fire late by at most a
-//! tick, as on a busy machine.
+//! tick. Ticks cost time. So they are long for servers, and under drawn faults, where they stand for a busy machine.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -15,7 +15,7 @@ use crate::disk::{self, Change};
 use crate::network::{Body, Packet};
 use crate::runtime::Runtime;
 use crate::simulation::ending;
-use crate::state::{Event, Life, SECOND, Time, micros, state};
+use crate::state::{Event, Life, MILLISECOND, SECOND, Time, micros, state};
 use crate::{Process, Result, Source, os};
 
 /// A process that has not ended.
@@ -74,7 +74,8 @@ impl World {
             state.machines[life.machine].clock.read(state.now)
         };
         os::set_clock(shown);
-        let result = run(shown);
+        // The test may have set a subscriber of its own.
+        let result = tracing::dispatcher::with_default(&self.timeline, || run(shown));
         if !self.allows_threads {
             ending::fail_on_stray_thread();
         }
@@ -97,12 +98,15 @@ impl World {
                 state.say(Some(machine), Source::World, "starts again".into());
             }
             let devices = &mut state.machines[machine].devices;
-            (life, devices.random(), state.now + devices.random_range(0..self.tick))
+            (life, devices.random(), state.now + devices.random_range(0..MILLISECOND))
         };
         let runtime = Rc::new(self.as_process(life, |shown| Runtime::new(seed, shown)));
         let result = Rc::<Cell<_>>::default();
         let returned = result.clone();
-        runtime.tokio.spawn_local(async move { returned.set(Some(program(Process { life }).await)) });
+        let main = runtime.tokio().spawn_local(async move { program(Process { life }).await });
+        // Only a tolerated panic gets here. It ends the process, as a panic of `main` would.
+        let wait = async move { returned.set(Some(main.await.unwrap_or_else(|_| Err("a panic".into())))) };
+        runtime.tokio().spawn_local(wait);
         self.slots[machine].running = Some(Running { life, runtime, result, next_tick });
     }
 
@@ -116,20 +120,30 @@ impl World {
                 running.next_tick = until;
                 return;
             }
-            running.next_tick = now + self.tick;
             if paused_until.take().is_some() {
                 state.say(Some(machine), Source::World, "resumes".into());
             }
         }
+        self.slots[machine].has_run = true;
         let Some(running) = &self.slots[machine].running else { return };
         let returned = self.as_process(running.life, |shown| {
             running.runtime.run(shown);
             // Formatting and dropping an error run code of the program.
             running.result.take().map(|result| result.map_err(|error| error.to_string()))
         });
-        if let Some(result) = returned {
-            self.exit(machine, result);
+        match returned {
+            Some(result) => self.exit(machine, result),
+            None => self.plan_tick(machine),
         }
+    }
+
+    fn plan_tick(&mut self, machine: usize) {
+        let slot = &mut self.slots[machine];
+        let Some(running) = &mut slot.running else { return };
+        let tick = if self.is_busy || slot.kind == Kind::Server { self.tick } else { MILLISECOND };
+        let state = state();
+        let time = running.runtime.rounded(tick) as f64 / state.machines[machine].clock.rate;
+        running.next_tick = state.now + time.ceil() as Time;
     }
 
     /// Ends a process whose program has returned.

@@ -100,11 +100,17 @@ async fn receiving_is_cancel_safe(transport: &dyn Transport, address: &str) {
     };
     let receiving = async {
         let mut received = Vec::new();
+        let mut polls = 0_u32;
         while received.len() < sent.len() {
             // Each future is polled once and then dropped.
             let polled = once(far.receiver.receive(&mut received)).await;
             assert!(matches!(polled, Poll::Pending | Poll::Ready(Ok(true))), "{polled:?}");
             tokio::task::yield_now().await;
+            polls += 1;
+            if polls.is_multiple_of(1_000) {
+                // Virtual time passes only while all tasks wait.
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
         }
         received
     };
