@@ -21,8 +21,12 @@ fn calls_of_several_steps_miss_nothing() {
     check(MARKS, 8, |world| run(world, async |program| program.repeat(async || round(program).await).await));
 }
 
-/// Fills a map, and runs one check on it.
+/// Now and then fills a map, and runs one check on it.
 async fn round(program: &Program) -> Step {
+    // Rounds cost much processor time.
+    if !program.one_in(12) {
+        return program.atomix.exists("/bulk").await.map(drop);
+    }
     let path = format!("/bulk/{}", program.serial());
     let mut filled = Filled { program, map: program.atomix.map(&path).await?, content: BTreeMap::new() };
     filled.fill().await?;
@@ -36,9 +40,6 @@ async fn round(program: &Program) -> Step {
         _ => watch_set(program, &format!("{path}/set")).await?,
     }
     assert!(program.atomix.delete(&path).await?, "{path} is lost");
-    for _ in 0..program.random(2..8) {
-        program.beat().await;
-    }
     Ok(())
 }
 

@@ -1,13 +1,13 @@
 //! What all programs share: their pace, the errors that faults excuse, and the check for progress.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 use atomix::{Atomix, ClientState, Error, NotDone, ResourceError};
-use atomix_programs::{deploy_with, simulate};
+use atomix_programs::{PROGRAMS, deploy_with, simulate};
 use atomix_sim::{Process, World, now};
 use tokio::time::{sleep, timeout};
 
@@ -31,8 +31,8 @@ pub(crate) struct Program {
 #[derive(Default)]
 struct Shared {
     last_serial: Cell<i64>,
-    /// Machines whose program has completed a step.
-    progressed: RefCell<BTreeSet<String>>,
+    /// Number of steps that the program of each machine has completed since its last error.
+    streaks: RefCell<BTreeMap<String, u32>>,
 }
 
 impl Program {
@@ -60,10 +60,10 @@ impl Program {
         let recovers = self.atomix.session().await?.client().is_some();
         while *self.atomix.states().borrow() != ClientState::Ended {
             self.beat().await;
-            match step().await {
-                Ok(()) => drop(self.shared.progressed.borrow_mut().insert(self.process.name())),
-                Err(error) => excuse(&error),
-            }
+            let result = step().await.inspect_err(excuse);
+            let mut streaks = self.shared.streaks.borrow_mut();
+            let streak = streaks.entry(self.process.name()).or_default();
+            *streak = if result.is_ok() { *streak + 1 } else { 0 };
         }
         assert!(!recovers, "a client that recovers has ended: {:?}", self.atomix.session_end());
         Err(Error::SessionEnded)
@@ -93,7 +93,7 @@ pub(crate) fn excuse(error: &Error) {
     tracing::info!("a step fails: {error}");
 }
 
-/// Runs `program` on each machine under faults. Then waits until each has completed a step again.
+/// Runs `program` on each machine under faults. Then waits until each has completed some steps in a row.
 pub(crate) fn run(world: &mut World, program: impl AsyncFn(&Program) -> Step + 'static) {
     let (shared, program) = (Rc::new(Shared::default()), Rc::new(program));
     let of_programs = shared.clone();
@@ -106,8 +106,17 @@ pub(crate) fn run(world: &mut World, program: impl AsyncFn(&Program) -> Step + '
         },
     );
     world.run_with_faults(Duration::from_secs(20));
-    shared.progressed.borrow_mut().clear();
-    world.run_until(PATIENCE, || shared.progressed.borrow().len() == 3);
+    // A server notices only after a while that its disk has room again.
+    world.complete("writer", PATIENCE, async |process| {
+        let write = async || Step::Ok(process.atomix().await?.long("/writer").await?.set(1).await?);
+        while write().await.inspect_err(excuse).is_err() {
+            sleep(BEAT).await;
+        }
+        Ok(())
+    });
+    shared.streaks.borrow_mut().clear();
+    let has_progressed = |name: &&str| shared.streaks.borrow().get(*name).is_some_and(|streak| *streak >= 3);
+    world.run_until(PATIENCE, || PROGRAMS.iter().all(has_progressed));
 }
 
 /// Runs a scenario for some seeds. Each of the `marks`, which white space separates, must occur.
