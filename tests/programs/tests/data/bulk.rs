@@ -24,7 +24,7 @@ fn calls_of_several_steps_miss_nothing() {
 /// Now and then fills a map, and runs one check on it.
 async fn round(program: &Program) -> Step {
     // Rounds cost much processor time.
-    if !program.one_in(12) {
+    if !program.one_in(25) {
         return program.atomix.exists("/bulk").await.map(drop);
     }
     let path = format!("/bulk/{}", program.serial());

@@ -93,6 +93,14 @@ pub(crate) fn excuse(error: &Error) {
     tracing::info!("a step fails: {error}");
 }
 
+/// Connects a client whose calls often end as *unknown*, and whose stale reads can go to a follower.
+async fn impatient_client(process: &Process) -> Step<Atomix> {
+    let servers = process.servers();
+    let reader = servers[process.random(0..servers.len() as u64) as usize].clone();
+    let client = process.client().recover().operation_timeout(Duration::from_millis(500));
+    client.read_from(reader).connect(servers).await
+}
+
 /// Runs `program` on each machine under faults. Then waits until each has completed some steps in a row.
 pub(crate) fn run(world: &mut World, program: impl AsyncFn(&Program) -> Step + 'static) {
     let (shared, program) = (Rc::new(Shared::default()), Rc::new(program));
@@ -101,6 +109,8 @@ pub(crate) fn run(world: &mut World, program: impl AsyncFn(&Program) -> Step + '
         world,
         |registry| registry.with::<Shelf>(),
         async move |process: Process, atomix: Atomix| -> atomix_sim::Result {
+            let is_impatient = process.random(0..3) == 0;
+            let atomix = if is_impatient { impatient_client(&process).await? } else { atomix };
             let started = Program { process, atomix, shared: of_programs.clone() };
             Ok(program(&started).await.inspect_err(excuse)?)
         },
