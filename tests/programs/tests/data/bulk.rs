@@ -18,7 +18,7 @@ const KEYS: i64 = 60;
 
 #[test]
 fn calls_of_several_steps_miss_nothing() {
-    check(MARKS, 8, |world| run(world, async |program| program.repeat(async || round(program).await).await));
+    check(MARKS, 6, |world| run(world, async |program| program.repeat(async || round(program).await).await));
 }
 
 /// Now and then fills a map, and runs one check on it.

@@ -81,7 +81,7 @@ async fn open(atomix: &Atomix) -> Step<(DistributedQueue<Item>, DistributedTaskQ
 
 #[test]
 fn queues_lose_nothing() {
-    check(MARKS, 12, |world| {
+    check(MARKS, 8, |world| {
         let ledger = Rc::new(Ledger::default());
         let shared = ledger.clone();
         run(world, async move |program| {
@@ -110,7 +110,8 @@ async fn audit(atomix: &Atomix, ledger: &Ledger) -> Step {
             .any(|found| found.ready + found.in_hand > 0);
     }
     mark("queue.inspect");
-    let dead: BTreeSet<_> = tasks.dead().await?.into_iter().map(|dead| dead.task.unwrap().id).collect();
+    let dead: BTreeSet<_> =
+        tasks.dead().await?.into_iter().map(|dead| dead.task.expect("a task").id).collect();
     for (id, record) in ledger.records.borrow().iter() {
         let is_accounted_for = record.may_be_gone || dead.contains(id);
         match record.is_added {

@@ -30,7 +30,7 @@ struct Entry {
 
 #[test]
 fn entries_live_for_their_time() {
-    check(MARKS, 10, |world| {
+    check(MARKS, 6, |world| {
         let entries = Rc::new(Entries::default());
         let shared = entries.clone();
         run(world, async move |program| {

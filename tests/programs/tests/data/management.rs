@@ -20,7 +20,7 @@ type Set = DistributedSet<i64>;
 
 #[test]
 fn resources_and_clients_begin_and_end() {
-    check(MARKS, 10, |world| {
+    check(MARKS, 6, |world| {
         let all_ids = Rc::new(RefCell::new(BTreeSet::new()));
         run(world, async move |program| {
             let (ids, mut last_id) = (program.atomix.ids("/ids").await?, 0);

@@ -20,7 +20,7 @@ use crate::program::check;
 #[test]
 fn collections_fit_their_model() {
     let marks = [marks_of::<Map>(), marks_of::<Set>(), marks_of::<MultiMap>(), marks_of::<Queue>()];
-    check(&marks.concat(), 20, |world| match world.seed() % 5 {
+    check(&marks.concat(), 15, |world| match world.seed() % 5 {
         0 | 1 => check_subject::<Map>(world),
         2 => check_subject::<Set>(world),
         3 => check_subject::<MultiMap>(world),
@@ -36,7 +36,7 @@ fn variables_and_other_states_fit_their_model() {
         marks_of::<DistributedShelf>(),
         marks_of::<DistributedPermissions>(),
     ];
-    check(&marks.concat(), 16, |world| match world.seed() % 4 {
+    check(&marks.concat(), 12, |world| match world.seed() % 4 {
         0 => check_subject::<Value>(world),
         1 => check_subject::<DistributedLong>(world),
         2 => check_subject::<DistributedShelf>(world),

@@ -33,7 +33,9 @@ impl Subject for DistributedPermissions {
 
     fn read<'a>(&self, client: &'a Client<'_>) -> Pending<'a> {
         let list = self.list();
-        let key = |rule: &Rule| rule.client.strip_prefix("user-").map_or(MANAGER, |key| key.parse().unwrap());
+        let key = |rule: &Rule| {
+            rule.client.strip_prefix("user-").map_or(MANAGER, |key| key.parse().expect("a key"))
+        };
         let keys = async move { list.await.map(|listing| listing.rules.iter().map(key).collect()) };
         let keys = client.read("list", keys, |table| table.keys(..));
         Box::pin(async { keys.await.map(drop) })
