@@ -145,7 +145,8 @@ async fn audit(atomix: &Atomix, model: &Model) -> Result {
 async fn arrive(client: &Client, model: &Model, barrier: &DistributedBarrier) -> Result {
     let arrival = model.rounds.borrow_mut().arrive();
     let (name, outcome) = if client.one_in(4) {
-        let limit = client.millis(0..800);
+        // A limit of zero is an attempt, which waits for the answer of the cluster.
+        let limit = client.millis(1..800);
         ("barrier.wait_for", within("barrier.wait_for", limit, barrier.wait_for(limit)).await)
     } else {
         let limit = if client.one_in(20) { client.millis(0..50) } else { PATIENCE };
