@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use atomix::collections::Taken;
 use atomix::collections::queue::{Outcome, QueueSettings};
-use atomix::{Atomix, DistributedQueue, DistributedTaskQueue, QueueError};
+use atomix::{Atomix, DistributedQueue, DistributedTaskQueue, NotDone, QueueError, ResourceError};
 use atomix_sim::{mark, now};
 use tokio::time::{sleep, timeout};
 
@@ -256,7 +256,14 @@ async fn work(program: &Program, tasks: &DistributedTaskQueue<Item>, ledger: &Le
         mark("tasks.work");
         Ok(())
     };
-    let Err(end) = tasks.work(worker).await;
+    let end = loop {
+        let Err(end) = tasks.work(&worker).await;
+        // A known defect: a worker ends if the servers have no room for its next request (issue 42).
+        if !matches!(end, QueueError::Resource(ResourceError::NotDone(NotDone::Full | NotDone::Busy))) {
+            break end;
+        }
+        program.beat().await;
+    };
     excuse(&end.clone().into());
     assert!(ends(&program.atomix).await, "the worker has ended before its client: {end}");
     // The other loops end the program, after they have checked that this client may end.
