@@ -4,14 +4,19 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::command::{cargo, output, pass};
+use crate::metadata::Metadata;
 use crate::task::{End, Result};
 
 /// Platforms on which programs can use the crate `atomix`: on Windows as clients only. The command line needs Linux.
 const PLATFORMS: [&str; 2] = ["x86_64-pc-windows-gnu", "x86_64-apple-darwin"];
 
 pub(crate) fn run() -> Result<End> {
-    // The default members are the published crates. Cargo refuses a dependency without a version, and a missing file.
-    pass(&mut cargo(&["package", "--no-verify", "--locked", "--allow-dirty", "--quiet"]))?;
+    // Cargo refuses a dependency without a version, and a missing file.
+    let metadata = Metadata::load()?;
+    let published = metadata.workspace_root.join("crates");
+    let packages = metadata.packages.iter().filter(|package| package.manifest_path.starts_with(&published));
+    let mut package = cargo(&["package", "--no-verify", "--locked", "--allow-dirty", "--quiet"]);
+    pass(package.args(packages.map(|package| format!("--package={}", package.name))))?;
     let (present, missing): (Vec<&str>, Vec<&str>) =
         PLATFORMS.iter().partition(|platform| is_installed(platform));
     for platform in present {
