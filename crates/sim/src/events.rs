@@ -141,7 +141,6 @@ impl State {
                 let Some(owner) = self.sessions.remove(&fields.session) else { return };
                 self.mark("session expired");
                 let text = if self.is_alive(owner) {
-                    self.machines[owner.machine].expired += 1;
                     "its session expires"
                 } else {
                     "the session of its earlier process expires"

@@ -62,7 +62,8 @@ fn embed(
     let program = Rc::new(program);
     world.replicas(PROGRAMS, async move |process| {
         let builder = settings(process.replica());
-        let replica = if recovers { builder.recover() } else { builder }.bootstrap(process.servers()).await?;
+        let replica = if recovers { builder.recover() } else { builder }.bootstrap(process.servers()).await;
+        let replica = replica.unwrap_or_else(|error| panic!("the server can't start: {error}"));
         let work = async {
             replica.ready().await?;
             program(process, replica.atomix()).await?;

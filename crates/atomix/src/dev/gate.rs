@@ -151,6 +151,11 @@ impl Transport for Gated {
     fn frame_bytes(&self) -> usize {
         self.network.0.frame_bytes().min(FRAME_BYTES)
     }
+
+    /// A bus of the server's own client listens for as long as the program keeps it. So [`Gate::released`] must not wait for it.
+    fn between_clients(&self) -> Option<Arc<dyn Transport>> {
+        Some(Arc::new(Gated { users: watch::Sender::new(()), ..self.clone() }))
+    }
 }
 
 impl Gated {

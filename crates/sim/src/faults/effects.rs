@@ -7,7 +7,8 @@ use atomix::admin::{ManageAction, manage_over};
 
 use super::Fault;
 use crate::disk::Change;
-use crate::state::{Life, MILLISECOND, NEVER, SECOND, State, Time, state};
+use crate::network::ALL;
+use crate::state::{MILLISECOND, NEVER, SECOND, State, Time, state};
 use crate::{Source, World};
 
 /// Most by which a clock may run fast or slow while guards keep their promise.
@@ -57,14 +58,13 @@ fn seconds(time: Time) -> String {
 impl World {
     pub(super) fn begin(&mut self, strike: Strike) {
         let Strike { fault, machine, until, detail, drawn_until } = strike;
-        {
-            let mut state = state();
-            state.mark(&format!("fault: {fault:?}"));
-            state.journal.has_faults = true;
+        state().journal.has_faults = true;
+        let needs_process = matches!(fault, Fault::Pause | Fault::PauseVm | Fault::EndSession);
+        if needs_process && self.slots[machine].running.is_none() {
+            return;
         }
-        let is_running = self.slots[machine].running.is_some();
+        state().mark(&format!("fault: {fault:?}"));
         match fault {
-            Fault::Pause | Fault::PauseVm | Fault::EndSession if !is_running => {}
             Fault::Pause => state().pause(machine, until, "is paused", ""),
             Fault::PauseVm => state().pause_vm(machine, until),
             Fault::PauseAtCall => {
@@ -100,14 +100,15 @@ impl World {
             }
             Fault::FullDisk => state().fill_disk(machine, (detail % 4096) as usize, until),
             Fault::EndSession => state().end_session(machine, until),
-            Fault::ChangeLeader => self.hand_over(machine),
+            Fault::ChangeLeader => self.hand_over(machine, drawn_until.unwrap_or(NEVER)),
         }
     }
 
     /// Ends a process: at once, or during one of its next writes.
     fn doom(&mut self, machine: usize, loses_power: bool, until: Time, waits_for_write: bool) {
         let mut locked = state();
-        if self.slots[machine].running.is_none() {
+        if self.slots[machine].running.is_none() && locked.machines[machine].restart.is_none() {
+            // The program has ended for good.
             return;
         }
         // Of two crashes, the worse and the longer one counts.
@@ -121,7 +122,7 @@ impl World {
                 world.bury(machine);
             }
         };
-        if waits_for_write && locked.servers.contains(&machine) {
+        if waits_for_write && self.slots[machine].running.is_some() && locked.servers.contains(&machine) {
             let latest = until.min(locked.now + DOOM_TIME);
             return locked.at(latest, strike);
         }
@@ -129,7 +130,8 @@ impl World {
         strike(self);
     }
 
-    fn hand_over(&mut self, machine: usize) {
+    fn hand_over(&mut self, machine: usize, latest: Time) {
+        let patience = Duration::from_micros((latest - state().now).min(2 * SECOND));
         let successor = {
             let mut state = state();
             state.say(Some(machine), Source::Fault, "an operator asks the leader to hand over".into());
@@ -138,7 +140,7 @@ impl World {
         self.visit(OPERATOR, async move |process| {
             let action = ManageAction::Transfer(successor);
             // Other faults may keep the leader away, and a single server has no successor.
-            let _ = manage_over(process.transport(), process.servers(), action, Duration::from_secs(2)).await;
+            let _ = manage_over(process.transport(), process.servers(), action, patience).await;
             Ok(())
         });
     }
@@ -163,7 +165,7 @@ impl State {
         }
         self.announce(machine, &format!("{what}{when}, and is down"), until);
         self.end_life(machine, loses_power);
-        self.at(until, move |world| world.start(machine));
+        self.plan_restart(machine, until);
     }
 
     fn pause(&mut self, machine: usize, until: Time, what: &str, when: &str) {
@@ -202,14 +204,20 @@ impl State {
                 self.pause(caller, trap.latest.min(now + trap.time), "is paused", &when);
             }
         }
-        self.machines[caller].paused_until.unwrap_or(now).max(now)
+        self.departure(caller)
     }
 
     fn drift(&mut self, machine: usize, is_fast: bool, until: Time) {
         self.announce(machine, if is_fast { "its clock runs fast" } else { "its clock runs slow" }, until);
         let rate = if is_fast { 1.0 + CLOCK_DRIFT } else { 1.0 - CLOCK_DRIFT };
         self.machines[machine].clock.change(self.now, self.now, rate);
-        self.at(until, move |_| state().machines[machine].clock.change(until, until, 1.0));
+        self.machines[machine].drift_until = until;
+        self.at(until, move |_| {
+            let drifting = &mut state().machines[machine];
+            if drifting.drift_until == until {
+                drifting.clock.change(until, until, 1.0);
+            }
+        });
     }
 
     fn fill_disk(&mut self, machine: usize, room: usize, until: Time) {
@@ -220,12 +228,11 @@ impl State {
 
     /// Isolates a machine, or cuts it off from the machines and in the directions that the fault's detail chooses.
     fn cut_off(&mut self, Strike { fault, machine, until, detail, .. }: Strike) {
-        let all: Vec<usize> = (0..self.machines.len()).filter(|other| *other != machine).collect();
         if fault == Fault::Isolate {
-            return self.separate(machine, &all, (true, true), until);
+            return self.separate(machine, &[ALL], (true, true), until);
         }
-        let is_named = |other: &usize| self.machines[*other].name != OPERATOR;
-        let all: Vec<usize> = all.into_iter().filter(is_named).collect();
+        let is_other = |other: &usize| *other != machine && self.machines[*other].name != OPERATOR;
+        let all: Vec<usize> = (0..self.machines.len()).filter(is_other).collect();
         let is_chosen = |other: &usize| detail.rotate_right(*other as u32 + 2) & 1 == 1;
         let some: Vec<usize> = all.iter().copied().filter(is_chosen).collect();
         let directions = [(true, true), (true, true), (true, false), (false, true)][(detail & 3) as usize];
@@ -240,12 +247,8 @@ impl State {
         (out, into): (bool, bool),
         until: Time,
     ) {
-        let names: Vec<&str> = others.iter().map(|other| &*self.machines[*other].name).collect();
-        let names = if others.len() + 1 == self.machines.len() && others.len() > 1 {
-            "all machines".into()
-        } else {
-            names.join(", ")
-        };
+        let name = |other: &usize| self.machines.get(*other).map_or("all machines", |other| &other.name);
+        let names = Vec::from_iter(others.iter().map(name)).join(", ");
         let what = match (out, into) {
             (true, true) => "is cut off from",
             (true, false) => "can't send to",
@@ -277,15 +280,21 @@ impl State {
         let ways: Vec<_> =
             self.servers.iter().flat_map(|server| [(machine, *server), (*server, machine)]).collect();
         self.cut(&ways);
-        self.reconnect_after_expiry(self.life(machine), self.machines[machine].expired, ways, until);
+        self.reconnect_after_expiry(machine, self.sessions_of(machine), ways, until);
     }
 
-    fn reconnect_after_expiry(&mut self, life: Life, before: u64, ways: Vec<(usize, usize)>, until: Time) {
-        if self.now >= until || !self.is_alive(life) || self.machines[life.machine].expired > before {
-            return self.reconnect(life.machine, &ways);
+    fn reconnect_after_expiry(
+        &mut self,
+        machine: usize,
+        sessions: Vec<u64>,
+        ways: Vec<(usize, usize)>,
+        until: Time,
+    ) {
+        if self.now >= until || self.has_expired_one_of(&sessions) {
+            return self.reconnect(machine, &ways);
         }
         self.at(until.min(self.now + SESSION_POLL), move |_| {
-            state().reconnect_after_expiry(life, before, ways, until)
+            state().reconnect_after_expiry(machine, sessions, ways, until)
         });
     }
 }

@@ -18,6 +18,8 @@ use crate::world::Kind;
 const GAP: u64 = 5 * SECOND;
 /// Limits of the duration of a drawn fault. The longest is more than two default session timeouts.
 const LONGEST: [u64; 4] = [100 * MILLISECOND, 2 * SECOND, 12 * SECOND, 12 * SECOND];
+/// Longest time for which a drawn fault waits for the end of a session.
+const EXPIRY: u64 = 12 * SECOND;
 
 /// What can happen to a machine, for a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +27,7 @@ const LONGEST: [u64; 4] = [100 * MILLISECOND, 2 * SECOND, 12 * SECOND, 12 * SECO
 pub enum Fault {
     /// The process stands still and its clock goes on, as after `SIGSTOP`.
     Pause,
-    /// The process is paused between a check and its effect: just before its next call of a [`Service`](crate::Service), or its next write
+    /// The process is paused between a check and its effect. An effect is a call of a [`Service`](crate::Service), or a write
     /// to a [`Stream`](crate::Stream) that it has dialled. If the fault names the machine that is called, it hits the next caller.
     PauseAtCall,
     /// The process and its clock stand still, as in a paused virtual machine. Guards don't protect against this; fencing does.
@@ -34,7 +36,7 @@ pub enum Fault {
     Crash,
     /// The machine loses power, if possible during a write. Writes that were not synced are lost or torn. Other machines learn nothing.
     PowerCut,
-    /// The machine and all servers lose power together.
+    /// The machine and all servers lose power within 300 ms, each during a write if possible.
     Blackout,
     /// The machine is cut off from all others.
     Isolate,
@@ -82,15 +84,24 @@ impl World {
     /// faults are over, but the cluster may still need time to recover.
     ///
     /// Meanwhile all machines are busy: their timers fire up to a [tick](crate::Simulation::tick) late.
+    #[track_caller]
     pub fn run_with_faults(&mut self, time: Duration) {
         self.run_with(Fault::USUAL, time);
     }
 
     /// As [`World::run_with_faults`], with these kinds of faults. A kind that is listed twice is drawn more often.
+    ///
+    /// # Panics
+    /// If none of them can hit a machine.
+    #[track_caller]
     pub fn run_with(&mut self, kinds: &[Fault], time: Duration) {
         let end = state().now + micros(time);
         let possible: Vec<Fault> =
             kinds.iter().copied().filter(|fault| !self.victims(*fault).is_empty()).collect();
+        assert!(
+            !possible.is_empty(),
+            "none of the faults {kinds:?} can hit a machine: start the cluster and the programs first"
+        );
         // A run with few kinds reaches states that a mix of all kinds would hide.
         let share = self.faults.random_range(0.15..0.7);
         let some: Vec<Fault> = possible.iter().copied().filter(|_| self.faults.random_bool(share)).collect();
@@ -129,7 +140,8 @@ impl World {
         let machine = leader.filter(|leader| prefers_leader && victims.contains(leader)).unwrap_or(victim);
         let longest = *LONGEST.choose(random)?;
         let time = random.random_range(longest / 10..longest);
-        let until = if fault == Fault::EndSession { end } else { end.min(now + time) };
+        // A session may never expire, if the cut takes the majority away.
+        let until = end.min(now + if fault == Fault::EndSession { EXPIRY } else { time });
         Some(Strike { fault, machine, until, detail: random.random(), drawn_until: Some(end) })
     }
 

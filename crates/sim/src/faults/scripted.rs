@@ -42,6 +42,9 @@ impl World {
             has_cluster || !fault.needs_server(),
             "{fault:?} needs a cluster: call `cluster` or `replicas` first"
         );
+        let has_disk = state().servers.contains(&machine);
+        let hits_disk = matches!(fault, Fault::SlowDisk | Fault::FullDisk);
+        assert!(has_disk || !hits_disk, "`{name}` runs no server, so {fault:?} can't hit it");
         let (until, detail) = (state().now + micros(time), self.faults.random());
         self.begin(Strike { fault, machine, until, detail, drawn_until: None });
     }
@@ -118,15 +121,14 @@ impl World {
     #[track_caller]
     pub fn end_session(&mut self, machine: &str) {
         let number = self.machine(machine);
-        let has_session = |_: &World| {
-            let state = state();
-            state.sessions.values().any(|life| *life == state.life(number))
-        };
-        let is_connected = self.run_while(PATIENCE, |world| !has_session(world));
-        assert!(is_connected, "`{machine}` opens no session, so none can end");
-        let before = state().machines[number].expired;
+        let is_connected = self.run_while(PATIENCE, |_| state().sessions_of(number).is_empty());
+        assert!(
+            is_connected,
+            "`{machine}` opens no session, or a feature of `tracing` removes the level DEBUG, which reports it"
+        );
+        let sessions = state().sessions_of(number);
         self.inject(machine, Fault::EndSession, PATIENCE);
-        let has_expired = self.run_while(PATIENCE, |_| state().machines[number].expired <= before);
+        let has_expired = self.run_while(PATIENCE, |_| !state().has_expired_one_of(&sessions));
         assert!(has_expired, "no session of `{machine}` expires: its program must keep its client");
     }
 }

@@ -16,6 +16,9 @@ pub use self::stream::{Listener, Stream};
 pub(crate) use self::transport::Frames;
 use crate::state::{Event, MILLISECOND, State, Time};
 
+/// Stands for every other machine in a cut, also for one that is added later.
+pub(crate) const ALL: usize = usize::MAX;
+
 #[derive(Default)]
 pub(crate) struct Network {
     /// The other end of socket `n` is `n ^ 1`. The even one has connected.
@@ -51,7 +54,10 @@ impl State {
 
     /// Returns the packet if it can arrive now. Otherwise keeps it.
     pub(crate) fn pass(&mut self, order: u64, packet: Packet) -> Option<Packet> {
-        if self.machines[packet.to].has_power && !self.network.cuts.contains(&(packet.from, packet.to)) {
+        let Packet { from, to, .. } = packet;
+        let blocks =
+            |way: &(usize, usize)| *way == (from, to) || from != to && [(from, ALL), (ALL, to)].contains(way);
+        if self.machines[to].has_power && !self.network.cuts.iter().any(blocks) {
             return Some(packet);
         }
         self.network.held.push((order, packet));

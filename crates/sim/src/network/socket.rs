@@ -241,8 +241,11 @@ impl End {
         let pieces = take(WINDOW - socket.unread);
         let [from, to] = [self.0, self.0 ^ 1].map(|end| state.network.sockets[end].life.machine);
         // Only the end that has connected makes calls. The other end answers them.
-        let leaves =
-            if is_effect && self.0.is_multiple_of(2) { state.before_call(from, to) } else { state.now };
+        let leaves = if is_effect && self.0.is_multiple_of(2) {
+            state.before_call(from, to)
+        } else {
+            state.departure(from)
+        };
         state.send_at(leaves, self.0, Segment::Data(pieces));
         Poll::Ready(Ok(()))
     }
@@ -282,7 +285,8 @@ impl End {
         let mut state = state();
         let socket = &mut state.network.sockets[self.0];
         if socket.phase == Phase::Open && !std::mem::replace(&mut socket.is_shut, true) {
-            state.send(self.0, Segment::End);
+            let leaves = state.departure(state.network.sockets[self.0].life.machine);
+            state.send_at(leaves, self.0, Segment::End);
         }
     }
 }

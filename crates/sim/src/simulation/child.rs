@@ -139,7 +139,8 @@ impl Runner {
         let (stdout, result) = output.stdout.split_at(at.unwrap_or(output.stdout.len()));
         let printed = [stdout, &output.stderr].map(String::from_utf8_lossy).concat();
         if let Some(Ok((run, _))) = result.get(RESULT.len()..).map(postcard::take_from_bytes) {
-            return Ok(Ended { run, printed });
+            // A child that has failed under the lock of its state can't read its seed.
+            return Ok(Ended { run: Run { seed: case.seed, ..run }, printed });
         }
         let last = &printed[printed.ceil_char_boundary(printed.len().saturating_sub(PRINTED_BYTES))..];
         if !printed.contains(ending::BEGUN) {

@@ -1,4 +1,4 @@
-//! One run, inside its child process, and all the ways in which it ends: by its scenario's end, a panic, an exit, a stray thread or a stall.
+//! One run, inside its child process. It ends with its scenario, or by a panic, an exit, a stray thread or a stall.
 //!
 //! Nothing unwinds after a failure. The thread that fails stops for good, and the test's thread reports and exits.
 

@@ -96,7 +96,8 @@ impl Simulation {
         self
     }
 
-    /// Lets programs start threads, which otherwise fails the run. A run still replays if a task joins its threads before it goes on.
+    /// Lets programs start threads, which otherwise fails the run. Such threads have the real clock and real random numbers, and
+    /// virtual time does not wait for them. So the run may not replay.
     pub fn allow_threads(mut self) -> Self {
         self.settings.allows_threads = true;
         self

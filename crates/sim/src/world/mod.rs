@@ -5,7 +5,6 @@ mod scheduler;
 use std::cell::Cell;
 use std::fmt;
 use std::ops::Range;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,11 +13,12 @@ use rand::RngExt;
 use tracing::Dispatch;
 
 use self::scheduler::Running;
+use crate::runtime::Main;
 use crate::simulation::{Case, Settings};
 use crate::state::{Random, SECOND, Time, micros, state, stream};
 use crate::{Process, Result, Service};
 
-type Program = Rc<dyn Fn(Process) -> Pin<Box<dyn Future<Output = Result>>>>;
+type Program = Rc<dyn Fn(Process) -> Main>;
 
 /// Machines, their network, and the time. Time passes only in the methods that say so.
 ///
@@ -91,7 +91,8 @@ impl World {
     #[track_caller]
     pub fn cluster_with(&mut self, servers: usize, set: impl Fn(ReplicaBuilder) -> ReplicaBuilder + 'static) {
         let program = boxed(async move |process| {
-            let replica = set(process.replica()).bootstrap(process.servers()).await?;
+            let replica = set(process.replica()).bootstrap(process.servers()).await;
+            let replica = replica.unwrap_or_else(|error| panic!("the server can't start: {error}"));
             panic!("the server has stopped: {}", replica.failed().await)
         });
         self.add_servers((1..=servers).map(|number| format!("server-{number}")), Kind::Server, &program);
@@ -183,13 +184,14 @@ impl World {
         }
     }
 
-    /// Starts a program that runs once. An earlier visitor with this name has ended, and leaves it the machine.
+    /// Starts a program that runs once. It takes the place of an earlier visitor with this name.
     #[track_caller]
     pub(crate) fn visit(&mut self, name: &str, program: impl AsyncFn(Process) -> Result + 'static) -> usize {
         let known = state().find(name);
         match known.filter(|machine| self.slots[*machine].kind == Kind::Visitor) {
             Some(machine) => {
-                self.end(machine, false);
+                state().end_life(machine, false);
+                self.bury(machine);
                 self.slots[machine].program = Some(boxed(program));
                 self.start(machine);
                 machine

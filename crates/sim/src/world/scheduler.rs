@@ -3,7 +3,6 @@
 //! Tokio does not tell when its next timer is due. So each process also runs once in each tick, and its timers fire late by at most a
 //! tick. Ticks cost time. So they are long for servers, and under drawn faults, where they stand for a busy machine.
 
-use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -22,8 +21,6 @@ use crate::{Process, Result, Source, os};
 pub(crate) struct Running {
     life: Life,
     runtime: Rc<Runtime>,
-    /// The result of the program, once it has returned.
-    result: Rc<Cell<Option<Result>>>,
     next_tick: Time,
 }
 
@@ -86,7 +83,7 @@ impl World {
     }
 
     /// Starts the program of a machine, unless it runs.
-    pub(crate) fn start(&mut self, machine: usize) {
+    pub(super) fn start(&mut self, machine: usize) {
         let slot = &self.slots[machine];
         let Some(program) = slot.program.clone().filter(|_| slot.running.is_none()) else { return };
         let (life, seed, next_tick) = {
@@ -100,14 +97,21 @@ impl World {
             let devices = &mut state.machines[machine].devices;
             (life, devices.random(), state.now + devices.random_range(0..MILLISECOND))
         };
-        let runtime = Rc::new(self.as_process(life, |shown| Runtime::new(seed, shown)));
-        let result = Rc::<Cell<_>>::default();
-        let returned = result.clone();
-        let main = runtime.tokio().spawn_local(async move { program(Process { life }).await });
-        // Only a tolerated panic gets here. It ends the process, as a panic of `main` would.
-        let wait = async move { returned.set(Some(main.await.unwrap_or_else(|_| Err("a panic".into())))) };
-        runtime.tokio().spawn_local(wait);
-        self.slots[machine].running = Some(Running { life, runtime, result, next_tick });
+        let main = program(Process { life });
+        let runtime = Rc::new(self.as_process(life, |shown| Runtime::new(seed, shown, main)));
+        self.slots[machine].running = Some(Running { life, runtime, next_tick });
+    }
+
+    /// Starts a machine's program again, if its time has come. A further crash may have put it off.
+    pub(crate) fn restart(&mut self, machine: usize) {
+        let is_due = {
+            let mut state = state();
+            let now = state.now;
+            state.machines[machine].restart.take_if(|due| *due <= now).is_some()
+        };
+        if is_due {
+            self.start(machine);
+        }
     }
 
     fn run_process(&mut self, machine: usize) {
@@ -127,9 +131,8 @@ impl World {
         self.slots[machine].has_run = true;
         let Some(running) = &self.slots[machine].running else { return };
         let returned = self.as_process(running.life, |shown| {
-            running.runtime.run(shown);
             // Formatting and dropping an error run code of the program.
-            running.result.take().map(|result| result.map_err(|error| error.to_string()))
+            running.runtime.run(shown).map(|result| result.map_err(|error| error.to_string()))
         });
         match returned {
             Some(result) => self.exit(machine, result),
@@ -161,11 +164,13 @@ impl World {
                 locked.say(Some(machine), Source::World, format!("ends: {error}"));
                 locked.mark("program restarted after an error");
                 let restart = locked.now + SECOND;
-                locked.at(restart, move |world| world.start(machine));
+                locked.plan_restart(machine, restart);
             }
         }
         drop(locked);
-        self.end(machine, false);
+        // Unlike a kill, a return runs the destructors. That of a client closes its session.
+        self.bury(machine);
+        state().end_life(machine, false);
     }
 
     fn step_thread(&mut self, thread: usize) {
@@ -218,7 +223,7 @@ impl World {
                 let odds = if change == Change::Sync { 2 } else { 8 };
                 if state().is_alive(life) && state().machines[life.machine].devices.random_ratio(1, odds) {
                     // The tasks of a real process run beside its disk. So what the job has reported so far gets out.
-                    runtime.run(shown);
+                    drop(runtime.run(shown));
                     state().strike(life.machine, Some(change));
                 }
             };
@@ -226,15 +231,7 @@ impl World {
         })
     }
 
-    /// Ends a process at once, if it runs.
-    pub(crate) fn end(&mut self, machine: usize, loses_power: bool) {
-        if self.slots[machine].running.is_some() {
-            state().end_life(machine, loses_power);
-            self.bury(machine);
-        }
-    }
-
-    /// Drops the tasks and the threads of a process that has ended.
+    /// Drops the tasks and the threads of a process, if one runs.
     pub(crate) fn bury(&mut self, machine: usize) {
         let Some(running) = self.slots[machine].running.take() else { return };
         let life = running.life;

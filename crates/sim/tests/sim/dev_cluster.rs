@@ -68,6 +68,8 @@ async fn a_killed_server_does_not_close_its_session() -> Result {
     let lock = cluster.client().await?.lock("/lock").await?;
     let own = cluster.replica(0).ok_or("the server runs")?.atomix();
     let guard = own.lock("/lock").await?.lock().await?;
+    let bus = own.bus("/bus").await?;
+    bus.open("127.0.0.1:9000").await?;
     let killed = Instant::now();
     cluster.kill(0).await?;
     drop((guard, own));

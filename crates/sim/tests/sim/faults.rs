@@ -176,3 +176,78 @@ fn without_drawn_faults_timers_are_exact() {
         });
     });
 }
+
+#[test]
+fn an_isolated_machine_is_cut_off_from_later_machines_too() {
+    check(|world| {
+        world.cluster(1);
+        world.inject("server-1", Fault::Isolate, 8 * SECOND);
+        count(world);
+        assert!(now() >= 8 * SECOND);
+    });
+}
+
+#[test]
+fn a_session_ends_also_if_its_program_gives_up_first() {
+    check(|world| {
+        world.cluster(1);
+        world.processes(["alice"], async |process| {
+            let guard = process.atomix().await?.lock("/lock").await?.lock().await?;
+            Ok(guard.run(std::future::pending()).await?)
+        });
+        world.run_for(SECOND);
+        world.end_session("alice");
+        assert!(now() < 10 * SECOND);
+    });
+}
+
+#[test]
+fn a_power_cut_keeps_a_crashed_machine_down() {
+    check(|world| {
+        world.cluster(1);
+        count(world);
+        world.inject("server-1", Fault::Crash, SECOND);
+        world.inject("server-1", Fault::PowerCut, 8 * SECOND);
+        count(world);
+        assert!(now() >= 8 * SECOND);
+    });
+}
+
+#[test]
+fn a_return_closes_the_session_and_runs_no_further_task() {
+    check(|world| {
+        world.cluster(1);
+        world.complete("alice", SECOND, async |process| {
+            let atomix = process.atomix().await?;
+            let count = atomix.long("/count").await?;
+            std::mem::forget(atomix.lock("/lock").await?.lock().await?);
+            tokio::spawn(async move { count.increment_and_get().await });
+            Ok(())
+        });
+        assert_eq!(count(world), 0);
+        world.complete("bob", SECOND, async |process| {
+            Ok(drop(process.atomix().await?.lock("/lock").await?.lock().await?))
+        });
+    });
+}
+
+#[test]
+fn nothing_overtakes_a_paused_call() {
+    check(|world| {
+        world.cluster(1);
+        world.processes(["sink"], async |process| {
+            let _listener = process.bind("0.0.0.0:9")?;
+            std::future::pending().await
+        });
+        world.inject("sink", Fault::PauseAtCall, 3 * SECOND);
+        world.processes(["alice"], async |process| {
+            let count = process.atomix().await?.long("/count").await?;
+            tokio::io::AsyncWriteExt::write_u8(&mut process.dial("sink:9").await?, 1).await?;
+            Ok(count.increment_and_get().await.map(drop)?)
+        });
+        world.run_for(2 * SECOND);
+        assert_eq!(count(world), 0);
+        world.run_for(2 * SECOND);
+        assert_eq!(count(world), 1);
+    });
+}

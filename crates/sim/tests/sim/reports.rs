@@ -75,10 +75,18 @@ fn a_test_that_shows_nothing_fails() {
 
 #[test]
 fn mistakes_of_a_scenario_are_named() {
-    let mistakes: [(fn(&mut World), &str); 7] = [
+    let mistakes: [(fn(&mut World), &str); 9] = [
         (
             |world| world.inject("bob", Fault::Pause, SECOND),
             "no machine has the name `bob`: choose one of server-1",
+        ),
+        (|world| world.run_with(&[Fault::EndSession], SECOND), "none of the faults [EndSession] can hit"),
+        (
+            |world| {
+                world.processes(["bob"], async |_| Ok(()));
+                world.inject("bob", Fault::FullDisk, SECOND);
+            },
+            "`bob` runs no server",
         ),
         (|world| world.cluster(3), "a world has one cluster"),
         (|world| _ = world.service("server-1", ()), "two machines have the name"),
