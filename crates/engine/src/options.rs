@@ -58,6 +58,8 @@ pub struct Options {
     pub exposed: bool,
     /// Size of the log since the last snapshot that makes the next one due. If the last snapshot is larger, its size counts instead.
     pub snapshot_log_bytes: u64,
+    /// Whether memory drops the entries that storage may compact, even if it has room for them.
+    pub releases_compactable: bool,
     /// Hash of the program. Only servers with equal programs compare their states. With zero, this server compares with none.
     pub program: u64,
     /// Incarnation for an empty data directory. The driver draws it.
@@ -94,6 +96,7 @@ impl Options {
             shared_addresses: Vec::new(),
             reply_bytes: limits::REPLY_BYTES,
             snapshot_log_bytes: limits::SNAPSHOT_LOG_BYTES,
+            releases_compactable: false,
             limits: BTreeMap::new(),
             superusers: Vec::new(),
             certificate: Origin::default(),

@@ -43,6 +43,14 @@ impl Server {
 }
 
 impl Raft {
+    /// Drops the entries through [`Raft::compactable_index`] from memory. Otherwise they stay while memory has room, and a follower that
+    /// lacks them gets entries instead of the snapshot.
+    pub fn release_compactable(&mut self) {
+        let compactable = self.compactable_index();
+        self.server.log.drop_oldest(compactable, 0);
+        self.server.log.compact(compactable);
+    }
+
     /// Reports that the state machine has applied all entries through `index`.
     ///
     /// # Panics

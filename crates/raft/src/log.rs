@@ -185,8 +185,13 @@ impl Log {
     /// Allows memory to drop the entries through `through`. Drops the oldest of them while memory holds more than `bound` bytes.
     pub(crate) fn release(&mut self, through: Index, bound: u64) {
         self.released = self.released.max(through.min(self.last.index));
+        self.drop_oldest(self.released, bound);
+    }
+
+    /// Drops released entries through `through`, the oldest first, while memory holds more than `bound` bytes.
+    pub(crate) fn drop_oldest(&mut self, through: Index, bound: u64) {
         while let Some(oldest) = self.entries.front()
-            && oldest.entry.id.index <= self.released
+            && oldest.entry.id.index <= through.min(self.released)
             && self.end() - self.start > bound
         {
             self.start = oldest.end;

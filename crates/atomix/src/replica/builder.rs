@@ -118,9 +118,9 @@ impl ReplicaBuilder {
     }
 
     /// Sets how many bytes of the log stay after a snapshot. A follower that is further behind gets the snapshot instead of entries.
-    /// The default is 16 MiB.
+    /// By default 16 MiB stay on the disk, and up to 64 MiB in memory.
     pub fn log_tail_bytes(mut self, bytes: u64) -> Self {
-        self.server.log_tail_bytes = bytes;
+        self.server.log_tail_bytes = Some(bytes);
         self
     }
 

@@ -152,6 +152,9 @@ impl Snapshots {
                 node.stats.snapshots_taken += 1;
                 node.notice(Notice::SnapshotTaken(last.index));
                 node.consensus(atomix_raft::Input::SnapshotPublished { meta });
+                if let Some(raft) = node.raft.as_mut().filter(|_| node.options.releases_compactable) {
+                    raft.release_compactable();
+                }
                 compact(node);
                 for chunk in core::mem::take(&mut self.held) {
                     node.push(chunk);

@@ -1,5 +1,6 @@
 //! What each fault does to its machine, and how it ends.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use atomix::ServerId;
@@ -79,17 +80,14 @@ impl World {
             Fault::Crash => self.doom(machine, false, until, drawn_until.is_some() && detail & 1 == 0),
             Fault::PowerCut => self.doom(machine, true, until, true),
             Fault::Blackout => {
-                let servers = state().servers.clone();
-                servers
-                    .into_iter()
-                    .chain([machine])
-                    .for_each(|machine| self.doom(machine, true, until, true));
+                let machines: BTreeSet<usize> = state().servers.iter().copied().chain([machine]).collect();
+                machines.into_iter().for_each(|machine| self.doom(machine, true, until, true));
             }
             Fault::Isolate | Fault::Partition => state().cut_off(strike),
             Fault::ResetConnections => {
                 let mut state = state();
                 state.say(Some(machine), Source::Fault, "its connections break".into());
-                state.reset_connections(machine);
+                state.reset_connections(&[(machine, ALL)]);
             }
             Fault::Drift => state().drift(machine, detail & 1 == 0, until),
             Fault::SlowDisk => {
@@ -227,25 +225,28 @@ impl State {
     }
 
     /// Isolates a machine, or cuts it off from the machines and in the directions that the fault's detail chooses.
-    fn cut_off(&mut self, Strike { fault, machine, until, detail, .. }: Strike) {
+    fn cut_off(&mut self, Strike { fault, machine, until, detail, drawn_until }: Strike) {
+        // Connections may time out meanwhile. Only then does a server miss entries, and need a snapshot.
+        let breaks = drawn_until.is_some() && detail >> 63 == 1;
         if fault == Fault::Isolate {
-            return self.separate(machine, &[ALL], (true, true), until);
+            return self.separate(machine, &[ALL], (true, true), until, breaks);
         }
         let is_other = |other: &usize| *other != machine && self.machines[*other].name != OPERATOR;
         let all: Vec<usize> = (0..self.machines.len()).filter(is_other).collect();
         let is_chosen = |other: &usize| detail.rotate_right(*other as u32 + 2) & 1 == 1;
         let some: Vec<usize> = all.iter().copied().filter(is_chosen).collect();
         let directions = [(true, true), (true, true), (true, false), (false, true)][(detail & 3) as usize];
-        self.separate(machine, if some.is_empty() { &all } else { &some }, directions, until);
+        self.separate(machine, if some.is_empty() { &all } else { &some }, directions, until, breaks);
     }
 
-    /// Cuts the ways out of a machine to the others, the ways in from them, or both.
+    /// Cuts the ways out of a machine to the others, the ways in from them, or both. If `breaks` holds, their connections are lost.
     pub(super) fn separate(
         &mut self,
         machine: usize,
         others: &[usize],
         (out, into): (bool, bool),
         until: Time,
+        breaks: bool,
     ) {
         let name = |other: &usize| self.machines.get(*other).map_or("all machines", |other| &other.name);
         let names = Vec::from_iter(others.iter().map(name)).join(", ");
@@ -262,7 +263,14 @@ impl State {
         let ways: Vec<_> =
             ways_out.chain(others.iter().filter(|_| into).map(|other| (*other, machine))).collect();
         self.cut(&ways);
-        self.at(until, move |_| state().reconnect(machine, &ways));
+        self.at(until, move |_| {
+            let mut state = state();
+            if breaks {
+                state.say(Some(machine), Source::World, "its connections across the partition break".into());
+                state.reset_connections(&ways);
+            }
+            state.reconnect(machine, &ways);
+        });
     }
 
     fn reconnect(&mut self, machine: usize, ways: &[(usize, usize)]) {

@@ -38,7 +38,7 @@ pub enum Fault {
     PowerCut,
     /// The machine and all servers lose power within 300 ms, each during a write if possible.
     Blackout,
-    /// The machine is cut off from all others.
+    /// The machine is cut off from all others. Its packets wait. After half of the drawn partitions, the connections break instead.
     Isolate,
     /// The machine is cut off from some others, perhaps in one direction only.
     Partition,

@@ -75,7 +75,7 @@ impl World {
             let mut state = state();
             let until = state.now + micros(time);
             state.mark("fault: Partition");
-            state.separate(machine, &others, (true, is_mutual), until);
+            state.separate(machine, &others, (true, is_mutual), until, false);
         }
     }
 

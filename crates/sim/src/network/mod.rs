@@ -1,4 +1,4 @@
-//! The network between the machines. A partition delays packets, and neither loses nor reorders those of a connection, as with TCP.
+//! The network between the machines. As with TCP, a connection neither loses nor reorders bytes unless it breaks. A partition delays them.
 //!
 //! An address is the name of a machine, a colon and a port. The kernel of a paused process still accepts connections and bytes.
 
@@ -44,6 +44,11 @@ pub(crate) enum Body {
     Call(Box<dyn FnOnce() + Send>),
 }
 
+/// Whether the way from one machine to another is among these.
+fn contains(ways: &[(usize, usize)], from: usize, to: usize) -> bool {
+    ways.iter().any(|way| *way == (from, to) || from != to && [(from, ALL), (ALL, to)].contains(way))
+}
+
 impl State {
     /// Draws the time that the next packet of a machine needs.
     pub(crate) fn latency(&mut self, from: usize) -> Time {
@@ -54,10 +59,7 @@ impl State {
 
     /// Returns the packet if it can arrive now. Otherwise keeps it.
     pub(crate) fn pass(&mut self, order: u64, packet: Packet) -> Option<Packet> {
-        let Packet { from, to, .. } = packet;
-        let blocks =
-            |way: &(usize, usize)| *way == (from, to) || from != to && [(from, ALL), (ALL, to)].contains(way);
-        if self.machines[to].has_power && !self.network.cuts.iter().any(blocks) {
+        if self.machines[packet.to].has_power && !contains(&self.network.cuts, packet.from, packet.to) {
             return Some(packet);
         }
         self.network.held.push((order, packet));

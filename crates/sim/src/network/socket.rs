@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 
-use super::{Body, Packet};
+use super::{Body, Packet, contains};
 use crate::state::{Event, Life, SECOND, State, Time, state};
 
 /// Bytes that a socket may send before the other end reads them.
@@ -156,11 +156,12 @@ impl State {
         }
     }
 
-    /// Breaks all connections between a machine and others. Bytes on their way are lost.
-    pub(crate) fn reset_connections(&mut self, machine: usize) {
+    /// Breaks all connections that use one of these ways. Bytes on their way are lost.
+    pub(crate) fn reset_connections(&mut self, ways: &[(usize, usize)]) {
         for pair in self.network.sockets.as_chunks_mut::<2>().0 {
-            let [first, second] = pair.each_ref().map(|end| end.life.machine == machine);
-            for end in pair.iter_mut().filter(|end| first != second && end.phase == Phase::Open) {
+            let [first, second] = pair.each_ref().map(|end| end.life.machine);
+            let is_hit = contains(ways, first, second) || contains(ways, second, first);
+            for end in pair.iter_mut().filter(|end| is_hit && end.phase == Phase::Open) {
                 end.phase = Phase::Reset;
                 end.wake();
             }
