@@ -10,6 +10,7 @@ mod list;
 mod patch;
 mod planted;
 
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -87,13 +88,19 @@ fn print_list(mutants: &[Mutant]) {
 fn report(mutants: &[&Mutant], effort: Effort, planted: &Planted) -> Result<bool> {
     println!("mutant  by seed    seed  seeds  directed        s  without  others");
     let mut good = true;
+    // Tests that have passed without a bug. Each runs only once for all mutants that name it.
+    let mut passed = BTreeSet::new();
     for mutant in mutants {
         let begin = Instant::now();
         let mut found =
             if mutant.is_simulated() { planted.search(mutant, effort)? } else { Found::default() };
         let mut clean = passes_without(mutant, &found);
         if let Some(test) = &mutant.test {
-            clean &= planted.test(test, None)?.is_none();
+            if passed.contains(&test.id()) || planted.test(test, None)?.is_none() {
+                passed.insert(test.id());
+            } else {
+                clean = false;
+            }
             match planted.test(test, Some(mutant))? {
                 Some(panic) if test.expects(&panic) => found.directed = Some("test".into()),
                 other => found.others.extend(other),

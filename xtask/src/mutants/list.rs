@@ -115,7 +115,7 @@ impl Mutant {
 /// A test, as the head of a patch names it.
 #[derive(Debug)]
 pub(super) struct Test {
-    /// The crate, without `atomix-`.
+    /// The crate, without `atomix-`. Its folder is below `crates` or `tests`.
     pub(super) package: String,
     /// The integration test that contains it, or `lib`.
     target: String,
@@ -134,6 +134,11 @@ impl Test {
         Ok(Test { package, target, name, message })
     }
 
+    /// Returns crate, target and name. Several mutants may share them.
+    pub(super) fn id(&self) -> [&str; 3] {
+        [self.package.as_str(), self.target.as_str(), self.name.as_str()]
+    }
+
     /// Runs the test with this call of `cargo test`. Returns the report of its panic, if it fails.
     pub(super) fn run(&self, cargo_test: &mut Command) -> Result<Option<String>> {
         let Test { package, target, name, .. } = self;
@@ -141,6 +146,8 @@ impl Test {
         // The test is short, so optimizing would take longer than it saves.
         cargo_test.args(["--config=profile.dev.opt-level=0", "--config=profile.dev.debug=false"]);
         cargo_test.args([&format!("--package=atomix-{package}"), &target, "--", "--exact", name]);
+        // A simulation must catch the bug within its own seeds.
+        cargo_test.env_remove("ATOMIX_SEED").env_remove("ATOMIX_SEEDS");
         let output = cargo_test.env("RUST_BACKTRACE", "0").output()?;
         let (printed, errors) =
             (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -155,8 +162,18 @@ impl Test {
     pub(super) fn expects(&self, panic: &str) -> bool {
         let (place, message) = panic.split_once('\n').unwrap_or_default();
         let message = message.split("\nfailures:").next().unwrap_or_default();
+        let (place, message) = simulated_failure(message).unwrap_or((place, message));
         place.contains("tests") && message.contains(&self.message)
     }
+}
+
+/// Returns place and message of the failure in a report of `atomix-sim`. The report's own panic is always in the test, whatever has failed.
+/// The place is empty if the failure is no panic.
+fn simulated_failure(report: &str) -> Option<(&str, &str)> {
+    let (timeline, _) = report.split_once("\nreplay: ")?;
+    let failure = timeline.rsplit_once(" FAILED ").map_or("", |(_, failure)| failure);
+    let with_place = failure.strip_suffix(')').and_then(|failure| failure.rsplit_once(" ("));
+    Some(with_place.map_or(("", failure), |(message, place)| (place, message)))
 }
 
 #[cfg(test)]
@@ -196,7 +213,9 @@ mod tests {
         let root = crate::task::root();
         for mutant in Mutant::all(root).expect("readable") {
             let Some(test) = mutant.test else { continue };
-            let files = copy::read(&root.join("crates").join(&test.package)).expect("readable");
+            let folders = ["crates", "tests"].map(|parent| root.join(parent).join(&test.package));
+            let folder = folders.iter().find(|folder| folder.is_dir()).expect("the crate of the test exists");
+            let files = copy::read(folder).expect("readable");
             let function = format!("fn {}(", test.name.rsplit("::").next().expect("a name"));
             let exists = files.values().any(|bytes| String::from_utf8_lossy(bytes).contains(&function));
             assert!(exists, "{}: {} has no test {}", mutant.name, test.package, test.name);
@@ -219,5 +238,20 @@ mod tests {
         assert!(test.expects("crates/raft/tests/a.rs:1:1:\ndurability: no quorum\n"));
         assert!(!test.expects("crates/raft/src/a.rs:1:1:\ndurability: no quorum\n"));
         assert!(!test.expects("crates/raft/tests/a.rs:1:1:\nno leader\n\nfailures:\n    durability\n"));
+    }
+
+    #[test]
+    fn in_a_simulation_only_the_failure_of_the_seed_counts() {
+        let test = Test::parse("programs drivers durability", Some("is lost")).expect("a test");
+        for (failure, counts) in [
+            ("a write is lost (tests/programs/tests/a.rs:7)", true),
+            ("a write is lost (crates/raft/src/a.rs:7)", false),
+            ("no leader (tests/programs/tests/a.rs:7)", false),
+            ("a task that is lost spins or blocks", false),
+        ] {
+            let timeline = format!("  1.000 alice     a lock is lost\n  2.000 alice     FAILED {failure}");
+            let panic = format!("tests/programs/tests/a.rs:1:1:\nseed 0 fails:\n{timeline}\nreplay: cargo\n");
+            assert_eq!(test.expects(&panic), counts, "{failure}");
+        }
     }
 }
