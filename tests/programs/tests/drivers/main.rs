@@ -1,0 +1,26 @@
+//! Short scripted faults for the drivers: the code between the pure cores and the disk, the network and the clock.
+//!
+//! A few seeds of drawn faults rarely reach these situations. Each test catches one of the planted bugs `H01` to `H11`.
+//!
+//! | module | content |
+//! |---|---|
+//! | `clients` | clock jumps and recovery |
+//! | `connections` | back-pressure, bursts and broken connections, as a bus sees them |
+//! | `disks` | power cuts, full disks and large snapshots |
+
+mod clients;
+mod connections;
+mod disks;
+
+use std::time::Duration;
+
+use atomix_programs::simulate;
+use atomix_sim::World;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Runs a script. It needs few seeds, because they change only the timing.
+#[track_caller]
+fn script(scenario: impl FnOnce(&mut World) + Send) {
+    simulate(&[], 3, scenario);
+}
