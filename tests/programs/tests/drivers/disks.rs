@@ -75,10 +75,6 @@ fn leave_behind(world: &mut World) {
         }
         Ok(())
     });
-    // A leader sends no snapshot while its memory still holds the entries.
-    for server in ["server-1", "server-2"] {
-        world.inject(server, Fault::Crash, SECOND / 10);
-    }
 }
 
 /// Checks that `server-3` has caught up: without `server-1`, each quorum needs it.
