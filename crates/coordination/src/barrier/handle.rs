@@ -61,7 +61,7 @@ impl DistributedBarrier {
 
     /// As [`DistributedBarrier::wait`], for at most this long. Then this returns `None`, and the round is
     /// broken. Only if the last party arrives at that moment can the others pass without this one. With a
-    /// limit of zero, this party arrives only if it is the last one.
+    /// limit of zero, this party arrives only if it is the last one, and the call waits for the cluster's answer.
     ///
     /// # Errors
     /// As [`DistributedBarrier::wait`].

@@ -118,13 +118,14 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         let group = self.group.clone();
         let changing = encoded(group.requests.handle().encoder(), data).map(|data| {
             let call = group.requests.handle().command_delivered(&SetData { data: data.clone() });
-            (call, data)
+            (call, data, group.requests.handle().instance())
         });
         async move {
-            let (call, data) = changing?;
+            let (call, data, instance) = changing?;
             if !call.await?.1 {
                 // The reply names no reason. A removal would have reached this client before it.
-                let is_member = group.joined().is_some();
+                // After a recovery, the new instance is no member until it has joined again.
+                let is_member = group.joined().is_some_and(|joined| joined.instance == instance);
                 return Err(if is_member {
                     GroupError::NotJoined(JoinRefusal::Full)
                 } else {

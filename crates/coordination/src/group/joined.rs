@@ -29,7 +29,7 @@ pub(super) struct Joined {
     pub(super) persistence: Option<Option<u64>>,
     pub(super) data: Bytes,
     /// The instance that has joined.
-    instance: InstanceId,
+    pub(super) instance: InstanceId,
     /// Index at which it has joined.
     since: Index,
 }

@@ -63,7 +63,8 @@ impl DistributedCountDownLatch {
         }
     }
 
-    /// Waits at most this long, from this call on. Returns whether the latch is open.
+    /// Waits at most this long, from this call on. Returns whether this client has learned meanwhile that the latch is open. With a
+    /// limit of zero, it waits for the cluster's answer.
     ///
     /// # Errors
     /// As [`DistributedCountDownLatch::wait`].

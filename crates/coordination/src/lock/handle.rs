@@ -65,7 +65,8 @@ assert!(lock.try_lock().await?.is_none());
     }
 
     /// Waits for the lock at most this long, from this call on. Returns `None` if the time was up. Both the cluster and this client
-    /// measure the time, so the call also ends if the cluster can't be reached.
+    /// measure the time, so the call also ends if the cluster can't be reached. A limit of zero is [`DistributedLock::try_lock`], which
+    /// waits for the cluster's answer.
     #[doc = example!(r#"
 let guard = lock.lock().await?;
 let waiting = lock.try_lock_for(Duration::from_secs(2));

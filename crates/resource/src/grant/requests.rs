@@ -111,11 +111,11 @@ impl<S: Granting> Requests<S> {
     }
 
     /// Returns whether a request that has ended without a grant can be made again, in a later session of the client. Waits for that
-    /// session. An unknown request was withdrawn. After a refusal for the client's rate, it only pauses.
+    /// session. An unknown request was withdrawn. After a refusal that passes by itself, such as a full disk, it only pauses.
     pub async fn recover_from(&self, denied: &Denied) -> bool {
-        use NotDone::{Recovering, SessionEnded, TimedOut};
+        use NotDone::{Busy, Full, Recovering, SessionEnded, TimedOut, TooFast, TooManyBytes};
         let Denied::Resource(error) = denied else { return false };
-        if matches!(error, ResourceError::NotDone(NotDone::TooFast | NotDone::TooManyBytes)) {
+        if matches!(error, ResourceError::NotDone(TooFast | TooManyBytes | Busy | Full)) {
             let session = self.handle.session();
             session.sleep_until(session.now() + std::time::Duration::from_millis(50)).await;
             return true;

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use atomix::collections::Taken;
 use atomix::collections::queue::{Outcome, QueueSettings};
-use atomix::{Atomix, DistributedQueue, DistributedTaskQueue, NotDone, QueueError, ResourceError};
-use atomix_sim::{mark, now};
+use atomix::{Atomix, DistributedQueue, DistributedTaskQueue, QueueError};
+use atomix_programs::simulate;
+use atomix_sim::{Fault, mark, now};
 use tokio::time::{sleep, timeout};
 
 use crate::item::Item;
@@ -256,16 +257,43 @@ async fn work(program: &Program, tasks: &DistributedTaskQueue<Item>, ledger: &Le
         mark("tasks.work");
         Ok(())
     };
-    let end = loop {
-        let Err(end) = tasks.work(&worker).await;
-        // A known defect: a worker ends if the servers have no room for its next request (issue 42).
-        if !matches!(end, QueueError::Resource(ResourceError::NotDone(NotDone::Full | NotDone::Busy))) {
-            break end;
-        }
-        program.beat().await;
-    };
+    let Err(end) = tasks.work(&worker).await;
     excuse(&end.clone().into());
     assert!(ends(&program.atomix).await, "the worker has ended before its client: {end}");
     // The other loops end the program, after they have checked that this client may end.
     std::future::pending().await
+}
+
+#[test]
+fn a_worker_outlasts_full_disks() {
+    simulate(&["refused"], 1, |world| {
+        world.cluster(1);
+        world.processes(["worker"], async |process| {
+            let tasks =
+                process.atomix().await?.task_queue::<String>("/tasks", QueueSettings::default()).await?;
+            // Tasks come faster than this, so the worker asks for the next one while the disk is full.
+            let slow = async |_| {
+                sleep(Duration::from_millis(300)).await;
+                Ok::<_, ()>(())
+            };
+            let done = tasks.work(slow).await;
+            panic!("the worker has ended: {done:?}");
+        });
+        world.processes(["submitter"], async |process| {
+            let tasks =
+                process.atomix().await?.task_queue::<String>("/tasks", QueueSettings::default()).await?;
+            for length in (0..).step_by(100) {
+                if tasks.submit(&"x".repeat(length % 20_000)).await.is_err() {
+                    mark("refused");
+                }
+                sleep(Duration::from_millis(20)).await;
+            }
+            Ok(())
+        });
+        for _ in 0..3 {
+            world.run_for(Duration::from_secs(2));
+            world.inject("server-1", Fault::FullDisk, Duration::from_secs(5));
+            world.run_for(Duration::from_secs(5));
+        }
+    });
 }
