@@ -70,7 +70,8 @@ pub enum ResourceError {
         /// The kind of the resource at the path.
         found: String,
     },
-    /// The cluster has no level for this kind yet: not all servers are known to support it.
+    /// The cluster has no level for this kind yet: not all servers are known to support it. In a new cluster, that lasts until each
+    /// server has reported its kinds to the leader.
     #[error("not all servers of the cluster know a kind of resource named {}", kind_name(.0))]
     UnknownKind(&'static str),
     /// The path is invalid. A path is `/` and a name, once or more, at most 512 bytes in total. Of a very long one, the error has the beginning.

@@ -86,6 +86,8 @@ pub(crate) fn excuse(error: &Error) {
             matches!(reason, Busy | Full | Recovering | SessionEnded | TimedOut)
         }
         Error::Resource(ResourceError::Unknown(_) | ResourceError::PartlyDone(_)) => true,
+        // A new cluster opens resources only after all its servers have reported their kinds.
+        Error::Resource(ResourceError::UnknownKind(_)) => true,
         Error::SessionEnded | Error::Unreachable { .. } | Error::Lost(_) | Error::StreamEnded(_) => true,
         _ => false,
     };
