@@ -50,7 +50,8 @@ fn pauses_and_drift_change_what_a_process_sees_of_time() {
             world.processes(["alice"], async move |_| {
                 let begun = Instant::now();
                 sleep(SECOND).await;
-                Ok(*result.borrow_mut() = Some(begun.elapsed()))
+                *result.borrow_mut() = Some(begun.elapsed());
+                Ok(())
             });
             world.run_for(Duration::from_millis(10));
             world.inject("alice", fault, 10 * SECOND);
@@ -73,7 +74,8 @@ fn a_pause_at_a_call_delays_the_effect_after_the_check() {
         world.inject("database", Fault::PauseAtCall, 8 * SECOND);
         world.complete("alice", 10 * SECOND, async move |_| {
             let checked = now();
-            Ok(called.call(move |delay| *delay = Some((now() - checked).as_secs())).await)
+            called.call(move |delay| *delay = Some((now() - checked).as_secs())).await;
+            Ok(())
         });
         assert_eq!(database.inspect(|delay| *delay), Some(8));
     });
@@ -90,7 +92,8 @@ fn a_crash_leaves_the_session_open_until_its_timeout() {
         world.run_for(3 * SECOND);
         world.inject("alice", Fault::Crash, 60 * SECOND);
         world.complete("bob", 30 * SECOND, async |process| {
-            Ok(drop(process.atomix().await?.lock("/lock").await?.lock().await?))
+            drop(process.atomix().await?.lock("/lock").await?.lock().await?);
+            Ok(())
         });
         assert!(now() > 6 * SECOND, "a destructor has released the lock");
     });
@@ -134,7 +137,10 @@ fn a_full_disk_refuses_writes_and_a_slow_one_delays_them() {
             for _ in 0..100 {
                 match timeout(5 * SECOND, value.set(&vec![7; 1_000])).await {
                     Ok(Ok(_)) => {}
-                    Ok(Err(error)) => return Ok(assert_eq!(error.effect(), atomix::Effect::NotDone)),
+                    Ok(Err(error)) => {
+                        assert_eq!(error.effect(), atomix::Effect::NotDone);
+                        return Ok(());
+                    }
                     Err(_) => return Ok(()),
                 }
             }
@@ -172,7 +178,8 @@ fn without_drawn_faults_timers_are_exact() {
             for _ in 0..20 {
                 sleep(10 * millisecond).await;
             }
-            Ok(assert_eq!(begun.elapsed().as_millis(), 202))
+            assert_eq!(begun.elapsed().as_millis(), 202);
+            Ok(())
         });
     });
 }
@@ -226,7 +233,8 @@ fn a_return_closes_the_session_and_runs_no_further_task() {
         });
         assert_eq!(count(world), 0);
         world.complete("bob", SECOND, async |process| {
-            Ok(drop(process.atomix().await?.lock("/lock").await?.lock().await?))
+            drop(process.atomix().await?.lock("/lock").await?.lock().await?);
+            Ok(())
         });
     });
 }

@@ -58,7 +58,8 @@ fn a_stream_waits_for_a_paused_reader_and_loses_nothing() {
                 writer.shutdown().await
             };
             tokio::try_join!(send, reader.read_to_end(&mut received))?;
-            Ok(assert!(sent == received))
+            assert!(sent == received);
+            Ok(())
         });
     });
 }
@@ -73,7 +74,8 @@ fn a_partition_in_one_direction_delays_only_that_direction() {
             let mut stream = process.dial("echo:7").await?;
             sleep(SECOND).await;
             stream.write_u8(1).await?;
-            Ok(result.set(stream.read_u8().await? == 1))
+            result.set(stream.read_u8().await? == 1);
+            Ok(())
         });
         world.run_for(SECOND / 2);
         world.partition_one_way(&["echo"], &["alice"], 5 * SECOND);
@@ -98,7 +100,8 @@ fn the_other_end_learns_of_a_crash_and_a_reset_but_not_of_a_power_cut() {
             world.processes(["alice"], async move |process| {
                 let mut stream = process.dial("echo:7").await?;
                 let read = timeout(10 * SECOND, stream.read_u8()).await;
-                Ok(result.set(Some(read.ok().and_then(Result::err).map(|error| error.kind()))))
+                result.set(Some(read.ok().and_then(Result::err).map(|error| error.kind())));
+                Ok(())
             });
             world.run_for(SECOND);
             world.inject("echo", fault, SECOND);

@@ -57,7 +57,10 @@ fn select_hash_maps_clocks_and_blocking_tasks_replay() {
 #[test]
 fn runs_that_differ_are_reported() {
     let text = report(Simulation::seeds(0..1), |world| {
-        world.complete("alice", SECOND, async |_| Ok(info!("is process {}", std::process::id())));
+        world.complete("alice", SECOND, async |_| {
+            info!("is process {}", std::process::id());
+            Ok(())
+        });
     });
     assert_has(&text, &["two runs of seed 0 differ", "alice     is process"]);
 }
@@ -98,7 +101,8 @@ fn a_task_that_spins_or_blocks_is_named() {
     let text = report(impatient(), |world| {
         world.complete("bob", SECOND, async |_| {
             let _held = std::io::stdout().lock();
-            Ok(std::thread::sleep(1_000 * SECOND))
+            std::thread::sleep(1_000 * SECOND);
+            Ok(())
         });
     });
     assert_has(&text, &["a task of `bob` spins or blocks"]);

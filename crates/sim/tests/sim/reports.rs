@@ -45,7 +45,8 @@ fn a_panic_of_any_task_fails_the_run_unless_it_is_tolerated() {
     let scenario = |world: &mut World| {
         world.complete("alice", 2 * SECOND, async |_| {
             tokio::spawn(async { panic!("in a detached task") });
-            Ok(sleep(SECOND).await)
+            sleep(SECOND).await;
+            Ok(())
         });
     };
     assert_has(
@@ -62,7 +63,10 @@ fn a_panic_of_any_task_fails_the_run_unless_it_is_tolerated() {
 fn a_test_that_shows_nothing_fails() {
     let text = report(Simulation::seeds(0..1), |world| {
         world.cluster(1);
-        world.processes(["alice"], async |process| Ok(drop(process.atomix().await?.long("").await?)));
+        world.processes(["alice"], async |process| {
+            drop(process.atomix().await?.long("").await?);
+            Ok(())
+        });
         world.run_for(10 * SECOND);
     });
     assert_has(&text, &["alice     FAILED the program returns an error before the first fault"]);
@@ -75,7 +79,8 @@ fn a_test_that_shows_nothing_fails() {
 
 #[test]
 fn mistakes_of_a_scenario_are_named() {
-    let mistakes: [(fn(&mut World), &str); 9] = [
+    type Scenario = fn(&mut World);
+    let mistakes: [(Scenario, &str); 9] = [
         (
             |world| world.inject("bob", Fault::Pause, SECOND),
             "no machine has the name `bob`: choose one of server-1",
@@ -107,7 +112,8 @@ fn mistakes_of_a_scenario_are_named() {
     }
     let text = report(Simulation::seeds(0..1), |world| {
         world.complete("alice", SECOND, async |_| {
-            Ok(drop(tokio::net::TcpListener::bind("127.0.0.1:0").await?))
+            drop(tokio::net::TcpListener::bind("127.0.0.1:0").await?);
+            Ok(())
         });
     });
     assert_has(&text, &["opens a real socket"]);
@@ -121,7 +127,8 @@ fn a_programs_own_panic_hook_and_subscriber_hide_nothing() {
         world.leader();
         world.complete("alice", SECOND, async |_| {
             std::panic::set_hook(Box::new(|_| {}));
-            Ok(drop(tokio::spawn(async { panic!("behind the hook") }).await))
+            drop(tokio::spawn(async { panic!("behind the hook") }).await);
+            Ok(())
         });
     });
     assert_has(&text, &["alice     FAILED behind the hook"]);

@@ -265,35 +265,24 @@ async fn work(program: &Program, tasks: &DistributedTaskQueue<Item>, ledger: &Le
 }
 
 #[test]
-fn a_worker_outlasts_full_disks() {
-    simulate(&["refused"], 1, |world| {
+fn a_worker_and_its_server_outlast_a_full_disk() {
+    simulate(&["done"], 2, |world| {
         world.cluster(1);
-        world.processes(["worker"], async |process| {
+        world.processes(["alice"], async |process| {
             let tasks =
                 process.atomix().await?.task_queue::<String>("/tasks", QueueSettings::default()).await?;
-            // Tasks come faster than this, so the worker asks for the next one while the disk is full.
-            let slow = async |_| {
-                sleep(Duration::from_millis(300)).await;
+            // The state grows beyond the buffer of the snapshot's writer before the disk is full.
+            while tasks.submit(&"x".repeat(20_000)).await.is_ok() {
+                sleep(Duration::from_millis(100)).await;
+            }
+            let handler = async |_| {
+                mark("done");
                 Ok::<_, ()>(())
             };
-            let done = tasks.work(slow).await;
-            panic!("the worker has ended: {done:?}");
+            panic!("the worker has ended: {:?}", tasks.work(handler).await);
         });
-        world.processes(["submitter"], async |process| {
-            let tasks =
-                process.atomix().await?.task_queue::<String>("/tasks", QueueSettings::default()).await?;
-            for length in (0..).step_by(100) {
-                if tasks.submit(&"x".repeat(length % 20_000)).await.is_err() {
-                    mark("refused");
-                }
-                sleep(Duration::from_millis(20)).await;
-            }
-            Ok(())
-        });
-        for _ in 0..3 {
-            world.run_for(Duration::from_secs(2));
-            world.inject("server-1", Fault::FullDisk, Duration::from_secs(5));
-            world.run_for(Duration::from_secs(5));
-        }
+        world.run_for(Duration::from_secs(3));
+        world.inject("server-1", Fault::FullDisk, Duration::from_secs(5));
+        world.run_for(Duration::from_secs(10));
     });
 }
