@@ -9,7 +9,7 @@ use atomix_storage_file::Disk;
 use parking_lot::Mutex;
 use rand::RngExt;
 
-use crate::state::Random;
+use crate::shared::Random;
 
 const SECTOR: usize = 512;
 /// Most unsynced writes of a file. Older ones become durable, as an operating system writes back in time.
@@ -249,7 +249,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::state::stream;
+    use crate::shared::stream;
 
     /// Returns the possible contents of the file `a` after a power cut: the first byte of each of its two sectors.
     fn outcomes(prepare: impl Fn(&mut SimDisk) -> io::Result<()>) -> BTreeSet<Option<[u8; 2]>> {

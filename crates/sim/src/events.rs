@@ -9,7 +9,7 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::{LookupSpan, Registry};
 
 use crate::Source;
-use crate::state::{Life, State, state};
+use crate::shared::{Life, State, state};
 
 /// The crates of Atomix that log.
 const LIBRARY: [&str; 7] = [

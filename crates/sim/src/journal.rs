@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::state::{State, state};
+use crate::shared::{State, state};
 use crate::{Line, Source};
 
 #[derive(Default)]

@@ -9,7 +9,7 @@ use atomix::admin::{ManageAction, manage_over};
 use super::Fault;
 use crate::disk::Change;
 use crate::network::ALL;
-use crate::state::{MILLISECOND, NEVER, SECOND, State, Time, state};
+use crate::shared::{MILLISECOND, NEVER, SECOND, State, Time, state};
 use crate::{Source, World};
 
 /// Most by which a clock may run fast or slow while guards keep their promise.

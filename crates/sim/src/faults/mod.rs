@@ -11,7 +11,7 @@ use rand::seq::IndexedRandom;
 use self::effects::Strike;
 pub(crate) use self::effects::{Doom, Trap};
 use crate::World;
-use crate::state::{MILLISECOND, SECOND, micros, state};
+use crate::shared::{MILLISECOND, SECOND, micros, state};
 use crate::world::Kind;
 
 /// Longest time between two drawn faults.

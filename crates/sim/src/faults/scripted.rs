@@ -6,7 +6,7 @@ use rand::RngExt;
 
 use super::{Fault, Strike};
 use crate::World;
-use crate::state::{micros, state};
+use crate::shared::{micros, state};
 use crate::world::Kind;
 
 /// Longest wait for the cluster in the methods that let time pass.

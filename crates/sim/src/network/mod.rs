@@ -14,7 +14,7 @@ use rand::RngExt;
 use self::socket::{Backlog, Segment, Socket};
 pub use self::stream::{Listener, Stream};
 pub(crate) use self::transport::Frames;
-use crate::state::{Event, MILLISECOND, State, Time};
+use crate::shared::{Event, MILLISECOND, State, Time};
 
 /// Stands for every other machine in a cut, also for one that is added later.
 pub(crate) const ALL: usize = usize::MAX;

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 
 use super::{Body, Packet, contains};
-use crate::state::{Event, Life, SECOND, State, Time, state};
+use crate::shared::{Event, Life, SECOND, State, Time, state};
 
 /// Bytes that a socket may send before the other end reads them.
 pub(super) const WINDOW: usize = 256 << 10;

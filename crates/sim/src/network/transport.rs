@@ -9,7 +9,7 @@ use atomix_transport::{Connection, FrameReceiver, FrameSender, Listener, Transpo
 use bytes::Bytes;
 
 use super::socket::{End, Port};
-use crate::state::Life;
+use crate::shared::Life;
 
 /// Longest frame, as over TCP.
 const FRAME_BYTES: usize = 4 << 20;

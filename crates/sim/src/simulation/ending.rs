@@ -14,7 +14,7 @@ use rand::RngExt;
 
 use super::{Case, Settings};
 use crate::os::{self, Role};
-use crate::state::{SECOND, State, state, state_after_panic, stream};
+use crate::shared::{SECOND, State, state, state_after_panic, stream};
 use crate::{Failure, Run, Source, World, events};
 
 /// A child prints this when its run begins.

@@ -14,8 +14,8 @@ use tracing::Dispatch;
 
 use self::scheduler::Running;
 use crate::runtime::Main;
+use crate::shared::{Random, SECOND, Time, micros, state, stream};
 use crate::simulation::{Case, Settings};
-use crate::state::{Random, SECOND, Time, micros, state, stream};
 use crate::{Process, Result, Service};
 
 type Program = Rc<dyn Fn(Process) -> Main>;

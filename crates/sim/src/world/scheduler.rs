@@ -13,8 +13,8 @@ use super::{Kind, World};
 use crate::disk::{self, Change};
 use crate::network::{Body, Packet};
 use crate::runtime::Runtime;
+use crate::shared::{Event, Life, MILLISECOND, SECOND, Time, micros, state};
 use crate::simulation::ending;
-use crate::state::{Event, Life, MILLISECOND, SECOND, Time, micros, state};
 use crate::{Process, Result, Source, os};
 
 /// A process that has not ended.
