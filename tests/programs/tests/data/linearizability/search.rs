@@ -10,8 +10,9 @@ use super::table::{ALL_KEYS, Change, Table};
 
 /// Most states that the search visits. A history that has an order needs about as many as it has calls.
 const MOST_STATES: usize = 300_000;
-/// The search tries other orders of this many calls before it assumes that an unknown call was done.
-const COST_OF_UNKNOWN: i64 = 6;
+/// The search tries other orders of this many calls before it assumes that an unknown call was done. After many unknown calls,
+/// one cost can lead it astray, so it starts again with the next.
+const COSTS_OF_UNKNOWN: [i64; 3] = [6, 40, 1];
 
 /// The result of an order of some calls.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -25,6 +26,17 @@ struct State {
 
 /// Panics if no order explains the history.
 pub(super) fn check(history: &History) {
+    let mut failure = String::new();
+    for cost in COSTS_OF_UNKNOWN {
+        match search(history, cost) {
+            Ok(()) => return,
+            Err(description) => failure = description,
+        }
+    }
+    panic!("{failure}");
+}
+
+fn search(history: &History, cost_of_unknown: i64) -> Result<(), String> {
     let first = State { next: vec![0; history.lanes.len()], table: Table::default(), watches: Vec::new() };
     let mut states = vec![Rc::new(first)];
     let mut known = HashSet::new();
@@ -38,7 +50,7 @@ pub(super) fn check(history: &History) {
         let deadline = state.deadline(history);
         let are_events_left = state.watches.iter().any(|(id, seen)| *seen < history.watches[*id].seen.len());
         if deadline == u64::MAX && !are_events_left {
-            return;
+            return Ok(());
         }
         furthest = furthest.max((deadline, Reverse(place)));
         for (lane, outcome, next) in state.successors(history, deadline) {
@@ -48,14 +60,14 @@ pub(super) fn check(history: &History) {
                     Outcome::Done(_) => (score + 1, states.len(), None),
                     // The calls of a burst mostly share their fate.
                     _ if unknown_lane == Some(lane) => (score, states.len(), Some(lane)),
-                    _ => (score - COST_OF_UNKNOWN, states.len(), Some(lane)),
+                    _ => (score - cost_of_unknown, states.len(), Some(lane)),
                 });
                 states.push(next);
             }
         }
     }
     let verdict = if open.is_empty() { "no order explains the calls" } else { "the search found no order" };
-    panic!("{verdict}; the longest attempt ends with\n{}", states[furthest.1.0].describe(history));
+    Err(format!("{verdict}; the longest attempt ends with\n{}", states[furthest.1.0].describe(history)))
 }
 
 impl State {
