@@ -79,8 +79,10 @@ fn with_our_profiles(manifest: &str, source: &Path) -> Result<String> {
     const PROFILES: &str = "\n[profile.";
     let ours = fs::read_to_string(root().join("Cargo.toml"))?;
     let ours = ours.split_once(PROFILES).map_or("", |(_, profiles)| profiles);
+    // These lines name packages of this tree, which a release lacks, or which get their line below.
+    let ours = Vec::from_iter(ours.lines().filter(|line| !line.ends_with(".opt-level = 0"))).join("\n");
     let rest = manifest.split_once(PROFILES).map_or(manifest, |(rest, _)| rest);
-    let mut manifest = format!("{rest}{PROFILES}{ours}");
+    let mut manifest = format!("{rest}{PROFILES}{ours}\n");
     for folder in fs::read_dir(source.join("crates"))? {
         let folder = folder?.file_name().to_string_lossy().into_owned();
         let package = if folder == "atomix" { folder } else { format!("atomix-{folder}") };
