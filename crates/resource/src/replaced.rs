@@ -50,6 +50,11 @@ where
                 {
                     // The servers of a cluster that has just formed take a moment to find out what all of them know.
                     current = Handle::open(&session, &path, &(), sharing).await;
+                    if let Err(ResourceError::UnknownKind(_)) = current {
+                        // If one of them is away, both kinds get their levels at once when it returns. Then the newer one must win.
+                        wait_for_level::<E>(&session).await?;
+                        current = Opening::new(&session, &path, &(), sharing, Duration::ZERO).await;
+                    }
                 }
                 match current {
                     Err(ResourceError::WrongKind { found, .. }) if found == E::KIND => {}
@@ -64,5 +69,15 @@ where
             }
             current.map(Replaced::Current)
         }
+    }
+}
+
+/// Waits until the cluster has a level for a kind, and creates nothing: servers check the level first, and then refuse the empty path.
+async fn wait_for_level<R: Resource<Configuration = ()>>(
+    session: &Arc<dyn Session>,
+) -> Result<(), ResourceError> {
+    match Handle::<R>::open(session, "", &(), Sharing::Shared).await {
+        Err(unknown @ ResourceError::UnknownKind(_)) => Err(unknown),
+        _ => Ok(()),
     }
 }

@@ -1,16 +1,18 @@
 //! Short scripted faults for the drivers: the code between the pure cores and the disk, the network and the clock.
 //!
-//! A few seeds of drawn faults rarely reach these situations. Each test catches one of the planted bugs `H01` to `H11`.
+//! A few seeds of drawn faults rarely reach these situations. They catch the planted bugs `H01` to `H11`.
 //!
 //! | module | content |
 //! |---|---|
 //! | `clients` | clock jumps and recovery |
 //! | `connections` | back-pressure, bursts and broken connections, as a bus sees them |
 //! | `disks` | power cuts, full disks and large snapshots |
+//! | `forming` | a server that is lost just after the cluster has formed |
 
 mod clients;
 mod connections;
 mod disks;
+mod forming;
 
 use std::time::Duration;
 
