@@ -8,9 +8,12 @@ use async_trait::async_trait;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::{InstanceId, LocalTime, Sequence, SessionId};
 use atomix_session::core::Output;
-use atomix_session::{Completion, CoreSession, EventSink, Session, SessionEnd, SessionState, Subscription};
+use atomix_session::{
+    Completion, CoreSession, EventSink, Locals, Session, SessionEnd, SessionState, Subscription, Task,
+};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::field::Empty;
 use tracing::{Span, trace, trace_span};
@@ -51,6 +54,8 @@ impl Spans {
 pub(crate) struct SpannedSession {
     pub(crate) inner: CoreSession,
     pub(crate) spans: Spans,
+    pub(crate) runtime: Handle,
+    pub(crate) locals: Locals,
 }
 
 #[async_trait]
@@ -120,5 +125,14 @@ impl Session for SpannedSession {
 
     async fn sleep_until(&self, deadline: LocalTime) {
         self.inner.sleep_until(deadline).await;
+    }
+
+    fn spawn(&self, task: Task) -> Subscription {
+        let task = self.runtime.spawn(task).abort_handle();
+        Subscription::new(move || task.abort())
+    }
+
+    fn locals(&self) -> Option<&Locals> {
+        Some(&self.locals)
     }
 }

@@ -7,8 +7,9 @@ use std::task::{Context, Poll, ready};
 use atomix_protocol::{Index, Sequence, limits};
 use atomix_session::Subscription;
 
+use crate::call::Call;
 use crate::error::ResourceError;
-use crate::handle::{Call, Handle};
+use crate::handle::Handle;
 use crate::operation::{Apply, Operation};
 use crate::resource::Resource;
 use crate::stream::{EventStream, StreamEnd, stream};

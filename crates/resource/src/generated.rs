@@ -4,8 +4,8 @@ use serde::de::DeserializeOwned;
 
 pub use serde;
 
+use crate::call::Call;
 use crate::error::{CallError, ResourceError};
-use crate::handle::Call;
 pub use crate::outline::Outline;
 
 /// Waits for a reply.

@@ -6,25 +6,20 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use atomix_protocol::client::Consistency;
-use atomix_protocol::codec;
-use atomix_protocol::envelope::{self, Envelope, OperationStatus, Sharing};
-use atomix_protocol::oversize::ReplyTooLarge;
+use atomix_protocol::envelope::{self, Envelope, Sharing};
 use atomix_protocol::question::Delivered;
-use atomix_protocol::stop::stop_reason;
 use atomix_protocol::{Index, InstanceId, ResourceId, Sequence};
-use atomix_session::{Completion, Guard, NotDone, Outcome, Session, SessionError, Sessions, Subscription};
+use atomix_session::{Completion, Guard, NotDone, Session, SessionError, Sessions, Subscription};
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
 
-use crate::encoding::{Encoder, Encoding, EncodingError};
+use crate::call::{Call, deleted};
+use crate::encoding::{Encoder, EncodingError};
 use crate::error::ResourceError;
-use crate::fencing::{FenceRefusal, Fenceable, Fenced, Fencing, FencingToken, Form, wire};
+use crate::fencing::{FenceRefusal, Fenceable, Fenced, Fencing, FencingToken, Form};
 use crate::opening::{LEVEL_PATIENCE, Opening};
 use crate::operation::{Answer, Apply, Operation};
 use crate::place::{Checking, Missing, Opened, Place};
@@ -83,6 +78,9 @@ pub struct Handle<R> {
     encoder: Encoder,
     /// The token that commands carry.
     fence: Option<FencingToken>,
+    /// Whether commands use reserved room.
+    is_reserved: bool,
+    sharing: Sharing,
     state: PhantomData<fn() -> R>,
 }
 
@@ -106,9 +104,14 @@ impl<R: Resource> Handle<R> {
         Opening::new(session, path, configuration, sharing, LEVEL_PATIENCE)
     }
 
-    pub(crate) fn new(opened: Opened, client: Option<Arc<Sessions>>, path: Arc<str>) -> Self {
+    pub(crate) fn new(
+        opened: Opened,
+        client: Option<Arc<Sessions>>,
+        path: Arc<str>,
+        sharing: Sharing,
+    ) -> Self {
         let encoder = Encoder::new(opened.place().session.command_bytes());
-        Handle { opened, client, path, encoder, fence: None, state: PhantomData }
+        Handle { opened, client, path, encoder, fence: None, is_reserved: false, sharing, state: PhantomData }
     }
 
     /// Returns this handle in the client's present session. It ends with that session.
@@ -122,6 +125,51 @@ impl<R: Resource> Handle<R> {
     #[must_use]
     pub fn pinned(&self) -> Self {
         Handle { client: None, ..self.present() }
+    }
+
+    /// Returns this handle for commands that the library sends by itself, such as a release or the report that a task is done. They
+    /// wait for room, however many calls of the program wait.
+    #[must_use]
+    pub fn reserved(&self) -> Self {
+        Handle { is_reserved: true, ..self.clone() }
+    }
+
+    /// Returns the value that all [shared](Sharing::Shared) handles of this resource have in this client, so that they agree. The first
+    /// caller's `create` makes it. `handle_of` returns the handle that the value keeps. Neither may call this method.
+    ///
+    /// A handle with an instance of its own gets a value of its own.
+    pub fn shared<T: Send + Sync + 'static>(
+        &self,
+        handle_of: fn(&T) -> &Self,
+        create: impl FnOnce() -> Arc<T>,
+    ) -> Arc<T> {
+        match self.session().locals().filter(|_| self.sharing == Sharing::Shared) {
+            Some(locals) => {
+                let is_same = |value: &T| handle_of(value).opened.continues_as(&self.opened);
+                locals.get_or_create(&self.path, is_same, create)
+            }
+            None => create(),
+        }
+    }
+
+    /// Immediately calls `attempt` with the [present](Handle::present) handle. Use it for a call that ties something to a session,
+    /// such as a watch.
+    ///
+    /// If the program has asked that calls wait for the next session, an attempt is repeated there that was *not done* because its
+    /// session had ended.
+    ///
+    /// # Errors
+    /// Those of the last attempt.
+    pub fn in_open_session<T, F, A>(
+        &self,
+        mut attempt: A,
+    ) -> impl Future<Output = Result<T, ResourceError>> + Send + use<R, T, F, A>
+    where
+        T: Send,
+        F: Future<Output = Result<T, ResourceError>> + Send,
+        A: FnMut(Self) -> F + Send,
+    {
+        attempt(self.present())
     }
 
     /// Returns this handle with commands that carry the token of a lock's guard. Once the lock has a later holder, they fail with
@@ -156,7 +204,8 @@ impl<R: Resource> Handle<R> {
     {
         Handle {
             fence: self.fence,
-            ..Handle::new(self.opened.clone(), self.client.clone(), self.path.clone())
+            is_reserved: self.is_reserved,
+            ..Handle::new(self.opened.clone(), self.client.clone(), self.path.clone(), self.sharing)
         }
     }
 
@@ -180,8 +229,8 @@ impl<R: Resource> Handle<R> {
     /// decides whether this handle can use it.
     pub(crate) fn check_again(&self, is_same: impl Fn(Self) -> Checking + Send + Sync + 'static) {
         if let Opened::Again(reopened) = &self.opened {
-            let path = self.path.clone();
-            let check = move |place| is_same(Handle::new(Opened::Once(place), None, path.clone()));
+            let (path, sharing) = (self.path.clone(), self.sharing);
+            let check = move |place| is_same(Handle::new(Opened::Once(place), None, path.clone(), sharing));
             // A handle is configured once.
             let _ = reopened.again.is_as_configured.set(Box::new(check));
         }
@@ -215,7 +264,12 @@ impl<R: Resource> Handle<R> {
         R: Apply<O>,
     {
         self.call(command, |session, encoded| {
-            session.submit(self.in_form(self.fence.map(Form::Wrapped), encoded), &mut numbered)
+            let command = self.in_form(self.fence.map(Form::Wrapped), encoded);
+            if self.is_reserved {
+                session.submit_reserved(command, &mut numbered)
+            } else {
+                session.submit(command, &mut numbered)
+            }
         })
     }
 
@@ -392,71 +446,6 @@ impl<R: Resource> Handle<R> {
     }
 }
 
-/// Returns the error of a reply that does not decode.
-fn unreadable(error: EncodingError) -> ResourceError {
-    if error.is_beyond_limit() {
-        ResourceError::Done(format!("done, but the reply can't be read: {error}"))
-    } else {
-        ResourceError::Undecodable
-    }
-}
-
-/// What the servers answer to an operation of a resource that was deleted.
-fn deleted() -> Outcome {
-    Outcome { index: Index::ZERO, body: codec::to_bytes(&OperationStatus::Deleted) }
-}
-
-/// An operation that was submitted. Await it to get an index and the reply. The index is where the command
-/// took effect, or the state that the query read.
-#[must_use = "the operation was submitted, but only awaiting this returns its outcome"]
-pub struct Call<T> {
-    /// An error if the operation could not be encoded.
-    completion: Result<Completion, EncodingError>,
-    kind: &'static str,
-    operation: u16,
-    encoding: Encoding,
-    /// Keeps the instance open: a query could arrive behind the operation that closes it.
-    _place: Option<Arc<Place>>,
-    reply: PhantomData<fn() -> T>,
-}
-
-impl<T: DeserializeOwned> Call<T> {
-    /// Waits for the reply, without its index.
-    ///
-    /// # Errors
-    /// As awaiting the call.
-    pub async fn reply<E: From<ResourceError>>(self) -> Result<T, E> {
-        Ok(self.await?.1)
-    }
-}
-
-impl<T: DeserializeOwned> Future for Call<T> {
-    type Output = Result<(Index, T), ResourceError>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let completion = self.completion.as_mut().map_err(|error| error.clone().of_operation())?;
-        let outcome = ready!(Pin::new(completion).poll(cx))?;
-        let not_understood = ResourceError::NotUnderstood { kind: self.kind, operation: self.operation };
-        Poll::Ready(match codec::take_from_bytes::<OperationStatus>(&outcome.body) {
-            Ok((OperationStatus::Ok, reply)) => {
-                Ok((outcome.index, self.encoding.decode(&reply).map_err(unreadable)?))
-            }
-            Ok((OperationStatus::UnknownInstance, _)) => Err(ResourceError::NotOpen),
-            Ok((OperationStatus::Deleted, _)) => Err(ResourceError::Deleted),
-            Ok((OperationStatus::UnknownOperation | OperationStatus::Malformed, _)) => Err(not_understood),
-            Err(_) if let Some(ReplyTooLarge { bytes, most }) = ReplyTooLarge::decode(&outcome.body) => {
-                Err(ResourceError::ReplyTooLarge { bytes, most })
-            }
-            Err(_) if let Some(refusal) = wire::refusal_in(&outcome.body) => {
-                Err(ResourceError::Fenced(refusal))
-            }
-            Err(_) => {
-                Err(stop_reason(&outcome.body).map_or(ResourceError::Undecodable, ResourceError::Stopped))
-            }
-        })
-    }
-}
-
 impl<R> Clone for Handle<R> {
     fn clone(&self) -> Self {
         Handle { opened: self.opened.clone(), client: self.client.clone(), path: self.path.clone(), ..*self }
@@ -471,14 +460,5 @@ impl<R: Resource> fmt::Debug for Handle<R> {
             .field("session", &self.session().id())
             .field("instance", &self.instance())
             .finish()
-    }
-}
-
-impl<T> fmt::Debug for Call<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Call")
-            .field("kind", &self.kind)
-            .field("operation", &self.operation)
-            .finish_non_exhaustive()
     }
 }

@@ -85,6 +85,7 @@
 //! | `trace` | hashes of resources, which servers compare (M6) |
 //! | `snapshot` | encoding of states in snapshots (M4) |
 //! | `handle` | [`Handle`]: the client side |
+//! | `call` | [`Call`]: an operation that was submitted |
 //! | `opening` | [`Opening`]: a resource that is being opened |
 //! | `place`, `renewed` | where a resource is open; [`Renewed`]: what its handle attaches to it there, again in each session |
 //! | `configured` | [`open_configured`]: opening a resource that needs a configuration |
@@ -110,6 +111,7 @@
 extern crate self as atomix_resource;
 
 mod access;
+mod call;
 mod configured;
 mod context;
 pub mod encoding;
@@ -162,12 +164,13 @@ pub use atomix_session::{
 pub use bytes::Bytes;
 pub use imbl::{OrdMap, OrdSet, Vector};
 
+pub use crate::call::Call;
 pub use crate::configured::open_configured;
 pub use crate::context::{Caller, CommandContext, Context, QueryContext};
 pub use crate::encoding::Encoding;
 pub use crate::error::{CallError, ResourceError};
 pub use crate::following::{Following, News};
-pub use crate::handle::{Call, Handle, ResourceHandle, open};
+pub use crate::handle::{Handle, ResourceHandle, open};
 pub use crate::opaque::Opaque;
 pub use crate::opening::Opening;
 pub use crate::operation::{Answer, Apply, Operation, Operations, Reply};

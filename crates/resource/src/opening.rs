@@ -66,13 +66,15 @@ impl<R: Resource> Opening<R> {
             };
             let (close, is_removed_unused) = (R::Operations::CLOSE, R::IS_REMOVED_UNUSED);
             let place = Place::new(session, read_reply::<R>(&outcome.body, path.to_string())?, close);
-            let Some(client) = client else { return Ok(Handle::new(Opened::Once(place), None, path)) };
+            let Some(client) = client else {
+                return Ok(Handle::new(Opened::Once(place), None, path, sharing));
+            };
             let is_as_configured = OnceLock::new();
             let again = Again { path: path.clone(), open, close, is_removed_unused, is_as_configured };
             // The session may have ended meanwhile, and another one may have followed.
             let reopened = Reopened::new(client.clone(), place, again);
             let reopened = reopened.ok_or(ResourceError::NotDone(NotDone::Recovering))?;
-            Ok(Handle::new(Opened::Again(reopened), Some(client), path))
+            Ok(Handle::new(Opened::Again(reopened), Some(client), path, sharing))
         });
         Opening { path: shown, handle }
     }

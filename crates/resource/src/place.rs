@@ -95,6 +95,14 @@ impl Opened {
         }
     }
 
+    /// Returns whether this opening reaches the same resource as a later one, now or after the recovery that is under way.
+    pub(crate) fn continues_as(&self, later: &Opened) -> bool {
+        let (place, later) = (self.place(), later.place());
+        let is_created_again = matches!(self, Opened::Again(reopened) if reopened.again.is_removed_unused)
+            && !Arc::ptr_eq(&place.session, &later.session);
+        place.missing.is_none() && (place.resource == later.resource || is_created_again)
+    }
+
     pub(crate) fn session(&self) -> &Arc<dyn Session> {
         match self {
             Opened::Once(place) => &place.session,

@@ -20,6 +20,7 @@
 //! | [`core`] | the client: commands, queries, events, keep-alives and the search for the leader |
 //! | `session` | the interface for resource handles: [`Session`] |
 //! | `sessions` | a client that opens a new session when the last one has ended: [`Sessions`] |
+//! | `locals` | values that the handles of one client share: [`Locals`] |
 //! | `shared` | the client core behind a lock: [`SharedCore`], [`CoreSession`] |
 //! | `levels` | the operations of each resource kind that all servers support |
 //! | `outcome` | results of commands and queries |
@@ -34,6 +35,7 @@ pub mod core;
 pub mod deliveries;
 mod levels;
 pub mod liveness;
+mod locals;
 mod outcome;
 mod session;
 mod sessions;
@@ -45,8 +47,9 @@ mod traced;
 
 pub use access::{Access, Action, Scope, Usage};
 pub use levels::{KindLevel, LEADERSHIPS, Levels};
+pub use locals::Locals;
 pub use outcome::{NotDone, Outcome, SessionError};
-pub use session::{Completion, EventSink, Session, SessionEnd, SessionState, Subscription};
+pub use session::{Completion, EventSink, Session, SessionEnd, SessionState, Subscription, Task};
 pub use sessions::{ClientState, Guard, Renewal, Renewing, Sessions};
 pub use shared::{Clock, CoreSession, Due, SharedCore};
 pub use state_machine::{

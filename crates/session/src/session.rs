@@ -12,6 +12,7 @@ use bytes::Bytes;
 use thiserror::Error;
 use tokio::sync::{oneshot, watch};
 
+use crate::locals::Locals;
 use crate::outcome::{NotDone, Outcome, SessionError};
 use crate::sessions::Sessions;
 
@@ -32,6 +33,12 @@ pub trait Session: Send + Sync + 'static {
 
     /// Submits a command from `Drop`. It uses room reserved for such commands, and has no completion.
     fn submit_detached(&self, command: Bytes);
+
+    /// Submits a command that the library sends by itself, and whose reply it needs. The command waits for room, however much else
+    /// waits. Otherwise as [`Session::submit`].
+    fn submit_reserved(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion {
+        self.submit(command, numbered)
+    }
 
     /// Submits a query with the given consistency.
     fn query(&self, query: Bytes, consistency: Consistency) -> Completion;
@@ -86,12 +93,28 @@ pub trait Session: Send + Sync + 'static {
     fn client(&self) -> Option<Arc<Sessions>> {
         None
     }
+
+    /// Runs `task` in the background until it ends or the subscription is dropped. The task may outlast this session.
+    ///
+    /// By default the task is dropped, because a session need not have a runtime.
+    fn spawn(&self, task: Task) -> Subscription {
+        drop(task);
+        Subscription::new(|| ())
+    }
+
+    /// Returns the values that the handles of this client share. By default they share nothing.
+    fn locals(&self) -> Option<&Locals> {
+        None
+    }
 }
+
+/// Work for [`Session::spawn`].
+pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Callback for the events of an instance. It gets the index at which an event was published, and the body.
 pub type EventSink = Box<dyn FnMut(Index, &Bytes) + Send>;
 
-/// Keeps an event sink registered. Dropping the subscription removes the sink.
+/// Keeps an event sink registered, or a task running. Dropping the subscription removes the sink, or stops the task.
 #[must_use = "dropping it ends the subscription"]
 pub struct Subscription {
     end: Option<Box<dyn FnOnce() + Send + Sync>>,

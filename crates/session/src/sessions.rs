@@ -12,8 +12,9 @@ use atomix_protocol::{InstanceId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 use tokio::sync::watch;
 
+use crate::locals::Locals;
 use crate::outcome::NotDone;
-use crate::session::{Completion, EventSink, Session, SessionEnd, SessionState, Subscription};
+use crate::session::{Completion, EventSink, Session, SessionEnd, SessionState, Subscription, Task};
 
 /// State of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -59,6 +60,7 @@ pub struct Sessions {
     guards: watch::Sender<usize>,
     /// Whether later sessions may follow. During a recovery, receivers are also notified without a change of the value.
     goes_on: watch::Sender<bool>,
+    locals: Locals,
 }
 
 struct Inner {
@@ -84,6 +86,7 @@ impl Sessions {
             inner: Mutex::new(Inner { present: first, renewals: Vec::new() }),
             guards: watch::Sender::new(0),
             goes_on: watch::Sender::new(true),
+            locals: Locals::default(),
         })
     }
 
@@ -209,6 +212,10 @@ impl Session for Sessions {
         self.present().submit(command, numbered).of(self.client())
     }
 
+    fn submit_reserved(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion {
+        self.present().submit_reserved(command, numbered).of(self.client())
+    }
+
     fn command_bytes(&self) -> usize {
         self.present().command_bytes()
     }
@@ -255,6 +262,14 @@ impl Session for Sessions {
 
     fn client(&self) -> Option<Arc<Sessions>> {
         self.myself.upgrade()
+    }
+
+    fn spawn(&self, task: Task) -> Subscription {
+        self.present().spawn(task)
+    }
+
+    fn locals(&self) -> Option<&Locals> {
+        Some(&self.locals)
     }
 }
 

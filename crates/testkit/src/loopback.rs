@@ -52,7 +52,8 @@ use atomix_protocol::{
 };
 use atomix_session::table::{Effect, Limits, Table};
 use atomix_session::{
-    Levels, NotDone, Outcome, QueryContext, Session, SessionError, SessionState, Sessions, StateMachine,
+    Levels, Locals, NotDone, Outcome, QueryContext, Session, SessionError, SessionState, Sessions,
+    StateMachine,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -105,7 +106,7 @@ impl Loopback {
     #[must_use]
     pub fn session_with_timeout(&self, timeout: Duration) -> Arc<dyn Session> {
         let id = self.world.lock().open(timeout);
-        Arc::new(LoopbackSession { id, world: self.world.clone() })
+        Arc::new(LoopbackSession { id, world: self.world.clone(), locals: Locals::default() })
     }
 
     /// Creates a client that recovers. Its next session opens when the test calls [`Loopback::recover`].

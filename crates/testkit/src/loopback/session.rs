@@ -6,10 +6,12 @@ use async_trait::async_trait;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::question::Delivered;
 use atomix_protocol::{InstanceId, LocalTime, Sequence, SessionId};
-use atomix_session::{Completion, EventSink, Session, SessionState, Subscription};
+use atomix_session::{Completion, EventSink, Locals, Session, SessionState, Subscription, Task};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::task::AbortHandle;
 
 use super::World;
 use super::client::Client;
@@ -17,6 +19,7 @@ use super::client::Client;
 pub(super) struct LoopbackSession {
     pub(super) id: SessionId,
     pub(super) world: Arc<Mutex<World>>,
+    pub(super) locals: Locals,
 }
 
 impl LoopbackSession {
@@ -89,5 +92,15 @@ impl Session for LoopbackSession {
     async fn sleep_until(&self, deadline: LocalTime) {
         let mut clock = self.world.lock().clock.subscribe();
         clock.wait_for(|now| *now >= deadline).await.expect("the session keeps its clock alive");
+    }
+
+    /// Outside a tokio runtime, the task does not run.
+    fn spawn(&self, task: Task) -> Subscription {
+        let task = Handle::try_current().map(|runtime| runtime.spawn(task).abort_handle()).ok();
+        Subscription::new(move || task.iter().for_each(AbortHandle::abort))
+    }
+
+    fn locals(&self) -> Option<&Locals> {
+        Some(&self.locals)
     }
 }

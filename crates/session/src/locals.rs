@@ -1,0 +1,85 @@
+//! Values that all handles of one resource in one client share.
+
+use std::any::{Any, TypeId};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+/// The table is first swept at this length.
+const FIRST_SWEEP: usize = 16;
+
+/// The shared values of one client, by path and type. The table keeps no value alive.
+#[derive(Default)]
+pub struct Locals(Mutex<Table>);
+
+#[derive(Default)]
+struct Table {
+    values: BTreeMap<(Arc<str>, TypeId), Weak<dyn Any + Send + Sync>>,
+    /// Number of entries after the last sweep.
+    swept: usize,
+}
+
+impl Locals {
+    /// Returns the value at `path`, if it is alive and `fits` accepts it. Otherwise `create` makes the value that takes its place.
+    ///
+    /// Both closures run with the table's lock held, so they must not use the table.
+    pub fn get_or_create<T: Send + Sync + 'static>(
+        &self,
+        path: &Arc<str>,
+        fits: impl FnOnce(&T) -> bool,
+        create: impl FnOnce() -> Arc<T>,
+    ) -> Arc<T> {
+        let key = (path.clone(), TypeId::of::<T>());
+        // A closure that panics leaves the table unchanged.
+        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = table.values.get(&key).and_then(|value| value.upgrade()?.downcast::<T>().ok());
+        if let Some(found) = found.as_ref().filter(|found| fits(found)) {
+            return found.clone();
+        }
+        let value = create();
+        let erased: Arc<dyn Any + Send + Sync> = value.clone();
+        table.values.insert(key, Arc::downgrade(&erased));
+        if table.values.len() >= FIRST_SWEEP.max(2 * table.swept) {
+            table.values.retain(|_, value| value.strong_count() > 0);
+            table.swept = table.values.len();
+        }
+        // This may be the last reference to the former value, whose `Drop` may use the table.
+        drop(table);
+        drop(found);
+        value
+    }
+}
+
+impl fmt::Debug for Locals {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Locals").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn get(locals: &Locals, path: &str, new: u32) -> Arc<u32> {
+        locals.get_or_create(&path.into(), |value| *value != 0, || Arc::new(new))
+    }
+
+    #[test]
+    fn a_value_is_shared_while_it_lives_and_fits() {
+        let locals = Locals::default();
+        let first = get(&locals, "/a", 1);
+        assert_eq!((*get(&locals, "/a", 2), *get(&locals, "/b", 3)), (1, 3));
+        drop(first);
+        let _unfit = get(&locals, "/a", 0);
+        assert_eq!(*get(&locals, "/a", 4), 4);
+    }
+
+    #[test]
+    fn dropped_values_do_not_fill_the_table() {
+        let locals = Locals::default();
+        for path in 0..1_000 {
+            get(&locals, &format!("/{path}"), 1);
+        }
+        assert!(locals.0.lock().unwrap().values.len() <= FIRST_SWEEP);
+    }
+}
