@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use atomix_resource::Joinable;
 use atomix_resource::fencing::{Fencing, FencingToken};
 use atomix_resource::grant::Hold;
 
@@ -140,8 +141,8 @@ let guard = lock.lock().await?;
 loopback.expire(session.id());
 guard.lost().await;
 "#)]
-            pub async fn lost(&self) {
-                self.0.lost().await;
+            pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
+                self.0.lost()
             }
 
             /// Runs a future as long as this is held. When it is lost, the future is dropped before this resolves.

@@ -86,6 +86,7 @@
 //! | `snapshot` | encoding of states in snapshots (M4) |
 //! | `handle` | [`Handle`]: the client side |
 //! | `call` | [`Call`]: an operation that was submitted |
+//! | `joinable` | [`Joinable`]: a future without an error, for programs without async code |
 //! | `opening` | [`Opening`]: a resource that is being opened |
 //! | `place`, `renewed` | where a resource is open; [`Renewed`]: what its handle attaches to it there, again in each session |
 //! | `configured` | [`open_configured`]: opening a resource that needs a configuration |
@@ -122,6 +123,7 @@ mod following;
 pub mod generated;
 pub mod grant;
 mod handle;
+mod joinable;
 mod machine;
 pub mod management;
 mod opaque;
@@ -171,6 +173,7 @@ pub use crate::encoding::Encoding;
 pub use crate::error::{CallError, ResourceError};
 pub use crate::following::{Following, News};
 pub use crate::handle::{Handle, ResourceHandle, open};
+pub use crate::joinable::Joinable;
 pub use crate::opaque::Opaque;
 pub use crate::opening::Opening;
 pub use crate::operation::{Answer, Apply, Operation, Operations, Reply};

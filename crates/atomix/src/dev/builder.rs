@@ -14,9 +14,9 @@ use super::gate::Network;
 use super::paused::PausedHost;
 use super::ports::{in_memory, reserve, store_ports, stored_ports, unusable};
 use super::{Cluster, Server};
-use crate::Error;
 use crate::credentials::default_transport;
 use crate::families::families;
+use crate::{Error, Join};
 
 /// Settings of a [`Cluster`]. Awaiting it starts the servers, and returns when clients can open resources.
 #[derive(Debug)]
@@ -50,6 +50,23 @@ impl ClusterBuilder {
     pub fn registry(mut self, add: impl FnOnce(Registry) -> Registry) -> Self {
         self.registry = add(self.registry);
         self
+    }
+
+    /// Starts the servers in a program without async code. See [`Join`].
+    ///
+    /// ```
+    /// use atomix::{Cluster, Join};
+    ///
+    /// let cluster = Cluster::dev(1).join()?;
+    /// assert_eq!(cluster.client().join()?.exists("/nothing").join()?, None);
+    /// cluster.shutdown().join()?;
+    /// # Ok::<(), atomix::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// As awaiting this builder, and as [`Join::join`].
+    pub fn join(self) -> Result<Cluster, Error> {
+        self.start().join()
     }
 
     async fn start(self) -> Result<Cluster, Error> {

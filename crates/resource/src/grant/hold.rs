@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use super::requests::AnyRequests;
 use crate::error::ResourceError;
 use crate::fencing::{Fencing, FencingToken};
+use crate::joinable::Joinable;
 
 /// A grant that this process holds. Dropping it gives the grant back, also outside a runtime.
 ///
@@ -44,6 +45,13 @@ pub struct Hold {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("what was held is lost")]
 pub struct Lost;
+
+/// Gives `run` its `join()`. *Unknown* is true of every error.
+impl From<ResourceError> for Lost {
+    fn from(_: ResourceError) -> Self {
+        Lost
+    }
+}
 
 impl Hold {
     pub(super) fn new(requests: Arc<dyn AnyRequests>, request: Sequence, index: Index) -> Self {
@@ -95,7 +103,11 @@ impl Hold {
     }
 
     /// Resolves when the grant is lost: its session has ended, it was revoked, or [`Hold::valid_for`] has reached zero.
-    pub async fn lost(&self) {
+    pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
+        Joinable::new(self.loss())
+    }
+
+    async fn loss(&self) {
         let session = self.session();
         let mut states = session.states();
         let expired = async {

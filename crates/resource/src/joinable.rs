@@ -1,0 +1,106 @@
+//! A future without an error, for which a program without async code can wait.
+
+use std::fmt;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+
+use pin_project_lite::pin_project;
+use tokio::sync::mpsc;
+
+pin_project! {
+    /// A future whose output is no `Result`, such as the loss of a lock. Await it, or call [`Joinable::join`].
+    ///
+    /// Futures with a `Result` get their `join` from the trait `atomix::Join`.
+    ///
+    /// ```
+    /// use atomix_resource::Joinable;
+    ///
+    /// fn answer() -> Joinable<impl Future<Output = u32>> {
+    ///     Joinable::new(async { 42 })
+    /// }
+    ///
+    /// assert_eq!(answer().join(), 42);
+    /// ```
+    #[must_use = "it does nothing until it is awaited or joined"]
+    pub struct Joinable<F> {
+        #[pin]
+        future: F,
+    }
+}
+
+impl<F: Future> Joinable<F> {
+    /// Wraps a future that needs no runtime on the thread that polls it. The timers of a [`Session`](crate::Session) need none.
+    pub fn new(future: F) -> Self {
+        Joinable { future }
+    }
+
+    /// Blocks this thread until the future is ready. It also works in a job of tokio's `spawn_blocking`.
+    ///
+    /// # Panics
+    /// In async code, as the blocking methods of tokio do. Use `.await` there.
+    #[track_caller]
+    pub fn join(self) -> F::Output {
+        let (sender, mut wakes) = mpsc::channel(1);
+        let waker = Waker::from(Arc::new(Unblock(sender)));
+        let mut future = pin!(self.future);
+        // The first poll also follows a wake. So a call in async code always panics, and not only when it has to wait.
+        waker.wake_by_ref();
+        loop {
+            wakes.blocking_recv();
+            if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
+                return output;
+            }
+        }
+    }
+}
+
+impl<F: Future> Future for Joinable<F> {
+    type Output = F::Output;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        self.project().future.poll(cx)
+    }
+}
+
+impl<F> fmt::Debug for Joinable<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Joinable")
+    }
+}
+
+/// Wakes the thread that waits in [`Joinable::join`].
+struct Unblock(mpsc::Sender<()>);
+
+impl Wake for Unblock {
+    fn wake(self: Arc<Self>) {
+        // A full channel has a wake already.
+        let _ = self.0.try_send(());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_blocking_job_waits_for_async_code() {
+        let ((begin, begun), (send, receive)) = (oneshot::channel(), oneshot::channel());
+        let future = Joinable::new(async {
+            begin.send(()).unwrap();
+            receive.await.unwrap()
+        });
+        let job = tokio::task::spawn_blocking(|| future.join());
+        begun.await.unwrap();
+        send.send(7).unwrap();
+        assert_eq!(job.await.unwrap(), 7);
+    }
+
+    #[tokio::test]
+    #[should_panic = "Cannot block the current thread"]
+    async fn async_code_is_never_blocked() {
+        Joinable::new(async {}).join();
+    }
+}
