@@ -5,6 +5,7 @@
 
 mod entries;
 pub mod op;
+mod publishing;
 mod span;
 mod state;
 #[cfg(test)]

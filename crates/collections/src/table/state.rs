@@ -7,7 +7,7 @@ use std::mem;
 use std::time::Duration;
 
 use atomix_resource::fencing::{Fences, Guarded};
-use atomix_resource::parts::{Deadlines, Watchers};
+use atomix_resource::parts::Deadlines;
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation,
     QueryContext, Resource, SessionId, Slice, TimerId,
@@ -20,6 +20,7 @@ use super::op::{
     Clear, Contains, Get, KEY_BYTES, Len, Range, RemoveRange, Scope, TableOperations, Unwatch, Watch, When,
     Write, Written,
 };
+use super::publishing::{self, Watches};
 use super::span::Span;
 use crate::map::earlier::page;
 use crate::map::op::{Entry, MOST_WATCHES, MapEvent, MapRefusal, Page};
@@ -63,7 +64,7 @@ impl TableKind for MultiMaps {
 pub struct Table<K: TableKind = Maps> {
     entries: Entries,
     /// Invariant: at most [`MOST_WATCHES`].
-    watchers: Watchers<Scope>,
+    watchers: Watches,
     /// Greatest token seen of each lock that guards the table.
     fences: Fences,
     /// When entries expire. Invariant: each key has an entry.
@@ -90,7 +91,7 @@ impl<K: TableKind> Resource for Table<K> {
     fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         while let Some(key) = self.expiry.next_due(cx, timer) {
             let before = self.entries.remove(&key);
-            self.tell(cx, key, before, None);
+            publishing::changed(&mut self.watchers, cx, key, before, None);
         }
     }
 
@@ -103,25 +104,6 @@ impl<K: TableKind> Resource for Table<K> {
 impl<K: TableKind> Guarded for Table<K> {
     fn fences(&mut self) -> &mut Fences {
         &mut self.fences
-    }
-}
-
-impl<K: TableKind> Table<K> {
-    /// Publishes the old and the new entry of a key to the clients that watch it.
-    fn tell(&mut self, cx: &mut Context<'_>, key: Bytes, before: Option<Entry>, now: Option<Entry>) {
-        if self.watchers.is_empty() {
-            return;
-        }
-        let event = match (before, now) {
-            (None, None) => return,
-            (None, Some(entry)) => MapEvent::Added { key: key.clone(), entry },
-            (Some(old), Some(new)) => MapEvent::Updated { key: key.clone(), old, new },
-            (Some(old), None) => MapEvent::Removed { key: key.clone(), old },
-        };
-        let ranges = self.watchers.scopes_from(Scope::Span(Span::default()));
-        let mut scopes: Vec<Scope> = ranges.filter(|scope| scope.covers(&key)).cloned().collect();
-        scopes.extend([Scope::All, Scope::Key(key)]);
-        self.watchers.tell(cx, scopes, &event);
     }
 }
 
@@ -161,7 +143,7 @@ impl<K: TableKind> Apply<Write> for Table<K> {
             Some(entry) => self.entries.insert(&key, entry),
             None => self.entries.remove(&key),
         };
-        self.tell(cx, key, before.clone(), now);
+        publishing::changed(&mut self.watchers, cx, key, before.clone(), now);
         Ok(Written { done: true, before })
     }
 }
@@ -170,13 +152,7 @@ impl<K: TableKind> Apply<Clear> for Table<K> {
     fn apply(&mut self, cx: &mut CommandContext<'_>, _: Clear) {
         self.expiry.clear_all(cx);
         let held = mem::take(&mut self.entries);
-        let concerned = |scope: &&Scope| match scope {
-            Scope::All => !held.is_empty(),
-            Scope::Key(key) => held.contains_key(key),
-            Scope::Span(span) => held.range(span).next().is_some(),
-        };
-        let scopes: Vec<Scope> = self.watchers.scopes().filter(concerned).cloned().collect();
-        self.watchers.tell(cx, scopes, &MapEvent::Cleared);
+        publishing::cleared(&mut self.watchers, cx, &held);
     }
 }
 
@@ -186,7 +162,7 @@ impl<K: TableKind> Apply<RemoveRange> for Table<K> {
         for (key, old) in &removed.entries {
             self.expiry.clear(cx, key);
             self.entries.remove(key);
-            self.tell(cx, key.clone(), Some(old.clone()), None);
+            publishing::changed(&mut self.watchers, cx, key.clone(), Some(old.clone()), None);
         }
         removed
     }
