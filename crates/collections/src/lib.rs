@@ -31,7 +31,7 @@ mod set_tests;
 pub mod table;
 
 pub use atomix_resource::fencing::{FenceRefusal, Fencing, FencingToken};
-pub use atomix_resource::{Consistency, Effect, HasEffect, NotDone, ResourceError};
+pub use atomix_resource::{Consistency, Effect, HasEffect, NotDone, ResourceError, Ttl};
 
 pub use crate::map::{
     DistributedMap, MapChange, MapError, MapRefusal, MapStream, Unreadable, Version, Versioned, WatchEnd,

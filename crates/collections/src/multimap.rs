@@ -1,8 +1,8 @@
 //! A replicated multimap: each key has a set of values.
 //!
 //! Keys and values can have any serde type whose encoding can be a [key](atomix_resource::encoding). The
-//! values of a key are in order, each once. A key without values does not exist. Each pair can have a time to
-//! live.
+//! values of a key are in order, each once. A key without values does not exist. Each pair can have a
+//! [time to live](crate::map#time-to-live).
 //!
 //! A multimap is a [set](crate::set) of pairs. So it makes the same promises. Key and value together have the limit of a key.
 //!
@@ -25,7 +25,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_resource::fencing::Fencing;
-use atomix_resource::{Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, open};
+use atomix_resource::{
+    Consistency, Handle, Lifetime, ResourceError, ResourceHandle, Session, Sharing, Ttl, open,
+};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -83,7 +85,8 @@ where
         DistributedMultiMap(self.0.fenced(guard))
     }
 
-    /// Adds a value to a key. Returns whether it is new.
+    /// Adds a value to a key. Returns whether it is new. A pair that is there stays as it is, with its time to live.
+    /// [`DistributedMultiMap::put_for`] renews that.
     ///
     /// # Errors
     /// [`MapError::Refused`] if both are too long; *not done*; *unknown*.
@@ -100,6 +103,100 @@ where
     {
         let put = self.0.set(&(key, value), &(), When::Absent);
         async move { Ok(put?.reply.await?.1.done) }
+    }
+
+    /// Adds a pair if it is absent, and lets it live for `ttl` from now in either case. Returns whether it is new.
+    ///
+    /// This is a heartbeat: the pair stays while the calls follow each other within `ttl`.
+    ///
+    /// ```
+    /// # use atomix_collections::{DistributedMultiMap, Ttl, register};
+    /// # use std::time::Duration;
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let session = atomix_testkit::loopback::Loopback::new(register(Default::default())).session();
+    /// # let services: DistributedMultiMap<String, u16> = DistributedMultiMap::open(&session, "/services").await?;
+    /// let ttl = Duration::from_secs(10);
+    /// assert!(services.put_for("web", &80, ttl).await?);
+    /// assert!(!services.put_for("web", &80, ttl).await?); // renewed
+    /// assert!(!services.renew("web", &443, ttl).await?); // not added
+    /// assert!(services.persist("web", &80).await?);
+    /// assert_eq!(services.ttl("web", &80).await?, Ttl::Unlimited);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`DistributedMultiMap::put`].
+    pub fn put_for<Q, W>(
+        &self,
+        key: &Q,
+        value: &W,
+        ttl: Duration,
+    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V, Q, W>
+    where
+        K: Borrow<Q>,
+        V: Borrow<W>,
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        let put = self.0.with_lifetime(Lifetime::of(ttl)).set(&(key, value), &(), When::Always);
+        async move { Ok(put?.reply.await?.1.before.is_none()) }
+    }
+
+    /// Returns how long a pair will still live.
+    ///
+    /// # Errors
+    /// As [`DistributedMap::ttl`].
+    pub fn ttl<Q, W>(
+        &self,
+        key: &Q,
+        value: &W,
+    ) -> impl Future<Output = Result<Ttl, MapError>> + Send + use<K, V, Q, W>
+    where
+        K: Borrow<Q>,
+        V: Borrow<W>,
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        self.0.time_left(selecting_key(&(key, value)))
+    }
+
+    /// Lets a pair live for `ttl` from now. Returns whether it is there. An absent one is not added.
+    ///
+    /// # Errors
+    /// As [`DistributedMap::renew`].
+    pub fn renew<Q, W>(
+        &self,
+        key: &Q,
+        value: &W,
+        ttl: Duration,
+    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V, Q, W>
+    where
+        K: Borrow<Q>,
+        V: Borrow<W>,
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        self.0.set_deadline(selecting_key(&(key, value)), Some(ttl))
+    }
+
+    /// Ends the deadline of a pair, so that it stays. Returns whether it is there.
+    ///
+    /// # Errors
+    /// As [`DistributedMap::renew`].
+    pub fn persist<Q, W>(
+        &self,
+        key: &Q,
+        value: &W,
+    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V, Q, W>
+    where
+        K: Borrow<Q>,
+        V: Borrow<W>,
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        self.0.set_deadline(selecting_key(&(key, value)), None)
     }
 
     /// Returns all values of a key. They are read in pages: see [`DistributedMap::entries`].

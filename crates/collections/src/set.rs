@@ -1,7 +1,7 @@
 //! A replicated set.
 //!
 //! Values can have any serde type whose encoding can be a [key](atomix_resource::encoding). They are in
-//! order, and equal if their encodings are. A value can have a time to live.
+//! order, and equal if their encodings are. A value can have a [time to live](crate::map#time-to-live).
 //!
 //! A set is a [map](crate::map) with the values of the set as keys, and without values of its own. So it has
 //! the same guarantees and limits.
@@ -29,14 +29,17 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use atomix_resource::fencing::Fencing;
-use atomix_resource::{Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, open};
+use atomix_resource::{
+    Consistency, Handle, Lifetime, ResourceError, ResourceHandle, Session, Sharing, Ttl, open,
+};
 use futures_core::Stream;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::encoding::selecting_key;
 use crate::map::{DistributedMap, Entries, KeyRange, MapChange, MapError, MapStream, MapView, WatchEnd};
 use crate::map::{read_key, table_map};
-use crate::table::{Sets, Table};
+use crate::table::{Sets, Table, When};
 
 /// A replicated set of `T`. See [the module](crate::set).
 ///
@@ -81,6 +84,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     }
 
     /// Adds a value. Returns whether it is new. A value that is there stays as it is, with its time to live.
+    /// [`DistributedSet::add_for`] renews that.
     ///
     /// # Errors
     /// [`MapError::Refused`] if it is too long; *not done*; *unknown*.
@@ -91,6 +95,82 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     {
         let add = self.0.put_if_absent(value, &());
         async move { Ok(add.await?.is_none()) }
+    }
+
+    /// Adds a value if it is absent, and lets it live for `ttl` from now in either case. Returns whether it is new.
+    ///
+    /// This is a heartbeat: the value stays while the calls follow each other within `ttl`.
+    ///
+    /// ```
+    /// # use atomix_collections::{DistributedSet, Ttl, register};
+    /// # use std::time::Duration;
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let session = atomix_testkit::loopback::Loopback::new(register(Default::default())).session();
+    /// # let online: DistributedSet<String> = DistributedSet::open(&session, "/online").await?;
+    /// let ttl = Duration::from_secs(10);
+    /// assert!(online.add_for("web-1", ttl).await?);
+    /// assert!(!online.add_for("web-1", ttl).await?); // renewed
+    /// assert!(!online.renew("web-2", ttl).await?); // not added
+    /// assert!(online.persist("web-1").await?);
+    /// assert_eq!(online.ttl("web-1").await?, Ttl::Unlimited);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`DistributedSet::add`].
+    pub fn add_for<Q>(
+        &self,
+        value: &Q,
+        ttl: Duration,
+    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let add = self.0.with_lifetime(Lifetime::of(ttl)).set(value, &(), When::Always);
+        async move { Ok(add?.reply.await?.1.before.is_none()) }
+    }
+
+    /// Returns how long a value will still live.
+    ///
+    /// # Errors
+    /// As [`DistributedMap::ttl`].
+    pub fn ttl<Q>(&self, value: &Q) -> impl Future<Output = Result<Ttl, MapError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.0.time_left(selecting_key(value))
+    }
+
+    /// Lets a value live for `ttl` from now. Returns whether it is there. An absent one is not added.
+    ///
+    /// # Errors
+    /// As [`DistributedMap::renew`].
+    pub fn renew<Q>(
+        &self,
+        value: &Q,
+        ttl: Duration,
+    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.0.set_deadline(selecting_key(value), Some(ttl))
+    }
+
+    /// Ends the deadline of a value, so that it stays. Returns whether it is there.
+    ///
+    /// # Errors
+    /// As [`DistributedMap::renew`].
+    pub fn persist<Q>(&self, value: &Q) -> impl Future<Output = Result<bool, MapError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.0.set_deadline(selecting_key(value), None)
     }
 
     /// Removes a value. Returns whether it was there.

@@ -102,6 +102,8 @@
 //! | `outline` | the fields and variants of types, for tests that compare them |
 //! | `path` | valid paths of resources |
 //! | [`prelude`] | the names that the author of a resource needs |
+//! | `ttl`, `version` | [`Ttl`] and [`Version`]: the time to live and the version of an entry |
+//! | `turns` | queues for the updates of a contended key |
 //! | `opaque` | [`Opaque`]: a value that a state only keeps |
 //! | `error` | [`ResourceError`] |
 
@@ -146,6 +148,10 @@ mod state;
 mod stopped;
 pub mod stream;
 mod trace;
+mod ttl;
+#[doc(hidden)]
+pub mod turns;
+mod version;
 mod view;
 
 #[cfg(test)]
@@ -182,4 +188,6 @@ pub use crate::registry::Registry;
 pub use crate::renewed::{Renewed, keep_trying};
 pub use crate::replaced::Replaced;
 pub use crate::resource::{BadConfiguration, Deletion, NoEvent, Resource};
+pub use crate::ttl::{Lifetime, Ttl};
+pub use crate::version::{Version, Versioned};
 pub use crate::view::{Content, Fact, View, ViewChange, ViewChanges};

@@ -20,7 +20,7 @@ pub mod long;
 mod register;
 pub mod value;
 
-pub use atomix_resource::{Effect, HasEffect, NotDone, ResourceError};
+pub use atomix_resource::{Effect, HasEffect, NotDone, ResourceError, Ttl, Version, Versioned};
 
 pub use crate::ids::DistributedIdGenerator;
 pub use crate::long::{DistributedLong, Overflow};

@@ -197,6 +197,20 @@ pub enum WatchEnd {
     Unread(ResourceError),
 }
 
+impl WatchEnd {
+    /// Returns whether the reason for the end has certainly changed nothing.
+    #[must_use]
+    pub fn is_not_done(&self) -> bool {
+        self.effect() == Effect::NotDone
+    }
+
+    /// Returns whether calls that were under way may have taken effect, as after the end of a session.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        self.effect() == Effect::Unknown
+    }
+}
+
 impl HasEffect for WatchEnd {
     fn effect(&self) -> Effect {
         match self {

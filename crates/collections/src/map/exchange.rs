@@ -1,8 +1,9 @@
 //! Writes that depend on the value before. The client reads, decides, and writes if the entry has not changed meanwhile.
 
 use std::borrow::Borrow;
+use std::convert::Infallible;
 
-use atomix_resource::{Consistency, Effect};
+use atomix_resource::Effect;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -11,7 +12,6 @@ use super::error::{MapError, read_entry};
 use super::handle::{DistributedMap, example};
 use super::op::Entry;
 use crate::table::When;
-use crate::table::op::Write;
 
 /// What becomes of an entry.
 enum Next<T> {
@@ -23,6 +23,10 @@ enum Next<T> {
 
 /// Writes that depend on the value before. Each takes a read and a write, and both again if another client
 /// has written in between. They are not done before they are awaited.
+///
+/// Such writes of one key take turns in their order of arrival, so each needs about two attempts at most, however many clients
+/// there are. A caller that takes more than half a second is overtaken, and gets a longer turn next time. Other writes, such as
+/// `put`, never wait. While a server has an earlier version, a client pauses after a failed attempt instead.
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,
@@ -31,7 +35,8 @@ where
     /// Changes the value of a key: `change` gets the present value, and returns the new one. `None` stands
     /// for no value. Returns the new value.
     ///
-    /// If another client writes in between, `change` is called again.
+    /// If another client writes in between, `change` is called again. The write sets the deadline as `put` does:
+    /// see [`DistributedMap::keeping_ttl`].
     ///
     #[doc = example!(r#"
 let add = |count: Option<u64>| Some(count.unwrap_or(0) + 1);
@@ -51,13 +56,40 @@ assert_eq!(map.update("visits", |_| None).await?, None);
         K: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
+        let Ok(new) = self.try_update(key, |value| Ok::<_, Infallible>(change(value))).await?;
+        Ok(new)
+    }
+
+    /// As [`DistributedMap::update`], but `change` can refuse. Then nothing is written, and the inner result is its error.
+    ///
+    #[doc = example!(r#"
+let take = |stock: Option<u64>| stock.unwrap_or(0).checked_sub(1).map(Some).ok_or("sold out");
+map.put("apples", &1).await?;
+assert_eq!(map.try_update("apples", take).await?, Ok(Some(0)));
+assert_eq!(map.try_update("apples", take).await?, Err("sold out"));
+"#)]
+    ///
+    /// # Errors
+    /// As [`DistributedMap::update`].
+    pub async fn try_update<Q, E>(
+        &self,
+        key: &Q,
+        mut change: impl FnMut(Option<V>) -> Result<Option<V>, E>,
+    ) -> Result<Result<Option<V>, E>, MapError>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
         self.exchange(key, |key, held| {
             let encoding = self.opened.encoding();
             let is_absent = held.is_none();
             let before = held.map(|held| read_entry(encoding, key, held)).transpose()?;
-            let new = change(before);
+            let new = match change(before) {
+                Ok(new) => new,
+                Err(refusal) => return Ok(Next::Keep(Err(refusal))),
+            };
             let value = new.as_ref().map(|new| encoding.value::<V, V>(new)).transpose()?;
-            Ok(if value.is_none() && is_absent { Next::Keep(new) } else { Next::Write(value, new) })
+            Ok(if value.is_none() && is_absent { Next::Keep(Ok(new)) } else { Next::Write(value, Ok(new)) })
         })
         .await
     }
@@ -128,18 +160,16 @@ assert!(map.remove_value("a", &1).await?);
         Q: Serialize + ?Sized,
     {
         let key = self.opened.encoding().new_key::<K, Q>(key)?;
+        let mut update = self.opened.begin_update(&self.updates, &key).await;
         loop {
-            // If nothing is written, this read alone decides the result. So it must not be stale.
-            let held = self.opened.get(key.clone(), Consistency::Linearizable).await?.1;
+            let held = self.opened.get_to_update(&mut update, key.clone()).await?;
             let next = decide(&key, held.as_ref()).map_err(|error| error.of_call_that_is(Effect::NotDone))?;
             let (value, result) = match next {
                 Next::Write(value, result) => (value, result),
                 Next::Keep(result) => return Ok(result),
             };
             let when = held.map_or(When::Absent, |held| When::Version(held.version));
-            let keep_ms = self.keep_ms().filter(|_| value.is_some());
-            let write = Write { key: key.clone(), value, when, keep_ms };
-            if self.opened.write(self.fence, write).await?.1.done {
+            if self.submit(key.clone(), value, when).reply.await?.1.done {
                 return Ok(result);
             }
         }

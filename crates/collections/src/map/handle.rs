@@ -4,10 +4,14 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::Duration;
 
+pub use atomix_resource::Versioned;
 use atomix_resource::fencing::{Fencing, FencingToken};
-use atomix_resource::{Consistency, Effect, Renewed, ResourceError, Session, Sharing, limits, open};
+use atomix_resource::turns::Updates;
+use atomix_resource::{
+    Consistency, Effect, Lifetime, Renewed, ResourceError, Session, Sharing, limits, open,
+};
+use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -15,7 +19,7 @@ use super::dispatch::Watching;
 use super::error::MapError;
 #[cfg(doc)]
 use super::op::MapRefusal;
-use super::op::Version;
+use super::op::{Entry, Version};
 use super::opened::{Opened, Submitted};
 use super::range::{KeyRange, Read};
 use crate::table::op::Write;
@@ -54,18 +58,10 @@ pub struct DistributedMap<K, V> {
     pub(super) queue: usize,
     pub(super) fence: Option<FencingToken>,
     /// How long entries live that this handle writes.
-    pub(super) ttl: Option<Duration>,
+    pub(super) lifetime: Lifetime,
+    pub(super) updates: Arc<Updates>,
     pub(super) watching: Arc<Renewed<Watching>>,
     types: PhantomData<fn() -> (K, V)>,
-}
-
-/// A value and its version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Versioned<V> {
-    /// The value.
-    pub value: V,
-    /// Version of the write that set the value.
-    pub version: Version,
 }
 
 impl<K, V> DistributedMap<K, V>
@@ -148,20 +144,6 @@ assert_eq!(map.get("a").await?, Some(2));
         DistributedMap { fence: Some(guard.fencing_token()), opened, ..self.clone() }
     }
 
-    /// Returns the same map, but with writes whose entries live at least this long. Then the servers remove
-    /// them, and watches get a [`MapChange::Removed`](super::MapChange::Removed). A later write of the key
-    /// ends the earlier deadline. While the cluster has no leader, time stands still.
-    ///
-    #[doc = example!(r#"
-let sessions = map.with_ttl(std::time::Duration::from_secs(60));
-sessions.put_if_absent("ada", &1).await?;
-map.put("ada", &2).await?; // stays
-"#)]
-    #[must_use]
-    pub fn with_ttl(&self, ttl: Duration) -> Self {
-        DistributedMap { ttl: Some(ttl), ..self.clone() }
-    }
-
     /// Returns the path of the map.
     #[must_use]
     pub fn path(&self) -> &str {
@@ -169,6 +151,9 @@ map.put("ada", &2).await?; // stays
     }
 
     /// Sets a key. Returns its previous value.
+    ///
+    /// A program that has changed its types can replace any entry with this. So a previous value that does not decode is returned as
+    /// `None`. [`DistributedMap::get_and_put`] tells it from an absent key.
     ///
     #[doc = example!(r#"
 assert_eq!(map.put("a", &1).await?, None);
@@ -199,15 +184,22 @@ assert_eq!(map.put("a", &2).await?, Some(1));
         }
     }
 
-    /// Sets a key for at least this long: see [`DistributedMap::with_ttl`]. Returns its previous value.
+    /// As [`DistributedMap::put`], but a previous value that does not decode is an error.
+    ///
+    #[doc = example!(r#"
+# use atomix_collections::MapError;
+let names: DistributedMap<String, String> = DistributedMap::open(&session, "/map").await?;
+names.put("a", "one").await?;
+assert!(matches!(map.get_and_put("a", &1).await, Err(MapError::Unreadable(old)) if old.value() == "\"one\""));
+assert_eq!(map.get_and_put("a", &2).await?, Some(1));
+"#)]
     ///
     /// # Errors
-    /// [`MapError::EarlierMap`]; otherwise as [`DistributedMap::put`].
-    pub fn put_for<Q, W>(
+    /// [`MapError::Unreadable`] holds the previous value. The key is set then. Otherwise as [`DistributedMap::put`].
+    pub fn get_and_put<Q, W>(
         &self,
         key: &Q,
         value: &W,
-        ttl: Duration,
     ) -> impl Future<Output = Result<Option<V>, MapError>> + Send + use<K, V, Q, W>
     where
         K: Borrow<Q>,
@@ -215,7 +207,8 @@ assert_eq!(map.put("a", &2).await?, Some(1));
         Q: Serialize + ?Sized,
         W: Serialize + ?Sized,
     {
-        self.with_ttl(ttl).put(key, value)
+        let put = self.set(key, value, When::Always);
+        async move { put?.before().await }
     }
 
     /// Sets a key if it is absent, and returns `None`. Otherwise nothing changes, and this returns the key's
@@ -354,6 +347,7 @@ assert!(!map.remove_if("a", seen.version).await?);
     }
 
     /// Removes the keys of a range, and returns their number. Up to 1,000 keys and 256 KiB are removed at once, more of them in steps.
+    /// If the future is dropped, no further step follows.
     ///
     #[doc = example!(r#"
 # use atomix_collections::map::Prefix;
@@ -368,7 +362,7 @@ assert_eq!(map.remove_range(Prefix("eu/")).await?, 1);
         &self,
         keys: R,
     ) -> impl Future<Output = Result<usize, MapError>> + Send + use<K, V, R> {
-        let removed = self.remove_span(keys.span(), |_, _, _| Ok(()));
+        let removed = self.remove_in_steps(keys.span(), drop);
         async move { Ok(removed.await?.len()) }
     }
 
@@ -395,7 +389,7 @@ assert!(map.is_empty().await?);
     {
         let encoding = self.opened.encoding();
         let (key, value) = (encoding.new_key::<K, Q>(key)?, encoding.value::<V, W>(value)?);
-        Ok(self.opened.submit(self.fence, Write { key, value: Some(value), when, keep_ms: self.keep_ms() }))
+        Ok(self.submit(key, Some(value), when))
     }
 
     /// Submits the removal of a key immediately.
@@ -405,7 +399,15 @@ assert!(map.is_empty().await?);
         when: When,
     ) -> Result<Submitted, ResourceError> {
         let key = self.opened.encoding().key(key)?;
-        Ok(self.opened.submit(self.fence, Write { key, value: None, when, keep_ms: None }))
+        Ok(self.submit(key, None, when))
+    }
+
+    /// Submits the write or the removal of an encoded key immediately.
+    pub(super) fn submit(&self, key: Bytes, value: Option<Bytes>, when: When) -> Submitted {
+        let Lifetime { keep_ms, keeps_deadline } =
+            if value.is_some() { self.lifetime } else { Lifetime::default() };
+        let may_replace = when != When::Absent;
+        self.opened.submit(self.fence, Write { key, value, when, keep_ms }, keeps_deadline && may_replace)
     }
 
     /// Removes the keys of a range, and returns what `read` makes of their entries.
@@ -413,6 +415,19 @@ assert!(map.is_empty().await?);
         &self,
         span: Result<Span, ResourceError>,
         read: Read<T>,
+    ) -> impl Future<Output = Result<Vec<T>, MapError>> + Send + use<K, V, T> {
+        let (removed, encoding) = (self.remove_in_steps(span, |entry| entry), self.opened.encoding());
+        async move {
+            let removed = removed.await?.into_iter().map(|(key, entry)| read(encoding, &key, &entry));
+            removed.collect::<Result<_, _>>().map_err(|error| error.of_call_that_is(Effect::Done))
+        }
+    }
+
+    /// Removes the keys of a range, and returns what `keep` keeps of each entry. The first step is submitted immediately.
+    fn remove_in_steps<T: Send>(
+        &self,
+        span: Result<Span, ResourceError>,
+        keep: fn((Bytes, Entry)) -> T,
     ) -> impl Future<Output = Result<Vec<T>, MapError>> + Send + use<K, V, T> {
         let (opened, fence) = (self.opened.clone(), self.fence);
         let first = span.map(|span| (opened.remove_range(fence, &span), span));
@@ -425,20 +440,13 @@ assert!(map.is_empty().await?);
                     Err(error) if all.is_empty() => return Err(error),
                     Err(error) => return Err(error.after_steps(&format!("{} keys were removed", all.len()))),
                 };
-                all.extend(page.entries);
+                all.extend(page.entries.into_iter().map(keep));
                 if !page.more {
-                    break;
+                    return Ok(all);
                 }
                 removing = opened.remove_range(fence, &span);
             }
-            let removed = all.iter().map(|(key, entry)| read(opened.encoding(), key, entry));
-            removed.collect::<Result<_, _>>().map_err(|error| error.of_call_that_is(Effect::Done))
         }
-    }
-
-    /// How long written entries live.
-    pub(super) fn keep_ms(&self) -> Option<u64> {
-        self.ttl.map(|ttl| u64::try_from(ttl.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX))
     }
 }
 
@@ -446,11 +454,12 @@ impl<K, V> From<Opened> for DistributedMap<K, V> {
     fn from(opened: Opened) -> Self {
         DistributedMap {
             watching: Arc::default(),
+            updates: opened.updates(),
             opened,
             consistency: Consistency::default(),
             queue: limits::HANDLE_QUEUE,
             fence: None,
-            ttl: None,
+            lifetime: Lifetime::default(),
             types: PhantomData,
         }
     }
@@ -458,7 +467,12 @@ impl<K, V> From<Opened> for DistributedMap<K, V> {
 
 impl<K, V> Clone for DistributedMap<K, V> {
     fn clone(&self) -> Self {
-        DistributedMap { opened: self.opened.clone(), watching: self.watching.clone(), ..*self }
+        DistributedMap {
+            opened: self.opened.clone(),
+            watching: self.watching.clone(),
+            updates: self.updates.clone(),
+            ..*self
+        }
     }
 }
 

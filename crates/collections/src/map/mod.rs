@@ -35,8 +35,6 @@
 //!
 //! **A local copy.** [`DistributedMap::view`] keeps one up to date. Its reads need no server.
 //!
-//! **Time to live.** Entries that a handle of [`DistributedMap::with_ttl`] writes are removed when their time is up.
-//!
 //! **Fencing.** [`DistributedMap::fenced`] returns a map whose writes carry the fencing token of a lock's
 //! guard. The map stores the greatest token that it has seen of each lock, and refuses writes with a smaller
 //! one. So once a later holder of the lock has written, a paused earlier holder can't write any more. Reads,
@@ -112,6 +110,24 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! # Time to live
+//!
+//! An entry can have a deadline, at which the servers remove it. Maps, sets, multimaps and values have the same methods for that.
+//! All of them work through a fenced handle too.
+//!
+//! | call | deadline of a new entry | deadline of an existing entry | in Redis |
+//! |---|---|---|---|
+//! | `put`, `update` | none | ends | `SET` |
+//! | `with_ttl(t).put`, `put_for(.., t)` | in `t` | in `t` | `SET PX` |
+//! | `keeping_ttl().put` | none | stays | `SET KEEPTTL` |
+//! | `with_ttl(t).keeping_ttl().update` | in `t` | stays | `INCR`, and `PEXPIRE` if the key is new |
+//! | [`renew(key, t)`](DistributedMap::renew) | creates no entry | in `t` | `PEXPIRE` |
+//! | [`persist(key)`](DistributedMap::persist) | creates no entry | ends | `PERSIST` |
+//! | [`ttl(key)`](DistributedMap::ttl) | creates no entry | is returned | `PTTL` |
+//!
+//! A set's `add` and a multimap's `put` never change an existing entry, so they need no `keeping_ttl`. For a heartbeat, use `add_for`
+//! and `put_for`.
 
 mod changes;
 mod copying;
@@ -126,6 +142,7 @@ mod range;
 mod read;
 #[cfg(test)]
 mod tests;
+mod ttl;
 mod view;
 mod watch;
 

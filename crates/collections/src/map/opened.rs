@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use atomix_resource::fencing::{Fenceable, Fenced, FencingToken};
+use atomix_resource::turns::{Update, Updates};
 use atomix_resource::{
     Apply, Call, Consistency, Effect, Handle, Index, Renewed, Resource, ResourceError, Sequence, Subscription,
 };
@@ -89,12 +90,24 @@ impl Opened {
     }
 
     /// Submits a write immediately.
-    pub(super) fn submit(&self, fence: Option<FencingToken>, write: Write) -> Submitted {
-        Submitted { key: write.key.clone(), encoding: self.encoding(), reply: self.write(fence, write) }
+    pub(super) fn submit(
+        &self,
+        fence: Option<FencingToken>,
+        write: Write,
+        keeps_deadline: bool,
+    ) -> Submitted {
+        let key = write.key.clone();
+        Submitted { key, encoding: self.encoding(), reply: self.write(fence, write, keeps_deadline) }
     }
 
-    pub(super) fn write(&self, fence: Option<FencingToken>, write: Write) -> Sending<Written> {
+    fn write(&self, fence: Option<FencingToken>, write: Write, keeps_deadline: bool) -> Sending<Written> {
         let map = match self {
+            Opened::Table(table) if keeps_deadline => {
+                let Write { key, value, when, keep_ms } = write;
+                return sent(table, fence, table::WriteKeeping { key, value, when, keep_ms }, |written| {
+                    written
+                });
+            }
             Opened::Table(table) => return sent(table, fence, write, |written| written),
             Opened::Earlier(map) => map,
         };
@@ -132,6 +145,36 @@ impl Opened {
         match self {
             Opened::Table(table) => table.query(&table::Get { key }, consistency),
             Opened::Earlier(map) => map.query(&op::Get { key }, consistency),
+        }
+    }
+
+    /// See [`Updates::of`].
+    pub(super) fn updates(&self) -> Arc<Updates> {
+        match self {
+            Opened::Table(table) => Updates::of(table),
+            Opened::Earlier(map) => Updates::of(map),
+        }
+    }
+
+    /// See [`Updates::begin`].
+    pub(super) async fn begin_update<'a>(&'a self, updates: &'a Updates, key: &[u8]) -> Update<'a> {
+        match self {
+            Opened::Table(table) => updates.begin(table.session(), key).await,
+            Opened::Earlier(map) => updates.begin(map.session(), key).await,
+        }
+    }
+
+    /// See [`Update::read`].
+    pub(super) async fn get_to_update(
+        &self,
+        update: &mut Update<'_>,
+        key: Bytes,
+    ) -> Result<Option<Entry>, ResourceError> {
+        match self {
+            Opened::Table(table) => {
+                update.read(table, &table::Get { key: key.clone() }, &table::GetToUpdate { key }).await
+            }
+            Opened::Earlier(map) => update.read_without_turn(map, &op::Get { key }).await,
         }
     }
 
@@ -220,7 +263,7 @@ impl Opened {
 }
 
 /// Submits a write immediately.
-fn sent<R, O, T>(
+pub(super) fn sent<R, O, T>(
     handle: &Handle<R>,
     fence: Option<FencingToken>,
     operation: O,

@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::vec;
 
-use atomix_resource::{Call, Consistency, ResourceError};
+use atomix_resource::{Call, Consistency, Joinable, ResourceError};
 use bytes::Bytes;
 use futures_core::Stream;
 use serde::Serialize;
@@ -127,8 +127,12 @@ impl<T> Entries<T> {
     /// # Errors
     /// [`MapError::Unreadable`] for an entry that does not decode. Others follow. After *not done* or
     /// [`MapError::EarlierMap`], none follow.
-    pub async fn next(&mut self) -> Option<Result<T, MapError>> {
-        poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
+    #[expect(
+        clippy::should_implement_trait,
+        reason = "it returns a future, as the `next` of other streams does"
+    )]
+    pub fn next(&mut self) -> Joinable<impl Future<Output = Option<Result<T, MapError>>> + Send> {
+        Joinable::new(poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)))
     }
 
     /// Returns all entries. The first page is read now.

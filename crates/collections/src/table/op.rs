@@ -2,7 +2,8 @@
 //!
 //! Entries, pages, events and refusals have the form that the first release gave them.
 
-use atomix_resource::{Index, Sequence, operations};
+use atomix_resource::turns::{Turn, TurnRequest};
+use atomix_resource::{Index, Sequence, Ttl, operations};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,16 @@ operations! {
         4: Watch(scope: Scope) -> Result<Option<Entry>, MapRefusal>,
         /// Ends a [`Watch`] made by the same instance.
         5: Unwatch(watch: Sequence) -> (),
+        /// As [`Write`], but an entry that exists keeps its deadline. `keep_ms` is only for a new entry.
+        14: WriteKeeping(key: Bytes, value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Result<Written, MapRefusal>,
+        /// Replaces the deadline of an entry, or ends it. Replies whether the entry exists.
+        15: Renew(key: Bytes, keep_ms: Option<u64>) -> bool,
+        /// Replies how long an entry will live. It is a command, because a query knows only the time of the last log entry.
+        16: TimeLeft(key: Bytes) -> Ttl,
+        /// Asks for a turn to update a key.
+        17: TakeTurn(request: TurnRequest) -> Turn,
+        /// Ends a [`TakeTurn`] made by the same instance.
+        18: EndTurn(turn: Sequence) -> (),
     }
     queries {
         /// Returns what a key holds.
@@ -36,11 +47,15 @@ operations! {
         8: Len() -> u64,
         /// Returns the first entries of a range, or the last ones: as many as one reply holds, and at most `limit`.
         9: Range(span: Span, is_backwards: bool, limit: u64) -> Page,
+        /// Returns what a key holds, and whether a caller has the turn to update it.
+        19: GetToUpdate(key: Bytes) -> (Option<Entry>, bool),
     }
     fenced {
         10: Write,
         11: Clear,
         12: RemoveRange,
+        20: WriteKeeping,
+        21: Renew,
     }
     close { 13 }
 }

@@ -8,17 +8,18 @@ use std::time::Duration;
 
 use atomix_resource::fencing::{Fences, Guarded};
 use atomix_resource::parts::Deadlines;
+use atomix_resource::turns::{KeyHash, TakesTurns, Turn, Turns};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation,
-    QueryContext, Resource, SessionId, Slice, TimerId,
+    QueryContext, Resource, SessionId, Slice, TimerId, Ttl,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::entries::Entries;
 use super::op::{
-    Clear, Contains, Get, KEY_BYTES, Len, Range, RemoveRange, Scope, TableOperations, Unwatch, Watch, When,
-    Write, Written,
+    Clear, Contains, EndTurn, Get, GetToUpdate, KEY_BYTES, Len, Range, RemoveRange, Renew, Scope,
+    TableOperations, TakeTurn, TimeLeft, Unwatch, Watch, When, Write, WriteKeeping, Written,
 };
 use super::publishing::{self, Watches};
 use super::span::Span;
@@ -69,13 +70,15 @@ pub struct Table<K: TableKind = Maps> {
     fences: Fences,
     /// When entries expire. Invariant: each key has an entry.
     expiry: Deadlines<Bytes>,
+    #[serde(default, skip_serializing_if = "Turns::is_empty", deserialize_with = "Turns::read_last")]
+    turns: Turns,
     #[serde(skip)]
     kind: PhantomData<K>,
 }
 
 impl<K: TableKind> Resource for Table<K> {
     const KIND: &'static str = K::KIND;
-    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER];
+    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, TimeLeft::NUMBER];
     type Operations = TableOperations;
     type Configuration = ();
     type Event = MapEvent;
@@ -84,11 +87,15 @@ impl<K: TableKind> Resource for Table<K> {
         Ok(Self::default())
     }
 
-    fn session_ended(&mut self, _: &mut Context<'_>, session: SessionId) -> Slice {
-        self.watchers.end_session(session)
+    fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
+        match self.turns.end_session(cx, session) {
+            Slice::Done => self.watchers.end_session(session),
+            Slice::More => Slice::More,
+        }
     }
 
     fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
+        self.turns.timer_fired(cx, timer);
         while let Some(key) = self.expiry.next_due(cx, timer) {
             let before = self.entries.remove(&key);
             publishing::changed(&mut self.watchers, cx, key, before, None);
@@ -97,6 +104,7 @@ impl<K: TableKind> Resource for Table<K> {
 
     fn deletion_asked(&mut self, cx: &mut Context<'_>, _force: bool) -> Deletion {
         cx.publish(self.watchers.all(), &MapEvent::Deleted);
+        self.turns.wake_all(cx);
         Deletion::Now
     }
 }
@@ -105,6 +113,11 @@ impl<K: TableKind> Guarded for Table<K> {
     fn fences(&mut self) -> &mut Fences {
         &mut self.fences
     }
+}
+
+impl<K: TableKind> TakesTurns for Table<K> {
+    type Take = TakeTurn;
+    type End = EndTurn;
 }
 
 fn check(key: &Bytes) -> Result<(), MapRefusal> {
@@ -122,8 +135,13 @@ impl When {
     }
 }
 
-impl<K: TableKind> Apply<Write> for Table<K> {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, write: Write) -> Result<Written, MapRefusal> {
+impl<K: TableKind> Table<K> {
+    fn write(
+        &mut self,
+        cx: &mut Context<'_>,
+        write: Write,
+        keeps_deadline: bool,
+    ) -> Result<Written, MapRefusal> {
         let Write { key, value, when, keep_ms } = write;
         check(&key)?;
         // Most writes have no condition. For them, the key is looked up only once.
@@ -135,6 +153,7 @@ impl<K: TableKind> Apply<Write> for Table<K> {
         }
         let now = value.map(|value| Entry { value, version: cx.index() });
         match keep_ms.filter(|_| now.is_some()) {
+            _ if keeps_deadline => {}
             Some(keep) => self.expiry.set(cx, key.clone(), Duration::from_millis(keep)),
             None if self.expiry.is_empty() => {}
             None => drop(self.expiry.clear(cx, &key)),
@@ -145,6 +164,54 @@ impl<K: TableKind> Apply<Write> for Table<K> {
         };
         publishing::changed(&mut self.watchers, cx, key, before.clone(), now);
         Ok(Written { done: true, before })
+    }
+}
+
+impl<K: TableKind> Apply<Write> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, write: Write) -> Result<Written, MapRefusal> {
+        self.write(cx, write, false)
+    }
+}
+
+impl<K: TableKind> Apply<WriteKeeping> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, write: WriteKeeping) -> Result<Written, MapRefusal> {
+        let WriteKeeping { key, value, when, keep_ms } = write;
+        let replaces = value.is_some() && self.entries.contains_key(&key);
+        self.write(cx, Write { key, value, when, keep_ms }, replaces)
+    }
+}
+
+impl<K: TableKind> Apply<Renew> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Renew { key, keep_ms }: Renew) -> bool {
+        let exists = self.entries.contains_key(&key);
+        match keep_ms.filter(|_| exists) {
+            Some(keep) => self.expiry.set(cx, key, Duration::from_millis(keep)),
+            None => drop(self.expiry.clear(cx, &key)),
+        }
+        exists
+    }
+}
+
+impl<K: TableKind> Apply<TimeLeft> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, TimeLeft { key }: TimeLeft) -> Ttl {
+        match self.expiry.remaining(&key, cx.time()) {
+            Some(remaining) => Ttl::Remaining(remaining),
+            None if self.entries.contains_key(&key) => Ttl::Unlimited,
+            None => Ttl::Absent,
+        }
+    }
+}
+
+impl<K: TableKind> Apply<TakeTurn> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, TakeTurn { request }: TakeTurn) -> Turn {
+        self.turns.take(cx, request)
+    }
+}
+
+impl<K: TableKind> Apply<EndTurn> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, EndTurn { turn }: EndTurn) {
+        let caller = Caller { sequence: turn, ..cx.caller() };
+        self.turns.end(cx, caller);
     }
 }
 
@@ -199,6 +266,12 @@ impl<K: TableKind> Apply<Unwatch> for Table<K> {
 impl<K: TableKind> Answer<Get> for Table<K> {
     fn answer(&self, _: &QueryContext, get: Get) -> Option<Entry> {
         self.entries.get(&get.key)
+    }
+}
+
+impl<K: TableKind> Answer<GetToUpdate> for Table<K> {
+    fn answer(&self, _: &QueryContext, GetToUpdate { key }: GetToUpdate) -> (Option<Entry>, bool) {
+        (self.entries.get(&key), self.turns.is_taken(KeyHash::of(&key)))
     }
 }
 

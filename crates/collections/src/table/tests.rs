@@ -1,9 +1,11 @@
 //! Released operations and bytes, and watchers that are too slow. The naive model of maps tests the rest.
 
 use std::fmt::Debug;
+use std::time::Duration;
 
 use atomix_resource::fencing::{Fenced, FencingToken};
-use atomix_resource::{Handle, Index, Registry, Resource, ResourceId, Sequence, Sharing, limits};
+use atomix_resource::turns::{KeyHash, Turn, TurnRequest};
+use atomix_resource::{Handle, Index, Registry, Resource, ResourceId, Sequence, Sharing, Ttl, limits};
 use atomix_testkit::loopback::{Loopback, ready};
 use bytes::Bytes;
 use serde::Serialize;
@@ -42,6 +44,17 @@ fn released_operations_never_change() {
     golden(Contains { key }, b"\x01k");
     golden(Len {}, b"");
     golden(Range { span, is_backwards: true, limit: 300 }, b"\x01k\x01\x01m\x01\xac\x02");
+    let key = Bytes::from_static(b"k");
+    let keeping =
+        WriteKeeping { key: key.clone(), value: Some(key.clone()), when: When::Present, keep_ms: Some(300) };
+    golden(keeping, b"\x01k\x01\x01k\x02\x01\xac\x02");
+    golden(Renew { key: key.clone(), keep_ms: Some(300) }, b"\x01k\x01\xac\x02");
+    golden((TimeLeft { key: key.clone() }, GetToUpdate { key }), b"\x01k\x01k");
+    let remaining = Ttl::Remaining(Duration::from_millis(1_001));
+    golden([Ttl::Absent, Ttl::Unlimited, remaining], b"\x00\x01\x02\x01\xc0\x84\x3d");
+    let request = TurnRequest { key: KeyHash::of(b"123456789"), hold_ms: 300 };
+    golden((TakeTurn { request }, EndTurn { turn: Sequence(7) }), b"\x83\xa5\x9a\x98\x0e\xac\x02\x07");
+    golden([Turn::Now, Turn::Later, Turn::Refused], b"\x00\x01\x02");
     let before = Some(Entry { value: Bytes::from_static(b"val"), version: Index(300) });
     golden(Written { done: true, before }, b"\x01\x01\x03val\xac\x02");
 }

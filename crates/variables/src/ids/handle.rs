@@ -14,12 +14,19 @@ const BLOCK_BITS: u32 = 12;
 
 /// Gives out numbers, each once. See [the module](crate::ids).
 ///
-/// Clones are cheap and share the reserved ids.
+/// Clones are cheap. All handles of a generator in one client share the reserved ids.
 #[derive(Clone, Debug)]
 pub struct DistributedIdGenerator {
     handle: Handle<Ids>,
+    reserved: Arc<Reserved>,
+}
+
+/// The ids that a client has reserved at one generator.
+#[derive(Debug)]
+struct Reserved {
+    generator: Handle<Ids>,
     /// What is left of the last block.
-    reserved: Arc<Mutex<Range<u64>>>,
+    ids: Mutex<Range<u64>>,
 }
 
 impl DistributedIdGenerator {
@@ -46,7 +53,7 @@ impl DistributedIdGenerator {
     /// *not done*; *unknown*. It is harmless to call it again.
     pub async fn next_id(&self) -> Result<u64, ResourceError> {
         // While one call reserves more ids, the others wait for it.
-        let mut reserved = self.reserved.lock().await;
+        let mut reserved = self.reserved.ids.lock().await;
         if let Some(id) = reserved.next() {
             return Ok(id);
         }
@@ -61,6 +68,7 @@ impl ResourceHandle for DistributedIdGenerator {
     type State = Ids;
 
     fn from_handle(handle: Handle<Ids>) -> Self {
-        DistributedIdGenerator { handle, reserved: Arc::default() }
+        let create = || Arc::new(Reserved { generator: handle.clone(), ids: Mutex::default() });
+        DistributedIdGenerator { reserved: handle.shared(|reserved| &reserved.generator, create), handle }
     }
 }

@@ -1,8 +1,9 @@
 //! No id is given out twice.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use atomix_resource::{Registry, Resource};
+use atomix_resource::{Registry, Resource, Session};
 use atomix_testkit::loopback::{Loopback, ready};
 
 use super::op::IdOperations;
@@ -26,6 +27,26 @@ fn no_id_is_given_out_twice() {
         }
         // The generators are not used any more, so the servers remove them.
         drop(generators);
+    }
+}
+
+#[test]
+fn the_ids_of_all_handles_of_a_client_ascend_together() {
+    let loopback = Loopback::new(crate::register(Registry::new()));
+    let client = loopback.recovering();
+    let session: Arc<dyn Session> = client.clone();
+    let open = || ready(DistributedIdGenerator::open(&session, "/ids")).unwrap();
+    let mut generators = vec![open(), open()];
+    let mut last = 0;
+    for _ in 0..2 {
+        for generator in generators.iter().cycle().take(5_000) {
+            let id = ready(generator.next_id()).unwrap();
+            assert!(id > last, "{id} after {last}");
+            last = id;
+        }
+        loopback.expire(session.id());
+        loopback.recover(&client);
+        generators.push(open());
     }
 }
 

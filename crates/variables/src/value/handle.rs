@@ -1,6 +1,7 @@
 //! The handle of a value.
 
 use std::borrow::Borrow;
+use std::convert::Infallible;
 use std::fmt;
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -8,62 +9,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_resource::encoding::{EncodingError, decode_value, encode_readable_value};
-use atomix_resource::fencing::{FenceRefusal, Fencing, FencingToken};
-use atomix_resource::stream::StreamEnd;
+use atomix_resource::fencing::{Fenceable, Fenced, Fencing, FencingToken};
+use atomix_resource::turns::Updates;
 use atomix_resource::{
-    Bytes, Consistency, Effect, Following, Handle, HasEffect, News, ResourceError, ResourceHandle, Session,
-    Sharing, open,
+    Apply, Bytes, Consistency, Effect, Following, Handle, Index, Lifetime, News, ResourceError,
+    ResourceHandle, Session, Sharing, Ttl, Version, Versioned, open,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use thiserror::Error;
 
-use super::op::{Get, Set, Unwatch, ValueEvent, Watch, When, Written};
+use super::error::ValueError;
+use super::op::{
+    Get, GetToUpdate, Renew, Set, SetKeeping, TimeLeft, Unwatch, ValueEvent, Watch, When, Written,
+};
 use super::state::Value;
-
-/// Why an operation of a value failed.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum ValueError {
-    /// The servers refused the token of a fenced write. Nothing changed.
-    #[error("refused: {0}")]
-    Fenced(FenceRefusal),
-    /// The value does not decode as the type of this handle. [`HasEffect::effect`] tells whether the call has written:
-    /// only [`DistributedValue::get_and_set`] has.
-    #[error("the value can't be read: {0}")]
-    Unreadable(EncodingError),
-    /// The stream of values has ended.
-    #[error(transparent)]
-    Ended(#[from] StreamEnd),
-    /// The operation was not done, or its outcome is unknown.
-    #[error(transparent)]
-    Resource(#[from] ResourceError),
-}
-
-impl ValueError {
-    /// Returns whether the operation certainly was not done, and never will be.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns whether it is unknown if the operation was done, or may yet be.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-}
-
-impl HasEffect for ValueError {
-    fn effect(&self) -> Effect {
-        match self {
-            ValueError::Fenced(_) => Effect::NotDone,
-            ValueError::Unreadable(reason) => reason.effect(),
-            ValueError::Ended(end) => end.effect(),
-            ValueError::Resource(error) => error.effect(),
-        }
-    }
-}
+use super::values::Values;
 
 /// A value of the type `T`. See [the module](crate::value) for what it promises.
 ///
@@ -72,11 +32,14 @@ pub struct DistributedValue<T> {
     handle: Handle<Value>,
     consistency: Consistency,
     fence: Option<FencingToken>,
+    /// How long values live that this handle writes.
+    lifetime: Lifetime,
+    updates: Arc<Updates>,
     types: PhantomData<fn() -> T>,
 }
 
 /// The future of a submitted write.
-type Writing = Pin<Box<dyn Future<Output = Result<Written, ValueError>> + Send>>;
+type Sending<T> = Pin<Box<dyn Future<Output = Result<(Index, T), ValueError>> + Send>>;
 
 impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// Opens the value at a path, and creates it if there is none.
@@ -111,6 +74,28 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         DistributedValue { fence: Some(guard.fencing_token()), handle, ..self.clone() }
     }
 
+    /// Returns the same value, but what it writes lives at least this long. Then the servers remove it.
+    ///
+    /// A later write ends the earlier deadline, unless its handle is [`keeping_ttl`](DistributedValue::keeping_ttl).
+    #[must_use]
+    pub fn with_ttl(&self, ttl: Duration) -> Self {
+        DistributedValue { lifetime: self.lifetime.with_ttl(ttl), ..self.clone() }
+    }
+
+    /// Returns the same value, but with writes that leave the deadline of an existing value as it is, or its lack of one.
+    /// Only a new value gets the time to live of [`with_ttl`](DistributedValue::with_ttl).
+    ///
+    /// While a server has an earlier version, writes that may replace a value fail with [`ResourceError::NotUnderstood`].
+    #[doc = example!(r#"
+let calls: DistributedValue<u32> = DistributedValue::open(&session, "/calls").await?;
+let this_minute = calls.with_ttl(std::time::Duration::from_secs(60)).keeping_ttl();
+assert_eq!(this_minute.update(|calls| Some(calls.unwrap_or(0) + 1)).await?, Some(1));
+"#)]
+    #[must_use]
+    pub fn keeping_ttl(&self) -> Self {
+        DistributedValue { lifetime: self.lifetime.keeping_ttl(), ..self.clone() }
+    }
+
     /// Returns the value.
     ///
     /// # Errors
@@ -118,6 +103,58 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     pub fn get(&self) -> impl Future<Output = Result<Option<T>, ValueError>> + Send + use<T> {
         let get = self.handle.query(&Get {}, self.consistency);
         async move { read(get.await?.1.as_ref().map(|held| &held.value)) }
+    }
+
+    /// Returns the value with its version, for [`DistributedValue::replace_if`] and [`DistributedValue::remove_if`].
+    #[doc = example!(r#"
+let owner: DistributedValue<String> = DistributedValue::open(&session, "/owner").await?;
+owner.set("ada").await?;
+let seen = owner.get_versioned().await?.unwrap();
+assert!(owner.replace_if(seen.version, "alan").await?.is_some());
+assert!(!owner.remove_if(seen.version).await?); // seen is out of date
+"#)]
+    /// # Errors
+    /// As [`DistributedValue::get`].
+    pub fn get_versioned(
+        &self,
+    ) -> impl Future<Output = Result<Option<Versioned<T>>, ValueError>> + Send + use<T> {
+        let get = self.handle.query(&Get {}, self.consistency);
+        async move {
+            let Some(held) = get.await?.1 else { return Ok(None) };
+            Ok(read(Some(&held.value))?.map(|value| Versioned { value, version: held.version.into() }))
+        }
+    }
+
+    /// Sets the value if it still has this `version`. Returns the new version, or `None` if it was written or removed since.
+    ///
+    /// # Errors
+    /// As [`DistributedValue::set`].
+    pub fn replace_if<Q>(
+        &self,
+        version: Version,
+        value: &Q,
+    ) -> impl Future<Output = Result<Option<Version>, ValueError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let replace = self.write(encoded::<T, Q>(&self.handle, value), When::Version(version.index()));
+        async move {
+            let (index, written) = replace.await?;
+            Ok(written.is_done.then_some(index.into()))
+        }
+    }
+
+    /// Removes the value if it still has this `version`. Returns whether it was removed.
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn remove_if(
+        &self,
+        version: Version,
+    ) -> impl Future<Output = Result<bool, ValueError>> + Send + use<T> {
+        let remove = self.write(Ok(None), When::Version(version.index()));
+        async move { Ok(remove.await?.1.is_done) }
     }
 
     /// Sets the value.
@@ -129,7 +166,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let set = self.write(encoded::<T, Q>(&self.handle, value), When::Always, None);
+        let set = self.write(encoded::<T, Q>(&self.handle, value), When::Always);
         async move { set.await.map(drop) }
     }
 
@@ -146,8 +183,45 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let set = self.write(encoded::<T, Q>(&self.handle, value), When::Always, Some(ttl));
-        async move { set.await.map(drop) }
+        DistributedValue { lifetime: Lifetime::of(ttl), ..self.clone() }.set(value)
+    }
+
+    /// Returns how long the value will still live.
+    ///
+    /// Only log entries carry the cluster's time, so this costs as much as a write. It needs only the right to read.
+    ///
+    /// # Errors
+    /// [`ResourceError::NotUnderstood`] while a server has an earlier version; *not done*; *unknown*.
+    pub fn ttl(&self) -> impl Future<Output = Result<Ttl, ValueError>> + Send + use<T> {
+        self.handle.command(&TimeLeft {}).reply()
+    }
+
+    /// Lets the value live for `ttl` from now, whichever deadline it had. Returns whether there is a value.
+    ///
+    /// The value and its version stay, and watches get nothing.
+    #[doc = example!(r#"
+# use std::time::Duration;
+let code: DistributedValue<u32> = DistributedValue::open(&session, "/code").await?;
+code.set_for(&1234, Duration::from_secs(10)).await?;
+assert!(code.renew(Duration::from_secs(60)).await?);
+assert!(code.ttl().await?.remaining() > Some(Duration::from_secs(10)));
+assert!(code.persist().await?);
+assert_eq!(code.ttl().await?, Ttl::Unlimited);
+"#)]
+    /// # Errors
+    /// [`ValueError::Fenced`]; otherwise as [`DistributedValue::ttl`].
+    pub fn renew(&self, ttl: Duration) -> impl Future<Output = Result<bool, ValueError>> + Send + use<T> {
+        let renew = self.send(Renew { keep_ms: Lifetime::of(ttl).keep_ms });
+        async move { Ok(renew.await?.1) }
+    }
+
+    /// Ends the deadline of the value, so that it stays. Returns whether there is a value.
+    ///
+    /// # Errors
+    /// As [`DistributedValue::renew`].
+    pub fn persist(&self) -> impl Future<Output = Result<bool, ValueError>> + Send + use<T> {
+        let persist = self.send(Renew { keep_ms: None });
+        async move { Ok(persist.await?.1) }
     }
 
     /// Sets the value, and returns the one before.
@@ -162,9 +236,9 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let set = self.write(encoded::<T, Q>(&self.handle, value), When::Always, None);
+        let set = self.write(encoded::<T, Q>(&self.handle, value), When::Always);
         async move {
-            let before = set.await?.before.map(|held| decode_value(&held.value)).transpose();
+            let before = set.await?.1.before.map(|held| decode_value(&held.value)).transpose();
             before.map_err(|reason| ValueError::Unreadable(reason.with_effect(Effect::Done)))
         }
     }
@@ -174,7 +248,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// # Errors
     /// *not done*; *unknown*.
     pub fn clear(&self) -> impl Future<Output = Result<(), ValueError>> + Send + use<T> {
-        let clear = self.write(Ok(None), When::Always, None);
+        let clear = self.write(Ok(None), When::Always);
         async move { clear.await.map(drop) }
     }
 
@@ -204,7 +278,8 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
 
     /// Changes the value: `change` gets the present one, and returns the new one. `None` stands for no value. Returns the new value.
     ///
-    /// If another client writes in between, `change` is called again.
+    /// If another client writes in between, `change` is called again. The write sets the deadline as `set` does:
+    /// see [`DistributedValue::keeping_ttl`].
     ///
     /// # Errors
     /// [`ValueError::Unreadable`] if the present value does not decode: nothing changed. Otherwise as [`DistributedValue::set`].
@@ -212,10 +287,29 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         &self,
         mut change: impl FnMut(Option<T>) -> Option<T>,
     ) -> Result<Option<T>, ValueError> {
+        let Ok(new) = self.try_update(|value| Ok::<_, Infallible>(change(value))).await?;
+        Ok(new)
+    }
+
+    /// As [`DistributedValue::update`], but `change` can refuse. Then nothing is written, and the inner result is its error.
+    #[doc = example!(r#"
+let seats: DistributedValue<u32> = DistributedValue::open(&session, "/seats").await?;
+let book = |free: Option<u32>| free.unwrap_or(0).checked_sub(1).map(Some).ok_or("sold out");
+assert_eq!(seats.try_update(book).await?, Err("sold out"));
+"#)]
+    /// # Errors
+    /// As [`DistributedValue::update`].
+    pub async fn try_update<E>(
+        &self,
+        mut change: impl FnMut(Option<T>) -> Result<Option<T>, E>,
+    ) -> Result<Result<Option<T>, E>, ValueError> {
         self.exchange(|held| {
-            let new = change(read(held)?);
+            let new = match change(read(held)?) {
+                Ok(new) => new,
+                Err(refusal) => return Ok((None, Err(refusal))),
+            };
             let value = new.as_ref().map_or(Ok(None), |new| encoded::<T, T>(&self.handle, new))?;
-            Ok((Some(value), new))
+            Ok((Some(value), Ok(new)))
         })
         .await
     }
@@ -229,7 +323,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
             ValueEvent::Value(value) => News::Value(value),
             ValueEvent::Deleted => News::End,
         });
-        async move { Ok(Values { values: values.await?, types: PhantomData }) }
+        async move { Ok(Values::new(values.await?)) }
     }
 
     /// Reads, lets `decide` return what to write and the result, and writes if nothing has changed meanwhile.
@@ -237,37 +331,50 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         &self,
         mut decide: impl FnMut(Option<&Bytes>) -> Result<(Option<Option<Bytes>>, R), ValueError>,
     ) -> Result<R, ValueError> {
-        // If nothing is written, this read alone decides the result. So it must not be stale.
-        let mut held = self.handle.query(&Get {}, Consistency::Linearizable).await?.1;
+        let mut update = self.updates.begin(self.handle.session(), &[]).await;
         loop {
+            let held = update.read(&self.handle, &Get {}, &GetToUpdate {}).await?;
             let (write, result) = decide(held.as_ref().map(|held| &held.value))?;
             let Some(value) = write else { return Ok(result) };
             let when = held.map_or(When::Absent, |held| When::Version(held.version));
-            let written = self.write(Ok(value), when, None).await?;
-            if written.is_done {
+            if self.write(Ok(value), when).await?.1.is_done {
                 return Ok(result);
             }
-            held = written.before;
         }
     }
 
     /// Submits a write immediately.
-    fn write(
-        &self,
-        value: Result<Option<Bytes>, ResourceError>,
-        when: When,
-        ttl: Option<Duration>,
-    ) -> Writing {
-        let keep_ms = ttl.map(|ttl| u64::try_from(ttl.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX));
-        let operation = match value {
-            Ok(value) => Set { value, when, keep_ms },
+    fn write(&self, value: Result<Option<Bytes>, ResourceError>, when: When) -> Sending<Written> {
+        let value = match value {
+            Ok(value) => value,
             Err(error) => return Box::pin(std::future::ready(Err(error.into()))),
         };
+        let Lifetime { keep_ms, keeps_deadline } = self.lifetime;
+        let may_replace = value.is_some() && when != When::Absent;
+        if keeps_deadline && may_replace {
+            self.send(SetKeeping { value, when, keep_ms })
+        } else {
+            self.send(Set { value, when, keep_ms })
+        }
+    }
+
+    /// Submits a command immediately, with the fencing token of this handle.
+    fn send<O>(&self, operation: O) -> Sending<O::Reply>
+    where
+        O: Fenceable<Reply: 'static>,
+        Value: Apply<O> + Apply<Fenced<O>>,
+    {
         match self.fence {
-            None => Box::pin(self.handle.command(&operation).reply()),
+            None => {
+                let call = self.handle.command::<O>(&operation);
+                Box::pin(async move { Ok(call.await?) })
+            }
             Some(token) => {
                 let call = self.handle.command_fenced(&token, operation);
-                Box::pin(async move { call.await?.1.map_err(ValueError::Fenced) })
+                Box::pin(async move {
+                    let (index, reply) = call.await?;
+                    Ok((index, reply.map_err(ValueError::Fenced)?))
+                })
             }
         }
     }
@@ -281,7 +388,7 @@ where
     handle.encoder().readable_value::<T, Q>(value).map(Some).map_err(EncodingError::not_sent)
 }
 
-fn read<T: DeserializeOwned>(value: Option<&Bytes>) -> Result<Option<T>, ValueError> {
+pub(super) fn read<T: DeserializeOwned>(value: Option<&Bytes>) -> Result<Option<T>, ValueError> {
     value.map(|value| decode_value(value).map_err(ValueError::Unreadable)).transpose()
 }
 
@@ -289,41 +396,25 @@ impl<T> ResourceHandle for DistributedValue<T> {
     type State = Value;
 
     fn from_handle(handle: Handle<Value>) -> Self {
-        DistributedValue { handle, consistency: Consistency::default(), fence: None, types: PhantomData }
+        DistributedValue {
+            updates: Updates::of(&handle),
+            handle,
+            consistency: Consistency::default(),
+            fence: None,
+            lifetime: Lifetime::default(),
+            types: PhantomData,
+        }
     }
 }
 
 impl<T> Clone for DistributedValue<T> {
     fn clone(&self) -> Self {
-        DistributedValue { handle: self.handle.clone(), ..*self }
+        DistributedValue { handle: self.handle.clone(), updates: self.updates.clone(), ..*self }
     }
 }
 
 impl<T> fmt::Debug for DistributedValue<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DistributedValue").field("path", &self.handle.path()).finish_non_exhaustive()
-    }
-}
-
-/// The present value, and then each later one. [`DistributedValue::watch`](super::DistributedValue::watch)
-/// returns it. Dropping it ends the watch.
-pub struct Values<T> {
-    values: Following<Option<Bytes>>,
-    types: PhantomData<fn() -> T>,
-}
-
-impl<T: DeserializeOwned> Values<T> {
-    /// Waits for the next value. `None` if there is none any more. If the future is dropped, no value is lost.
-    ///
-    /// # Errors
-    /// [`ValueError::Ended`] once the stream has ended, on this call and every later one. After [`ValueError::Unreadable`], it goes on.
-    pub async fn next(&mut self) -> Result<Option<T>, ValueError> {
-        read(self.values.next().await?.as_ref())
-    }
-}
-
-impl<T> fmt::Debug for Values<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Values").finish_non_exhaustive()
     }
 }

@@ -12,16 +12,25 @@ assert_eq!(leader.get().await?, None);
 "#)]
 //!
 //! **Writes** are linearizable, and take effect in the order of the calls. [`DistributedValue::update`] and
-//! [`DistributedValue::compare_and_set`] read first, and write if no other client has written meanwhile.
+//! [`DistributedValue::compare_and_set`] read first, and write if no other client has written meanwhile. If several clients do so at a time,
+//! they take turns in their order of arrival. So each needs about two attempts at most.
+//!
+//! **Time to live.** [`DistributedValue::with_ttl`] and [`DistributedValue::set_for`] give the value a deadline.
+//! [`DistributedValue::keeping_ttl`] keeps it, [`DistributedValue::ttl`] reads it, [`DistributedValue::renew`] moves it, and
+//! [`DistributedValue::persist`] ends it.
 //!
 //! **Watching.** [`Values`] begins with the present value, and then returns each later one, once and in
 //! order. A program that is too slow gets an error, and never a gap.
 
+mod error;
 mod handle;
 pub mod op;
 mod state;
 #[cfg(test)]
 mod tests;
+mod values;
 
-pub use self::handle::{DistributedValue, ValueError, Values};
+pub use self::error::ValueError;
+pub use self::handle::DistributedValue;
 pub use self::state::Value;
+pub use self::values::Values;

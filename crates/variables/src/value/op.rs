@@ -1,6 +1,7 @@
 //! The operations and events of a value. Wire format: a released operation never changes, and a new one gets the next number.
 
-use atomix_resource::{Bytes, Index, Sequence, operations};
+use atomix_resource::turns::{Turn, TurnRequest};
+use atomix_resource::{Bytes, Index, Sequence, Ttl, operations};
 use serde::{Deserialize, Serialize};
 
 operations! {
@@ -13,12 +14,24 @@ operations! {
         2: Watch() -> Option<Bytes>,
         /// Ends a [`Watch`] made by the same instance.
         3: Unwatch(watch: Sequence) -> (),
+        /// As [`Set`], but a value that exists keeps its deadline. `keep_ms` is only for a new value.
+        7: SetKeeping(value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Written,
+        /// Replaces the deadline of the value, or ends it. Replies whether there is a value.
+        8: Renew(keep_ms: Option<u64>) -> bool,
+        /// Replies how long the value will live. It is a command, because a query knows only the time of the last log entry.
+        9: TimeLeft() -> Ttl,
+        /// Asks for a turn to update the value.
+        10: TakeTurn(request: TurnRequest) -> Turn,
+        /// Ends a [`TakeTurn`] made by the same instance.
+        11: EndTurn(turn: Sequence) -> (),
     }
     queries {
         /// Returns the value.
         4: Get() -> Option<Held>,
+        /// Returns the value, and whether a caller has the turn to update it.
+        12: GetToUpdate() -> (Option<Held>, bool),
     }
-    fenced { 5: Set }
+    fenced { 5: Set, 13: SetKeeping, 14: Renew }
     close { 6 }
 }
 

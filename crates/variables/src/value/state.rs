@@ -5,13 +5,17 @@ use std::time::Duration;
 
 use atomix_resource::fencing::{Fences, Guarded};
 use atomix_resource::parts::{Deadlines, Watchers};
+use atomix_resource::turns::{TakesTurns, Turn, Turns};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Operation,
-    QueryContext, Resource, SessionId, Slice, TimerId,
+    QueryContext, Resource, SessionId, Slice, TimerId, Ttl,
 };
 use serde::{Deserialize, Serialize};
 
-use super::op::{Get, Held, Set, Unwatch, ValueEvent, ValueOperations, Watch, When, Written};
+use super::op::{
+    EndTurn, Get, GetToUpdate, Held, Renew, Set, SetKeeping, TakeTurn, TimeLeft, Unwatch, ValueEvent,
+    ValueOperations, Watch, When, Written,
+};
 
 /// A value, and the clients that watch it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -22,11 +26,13 @@ pub struct Value {
     watchers: Watchers<()>,
     /// Greatest token seen of each lock that guards the value.
     fences: Fences,
+    #[serde(default, skip_serializing_if = "Turns::is_empty", deserialize_with = "Turns::read_last")]
+    turns: Turns,
 }
 
 impl Resource for Value {
     const KIND: &'static str = "std/value";
-    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER];
+    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, TimeLeft::NUMBER];
     type Operations = ValueOperations;
     type Configuration = ();
     type Event = ValueEvent;
@@ -35,11 +41,15 @@ impl Resource for Value {
         Ok(Self::default())
     }
 
-    fn session_ended(&mut self, _: &mut Context<'_>, session: SessionId) -> Slice {
-        self.watchers.end_session(session)
+    fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
+        match self.turns.end_session(cx, session) {
+            Slice::Done => self.watchers.end_session(session),
+            Slice::More => Slice::More,
+        }
     }
 
     fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
+        self.turns.timer_fired(cx, timer);
         while self.expiry.next_due(cx, timer).is_some() {
             self.replace(cx, None);
         }
@@ -47,6 +57,7 @@ impl Resource for Value {
 
     fn deletion_asked(&mut self, cx: &mut Context<'_>, _force: bool) -> Deletion {
         cx.publish(self.watchers.all(), &ValueEvent::Deleted);
+        self.turns.wake_all(cx);
         Deletion::Now
     }
 }
@@ -55,6 +66,11 @@ impl Guarded for Value {
     fn fences(&mut self) -> &mut Fences {
         &mut self.fences
     }
+}
+
+impl TakesTurns for Value {
+    type Take = TakeTurn;
+    type End = EndTurn;
 }
 
 impl Value {
@@ -67,10 +83,13 @@ impl Value {
         }
         before
     }
-}
 
-impl Apply<Set> for Value {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, Set { value, when, keep_ms }: Set) -> Written {
+    fn set(
+        &mut self,
+        cx: &mut Context<'_>,
+        Set { value, when, keep_ms }: Set,
+        keeps_deadline: bool,
+    ) -> Written {
         let is_done = match when {
             When::Always => true,
             When::Absent => self.held.is_none(),
@@ -81,10 +100,62 @@ impl Apply<Set> for Value {
             return Written { is_done, before: self.held.clone() };
         }
         match keep_ms.filter(|_| value.is_some()) {
+            _ if keeps_deadline => {}
             Some(keep) => self.expiry.set(cx, (), Duration::from_millis(keep)),
             None => drop(self.expiry.clear(cx, &())),
         }
         Written { is_done, before: self.replace(cx, value) }
+    }
+}
+
+impl Apply<Set> for Value {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, set: Set) -> Written {
+        self.set(cx, set, false)
+    }
+}
+
+impl Apply<SetKeeping> for Value {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        SetKeeping { value, when, keep_ms }: SetKeeping,
+    ) -> Written {
+        let replaces = value.is_some() && self.held.is_some();
+        self.set(cx, Set { value, when, keep_ms }, replaces)
+    }
+}
+
+impl Apply<Renew> for Value {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Renew { keep_ms }: Renew) -> bool {
+        let exists = self.held.is_some();
+        match keep_ms.filter(|_| exists) {
+            Some(keep) => self.expiry.set(cx, (), Duration::from_millis(keep)),
+            None => drop(self.expiry.clear(cx, &())),
+        }
+        exists
+    }
+}
+
+impl Apply<TimeLeft> for Value {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, _: TimeLeft) -> Ttl {
+        match self.expiry.remaining(&(), cx.time()) {
+            Some(remaining) => Ttl::Remaining(remaining),
+            None if self.held.is_some() => Ttl::Unlimited,
+            None => Ttl::Absent,
+        }
+    }
+}
+
+impl Apply<TakeTurn> for Value {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, TakeTurn { request }: TakeTurn) -> Turn {
+        self.turns.take(cx, request)
+    }
+}
+
+impl Apply<EndTurn> for Value {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, EndTurn { turn }: EndTurn) {
+        let caller = Caller { sequence: turn, ..cx.caller() };
+        self.turns.end(cx, caller);
     }
 }
 
@@ -104,5 +175,11 @@ impl Apply<Unwatch> for Value {
 impl Answer<Get> for Value {
     fn answer(&self, _: &QueryContext, _: Get) -> Option<Held> {
         self.held.clone()
+    }
+}
+
+impl Answer<GetToUpdate> for Value {
+    fn answer(&self, _: &QueryContext, _: GetToUpdate) -> (Option<Held>, bool) {
+        (self.held.clone(), !self.turns.is_empty())
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use atomix_resource::management::delete;
 use atomix_resource::stream::StreamEnd;
-use atomix_resource::{Bytes, Index, Registry, Resource, Sequence};
+use atomix_resource::{Bytes, Index, Registry, Resource, Sequence, Ttl};
 use atomix_testkit::loopback::{Loopback, ready};
 use proptest::{collection::vec, prelude::*};
 
@@ -19,6 +19,10 @@ enum Step {
     CompareAndSet(Option<u8>, Option<u8>),
     Clear,
     Update,
+    /// An update that keeps the deadline, with the time to live of a new value.
+    Keep(Option<u64>),
+    /// `None` ends the deadline.
+    Renew(Option<u64>),
     Wait(u64),
 }
 
@@ -31,6 +35,8 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(old, new)| Step::CompareAndSet(old, new)),
         1 => Just(Step::Clear),
         1 => Just(Step::Update),
+        2 => proptest::option::of(1u64..4).prop_map(Step::Keep),
+        2 => proptest::option::of(1u64..4).prop_map(Step::Renew),
         2 => (1u64..3).prop_map(Step::Wait),
     ]
 }
@@ -74,6 +80,20 @@ proptest! {
                     (model, until) = (change(before), None);
                     prop_assert_eq!(ready(value.update(change)), Ok(model));
                 }
+                Step::Keep(ttl) => {
+                    let keeping = value.keeping_ttl();
+                    let keeping = ttl.map_or(keeping.clone(), |ttl| keeping.with_ttl(Duration::from_secs(ttl)));
+                    prop_assert_eq!(ready(keeping.update(|_| Some(1))), Ok(Some(1)));
+                    (model, until) = (Some(1), if before.is_some() { until } else { ttl.map(|ttl| now + ttl) });
+                }
+                Step::Renew(ttl) => {
+                    let exists = match ttl {
+                        Some(ttl) => ready(value.renew(Duration::from_secs(ttl))),
+                        None => ready(value.persist()),
+                    };
+                    prop_assert_eq!(exists, Ok(before.is_some()));
+                    (until, is_written) = (before.and(ttl).map(|ttl| now + ttl), false);
+                }
                 Step::Wait(seconds) => {
                     loopback.advance(Duration::from_secs(seconds));
                     now += seconds;
@@ -84,6 +104,8 @@ proptest! {
                 }
             }
             prop_assert_eq!(ready(value.get()), Ok(model));
+            let left = until.map(|until| Ttl::Remaining(Duration::from_secs(until - now)));
+            prop_assert_eq!(ready(value.ttl()), Ok(model.map_or(Ttl::Absent, |_| left.unwrap_or(Ttl::Unlimited))));
             if is_written && (before.is_some() || model.is_some()) {
                 prop_assert_eq!(ready(values.next()), Ok(model));
             }
@@ -121,6 +143,10 @@ fn released_operations_never_change() {
         (Watch {}, Unwatch { watch: Sequence(7) }, Get {}),
     );
     assert_eq!(postcard::to_allocvec(&asked).unwrap(), b"\x01\x01v\x02\xac\x02\x01\x01\x07");
+    let keeping = SetKeeping { value: Some(value.clone()), when: When::Always, keep_ms: Some(1) };
+    let asked =
+        (keeping, Renew { keep_ms: Some(300) }, TimeLeft {}, EndTurn { turn: Sequence(7) }, GetToUpdate {});
+    assert_eq!(postcard::to_allocvec(&asked).unwrap(), b"\x01\x01v\x00\x01\x01\x01\xac\x02\x07");
     let reply = Written { is_done: true, before: Some(Held { value: value.clone(), version: Index(300) }) };
     assert_eq!(postcard::to_allocvec(&reply).unwrap(), b"\x01\x01\x01v\xac\x02");
     let events = (ValueEvent::Value(Some(value)), ValueEvent::Deleted);

@@ -2,8 +2,7 @@
 //!
 //! Keys and values are opaque bytes, which only handles encode and decode.
 
-use std::fmt;
-
+pub use atomix_resource::Version;
 use atomix_resource::{Index, Sequence, operations};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -108,34 +107,6 @@ pub enum MapEvent {
     Cleared,
     /// The map was deleted. This is the last event.
     Deleted,
-}
-
-/// Identifies a write by its index in the log. Of two versions, the greater one is later, even across keys
-/// and maps.
-///
-/// Versions can be stored and passed on, because they are serde types. They stay valid as long as the cluster
-/// exists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Version(Index);
-
-impl Version {
-    /// Returns the index in the log.
-    #[must_use]
-    pub fn index(self) -> Index {
-        self.0
-    }
-}
-
-impl From<Index> for Version {
-    fn from(index: Index) -> Self {
-        Version(index)
-    }
-}
-
-impl fmt::Display for Version {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.0, f)
-    }
 }
 
 /// The value of a key, with its version.

@@ -8,6 +8,8 @@ mod model;
 mod ranges;
 mod recovery;
 mod slow;
+mod ttl;
+mod turns;
 mod watching;
 
 use std::collections::BTreeMap;

@@ -1,0 +1,145 @@
+//! The servers' side of turns.
+
+use std::time::Duration;
+
+use atomix_protocol::{Index, InstanceId, Sequence, SessionId};
+use atomix_session::{Slice, TimerId};
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::{KeyHash, Turn, TurnRequest};
+use crate::context::{Caller, CommandContext, Context};
+use crate::parts::Deadlines;
+
+/// Most requests at one resource. Their events fit into the outbox of one session.
+const MOST_REQUESTS: usize = 4_096;
+/// Longest turn.
+pub(super) const LONGEST_HOLD_MS: u32 = 16_000;
+/// Most requests of an ended session that one log entry removes.
+const PER_SLICE: usize = 128;
+/// The smallest caller.
+const FIRST: Caller = Caller { session: SessionId(0), instance: InstanceId(0), sequence: Sequence::ZERO };
+
+/// The requests for turns at the keys of a resource. The earliest request of each key has the turn.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Written", into = "Written")]
+pub struct Turns {
+    /// Each request with the index of its command.
+    requests: OrdMap<Caller, (Index, TurnRequest)>,
+    /// Invariant: derived from `requests`.
+    queues: OrdSet<(KeyHash, Index, Caller)>,
+    /// When each turn ends. Invariant: has exactly the keys of `queues`.
+    ends: Deadlines<KeyHash>,
+}
+
+/// [`Turns`] in a snapshot.
+#[derive(Serialize, Deserialize)]
+struct Written {
+    #[serde(with = "crate::ordered")]
+    requests: OrdMap<Caller, (Index, TurnRequest)>,
+    ends: Deadlines<KeyHash>,
+}
+
+impl From<Written> for Turns {
+    fn from(Written { requests, ends }: Written) -> Self {
+        let queues = requests.iter().map(|(caller, (index, request))| (request.key, *index, *caller));
+        Turns { queues: queues.collect(), requests, ends }
+    }
+}
+
+impl From<Turns> for Written {
+    fn from(Turns { requests, ends, .. }: Turns) -> Self {
+        Written { requests, ends }
+    }
+}
+
+impl Turns {
+    /// Returns whether there are no requests. A snapshot then leaves the turns out, so that it has its released form.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.requests.is_empty()
+    }
+
+    /// Reads the last field of a state, which a snapshot may have left out. Damaged bytes are still refused, because a restored
+    /// state must give the same bytes again.
+    ///
+    /// # Errors
+    /// None.
+    pub fn read_last<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(Turns::deserialize(deserializer).unwrap_or_default())
+    }
+
+    /// Returns whether a caller has the turn at a key.
+    #[must_use]
+    pub fn is_taken(&self, key: KeyHash) -> bool {
+        self.holder(key).is_some()
+    }
+
+    /// Queues a request.
+    pub fn take(&mut self, cx: &mut CommandContext<'_>, request: TurnRequest) -> Turn {
+        if self.requests.len() >= MOST_REQUESTS {
+            return Turn::Refused;
+        }
+        let is_taken = self.is_taken(request.key);
+        self.requests.insert(cx.caller(), (cx.index(), request));
+        self.queues.insert((request.key, cx.index(), cx.caller()));
+        if is_taken {
+            return Turn::Later;
+        }
+        self.begin(cx, request);
+        Turn::Now
+    }
+
+    /// Removes the request of a command, if it is there. If it had the turn, the next request gets it.
+    pub fn end(&mut self, cx: &mut Context<'_>, caller: Caller) {
+        let Some((index, TurnRequest { key, .. })) = self.requests.remove(&caller) else { return };
+        let had_turn = self.holder(key) == Some(caller);
+        self.queues.remove(&(key, index, caller));
+        if !had_turn {
+            return;
+        }
+        match self.holder(key).and_then(|next| Some((next, self.requests.get(&next)?.1))) {
+            Some((next, request)) => {
+                self.begin(cx, request);
+                wake(cx, next, key);
+            }
+            None => drop(self.ends.clear(cx, &key)),
+        }
+    }
+
+    /// Ends the turns whose time is up, if the timer belongs to them.
+    pub fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
+        while let Some(key) = self.ends.next_due(cx, timer) {
+            if let Some(holder) = self.holder(key) {
+                self.end(cx, holder);
+            }
+        }
+    }
+
+    /// Removes the requests of an ended session, a limited number per call.
+    pub fn end_session(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
+        let callers = self.requests.range(Caller { session, ..FIRST }..).map(|(caller, _)| *caller);
+        let ended: Vec<_> =
+            callers.take_while(|caller| caller.session == session).take(PER_SLICE + 1).collect();
+        ended.iter().take(PER_SLICE).for_each(|caller| self.end(cx, *caller));
+        if ended.len() <= PER_SLICE { Slice::Done } else { Slice::More }
+    }
+
+    /// Wakes all callers before the resource is deleted. Their next read reports the deletion.
+    pub fn wake_all(&self, cx: &mut Context<'_>) {
+        self.queues.iter().for_each(|(key, _, caller)| wake(cx, *caller, *key));
+    }
+
+    fn holder(&self, key: KeyHash) -> Option<Caller> {
+        let (found, _, caller) = self.queues.range((key, Index::ZERO, FIRST)..).next()?;
+        (*found == key).then_some(*caller)
+    }
+
+    fn begin(&mut self, cx: &mut Context<'_>, request: TurnRequest) {
+        self.ends.set(cx, request.key, Duration::from_millis(request.hold_ms.min(LONGEST_HOLD_MS).into()));
+    }
+}
+
+fn wake(cx: &mut Context<'_>, caller: Caller, key: KeyHash) {
+    cx.publish([Caller { instance: key.address(caller.instance), ..caller }], &caller.sequence);
+}
