@@ -74,8 +74,12 @@ pub const OPTIONAL_EVENTS_BYTES: u64 = OUTBOX_BYTES / 2;
 /// Most bytes of events that a client may miss in one entry. The other half of the frame is for the events that it must
 /// get.
 pub const OPTIONAL_ENTRY_BYTES: u64 = EVENT_BYTES as u64 / 2;
-/// Most events in the queue of a handle's stream. Beyond it, the stream ends as lagged.
+/// Capacity for a short queue between a handle and the program. The streams of handles have [`STREAM_EVENTS`].
 pub const HANDLE_QUEUE: usize = 1_024;
+/// Most events that wait in a stream for the program. The next event ends the stream as lagged.
+pub const STREAM_EVENTS: usize = 65_536;
+/// Most bytes of encoded events that wait in a stream for the program. An event that exceeds it ends the stream as lagged.
+pub const STREAM_BYTES: usize = 64 << 20;
 /// Most requests that wait for one lock.
 pub const LOCK_WAITERS: usize = 10_000;
 /// Most open sessions.

@@ -28,6 +28,7 @@ pub(crate) trait Applying: fmt::Debug {
     fn timers(&mut self) -> &mut Timers;
     fn publish(&mut self, to: Instances, body: Bytes);
     fn publish_optional(&mut self, to: Instances, body: Bytes) -> Instances;
+    fn backlog_bytes(&self, session: SessionId) -> u64;
     fn hold_reply(&mut self);
     fn confirm_delivery(&mut self);
     fn random(&mut self) -> &mut Xoshiro256PlusPlus;
@@ -52,6 +53,10 @@ impl Applying for atomix_session::Context<'_> {
 
     fn publish_optional(&mut self, to: Instances, body: Bytes) -> Instances {
         atomix_session::Context::publish_optional(self, to, body)
+    }
+
+    fn backlog_bytes(&self, session: SessionId) -> u64 {
+        self.backlog(session).bytes
     }
 
     fn hold_reply(&mut self) {
@@ -170,6 +175,13 @@ impl Context<'_> {
             self.entry.publish(left_out.clone(), Bytes::new());
         }
         left_out
+    }
+
+    /// Returns the bytes of the events of earlier entries that a session has not acknowledged, according to the log. All replicas agree on
+    /// them. A resource can hold back large events while this is high.
+    #[must_use]
+    pub fn backlog_bytes(&self, session: SessionId) -> u64 {
+        self.entry.backlog_bytes(session)
     }
 
     fn encode<E: Serialize>(&mut self, event: &E) -> Bytes {
@@ -295,4 +307,19 @@ pub struct QueryContext {
     pub session: SessionId,
     /// The instance: that session's opening of the resource.
     pub instance: InstanceId,
+}
+
+/// The same methods as in a [`CommandContext`].
+impl QueryContext {
+    /// Returns the index of the last applied log entry.
+    #[must_use]
+    pub fn index(&self) -> Index {
+        self.index
+    }
+
+    /// Returns the cluster time of that entry.
+    #[must_use]
+    pub fn time(&self) -> ClusterTime {
+        self.time
+    }
 }

@@ -361,7 +361,7 @@ impl HasEffect for PermissionRefusal {
 impl HasEffect for StreamEnd {
     fn effect(&self) -> Effect {
         match self {
-            StreamEnd::Lagged | StreamEnd::Ended => Effect::NotDone,
+            StreamEnd::Lagged | StreamEnd::Ended | StreamEnd::Interrupted => Effect::NotDone,
         }
     }
 }

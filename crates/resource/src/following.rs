@@ -2,20 +2,23 @@
 
 use std::fmt;
 use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use atomix_protocol::{Index, Sequence, limits};
 use atomix_session::Subscription;
+use bytes::Bytes;
+use futures_core::Stream;
+use serde::de::DeserializeOwned;
 
 use crate::call::Call;
+use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 use crate::handle::Handle;
 use crate::operation::{Apply, Operation};
-use crate::resource::Resource;
-use crate::stream::{EventStream, StreamEnd, stream};
-
-/// Most values that wait for the program. Those of earlier watches, which may still arrive, have room beside them.
-const QUEUE: usize = limits::HANDLE_QUEUE + limits::OPTIONAL_EVENTS as usize;
+use crate::resource::{Resource, encoding_of};
+use crate::stream::{EventStream, Interruption, Resubscribing, StreamEnd};
 
 /// The meaning of an event for a client that follows a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,14 +32,81 @@ pub enum News<T> {
 }
 
 /// The values of a resource, one after the other. Dropping this ends the watch.
+///
+/// This is also a [`Stream`], whose last item is the error that ended it.
 pub struct Following<T> {
+    values: Values<T>,
+    /// Whether the [`Stream`] has returned its last item.
+    is_over: bool,
+    resubscribe: Resubscribe<T>,
+}
+
+/// Makes a stream that continues the values of a watch with later watches.
+type Resubscribe<T> = Box<dyn FnOnce(Values<T>) -> Resubscribing<T, StreamEnd> + Send + Sync>;
+
+/// The values of one watch.
+struct Values<T> {
     /// The value when the watch was registered, until it is returned.
     first: Option<T>,
     /// Events up to this index are older than `first`.
     since: Index,
-    /// `None`: events are missing.
-    changes: EventStream<(Index, Option<T>)>,
-    _watch: Watch,
+    changes: EventStream<(Index, Result<T, Stop>)>,
+    /// The watch, or why it has ended.
+    watch: Result<Watch, Stop>,
+}
+
+/// Why a watch has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stop {
+    /// Another watch may succeed.
+    Lost(StreamEnd),
+    /// The resource has sent its last event.
+    Finished,
+}
+
+impl From<Stop> for StreamEnd {
+    fn from(stop: Stop) -> Self {
+        match stop {
+            Stop::Lost(end) => end,
+            Stop::Finished => StreamEnd::Ended,
+        }
+    }
+}
+
+impl From<ResourceError> for Stop {
+    fn from(_: ResourceError) -> Self {
+        Stop::Finished
+    }
+}
+
+impl<T> Values<T> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, Stop>> {
+        if let Some(first) = self.first.take() {
+            return Poll::Ready(Ok(first));
+        }
+        loop {
+            if let Err(stop) = self.watch {
+                return Poll::Ready(Err(stop));
+            }
+            match ready!(self.changes.poll_next(cx)) {
+                Ok((index, _)) if index <= self.since => {}
+                Ok((_, Ok(value))) => return Poll::Ready(Ok(value)),
+                Ok((_, Err(stop))) => self.watch = Err(stop),
+                Err(end) => self.watch = Err(Stop::Lost(end)),
+            }
+        }
+    }
+}
+
+// No value is ever pinned.
+impl<T> Unpin for Values<T> {}
+
+impl<T> Stream for Values<T> {
+    type Item = Result<T, Stop>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.poll(cx).map(Some)
+    }
 }
 
 impl<T> Following<T> {
@@ -50,15 +120,27 @@ impl<T> Following<T> {
 
     /// Polls for the next value, like [`Following::next`].
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, StreamEnd>> {
-        if let Some(first) = self.first.take() {
-            return Poll::Ready(Ok(first));
+        self.values.poll(cx).map_err(StreamEnd::from)
+    }
+
+    /// Makes the stream watch again after its client has recovered, or after it has lagged. If the stream began with the present value, the
+    /// present value also follows each gap.
+    pub fn resubscribing(self) -> Resubscribing<T, StreamEnd> {
+        (self.resubscribe)(self.values)
+    }
+}
+
+impl<T> Stream for Following<T> {
+    type Item = Result<T, StreamEnd>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        if this.is_over {
+            return Poll::Ready(None);
         }
-        loop {
-            let (index, value) = ready!(self.changes.poll_next(cx))?;
-            if index > self.since {
-                return Poll::Ready(value.ok_or(StreamEnd::Lagged));
-            }
-        }
+        let value = ready!(this.poll_next(cx));
+        this.is_over = value.is_err();
+        Poll::Ready(Some(value))
     }
 }
 
@@ -107,22 +189,78 @@ impl<T: Send + 'static> Following<T> {
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T, R, W, U>
     where
         R: Resource + Apply<W> + Apply<U>,
-        W: Operation<Reply: Send>,
+        W: Operation<Reply: Send + 'static>,
         U: Operation + From<Sequence> + 'static,
     {
-        let handle = handle.present();
-        let (mut feed, changes) = stream(QUEUE);
-        let events = handle.events(move |index, event| match event.map(read) {
-            Ok(News::Value(value)) => feed.push((index, Some(value))),
+        let recipe = Arc::new(Recipe::new::<W, U>(watch, read, first));
+        let attempt = move |present: Handle<R>| recipe.watch(&present);
+        let (handle, values) = (handle.clone(), handle.in_open_session(attempt.clone()));
+        let resubscribe = Box::new(move |values| {
+            let interruption = |stop: &Stop| match stop {
+                Stop::Lost(_) => Interruption::Gap,
+                Stop::Finished => Interruption::End,
+            };
+            Resubscribing::new(&handle, values, interruption, attempt)
+                .convert(|value| Ok(Some(value)), StreamEnd::from)
+        });
+        async move { Ok(Following { values: values.await?, is_over: false, resubscribe }) }
+    }
+}
+
+/// All that is needed to register a watch again. Its command has the reply `P`.
+struct Recipe<R: Resource, P, T> {
+    /// The command is kept encoded, because its type need not be `Clone`, `Send` or `'static`.
+    command: Result<Bytes, ResourceError>,
+    register: Register<R, P>,
+    read: fn(R::Event) -> News<T>,
+    /// Makes the first value of the reply, if there is one.
+    first: fn(P) -> Option<T>,
+}
+
+/// Calls [`Watch::begin`] with an encoded command.
+type Register<R, P> = fn(&Handle<R>, &Bytes, Subscription) -> Result<(Watch, Call<P>), EncodingError>;
+
+impl<R: Resource, P: DeserializeOwned + Send + 'static, T: Send + 'static> Recipe<R, P, T> {
+    fn new<W, U>(watch: &W, read: fn(R::Event) -> News<T>, first: fn(P) -> Option<T>) -> Self
+    where
+        R: Apply<W> + Apply<U>,
+        W: Operation<Reply = P>,
+        U: Operation + From<Sequence> + 'static,
+    {
+        let command =
+            encoding_of::<R>().encode_request(&[], watch, usize::MAX).map_err(EncodingError::of_operation);
+        let register: Register<R, P> = |handle, command, events| {
+            Ok(Watch::begin::<R, W, U>(handle, &encoding_of::<R>().decode(command)?, events))
+        };
+        Recipe { command, register, read, first }
+    }
+
+    /// Immediately registers a watch in the session of `handle`.
+    fn watch(
+        &self,
+        handle: &Handle<R>,
+    ) -> impl Future<Output = Result<Values<T>, ResourceError>> + Send + use<R, P, T> {
+        let (read, first) = (self.read, self.first);
+        let (mut feed, mut changes) = EventStream::unstarted(limits::STREAM_EVENTS);
+        let events = handle.sized_events(move |index, event, bytes| match event.map(read) {
+            Ok(News::Value(value)) => feed.push_sized((index, Ok(value)), bytes),
             Ok(News::Nothing) => {}
             // The gap may concern only an earlier watch of this instance.
-            Err(ResourceError::Lagged) => feed.push((index, None)),
-            Ok(News::End) | Err(_) => feed.end(),
+            Err(ResourceError::Lagged) => feed.push((index, Err(Stop::Lost(StreamEnd::Lagged)))),
+            Ok(News::End) => {
+                feed.push((index, Err(Stop::Finished)));
+                feed.end();
+            }
+            Err(_) => feed.end(),
         });
-        let (watch, call) = Watch::begin::<R, W, U>(&handle, watch, events);
+        let registered = self.command.clone().and_then(|command| {
+            (self.register)(handle, &command, events).map_err(EncodingError::of_operation)
+        });
         async move {
+            let (watch, call) = registered?;
             let (since, reply) = call.await?;
-            Ok(Following { first: first(reply), since, changes, _watch: watch })
+            changes.start_after(since);
+            Ok(Values { first: first(reply), since, changes, watch: Ok(watch) })
         }
     }
 }
@@ -161,6 +299,6 @@ impl Watch {
 
 impl<T: fmt::Debug> fmt::Debug for Following<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Following").field("first", &self.first).finish_non_exhaustive()
+        f.debug_struct("Following").field("first", &self.values.first).finish_non_exhaustive()
     }
 }

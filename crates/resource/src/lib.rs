@@ -93,7 +93,7 @@
 //! | `following` | [`Following`]: the present value of a resource, and then each later one |
 //! | [`View`] | a local copy of what a resource holds |
 //! | [`encoding`] | encoding of users' keys and values |
-//! | [`stream`] | bounded queues that carry events to the user's task |
+//! | [`stream`] | bounded queues that carry events to the user's task; [`Resubscribing`]: a stream that outlasts gaps |
 //! | [`fencing`] | writes that carry the fencing token of a lock |
 //! | [`management`] | deleting a resource, and looking up its kind |
 //! | [`permissions`], `access` | rules and tokens of clients, and the right that each request needs |
@@ -188,6 +188,7 @@ pub use crate::registry::Registry;
 pub use crate::renewed::{Renewed, keep_trying};
 pub use crate::replaced::Replaced;
 pub use crate::resource::{BadConfiguration, Deletion, NoEvent, Resource};
+pub use crate::stream::{Resubscribing, StreamItem};
 pub use crate::ttl::{Lifetime, Ttl};
 pub use crate::version::{Version, Versioned};
 pub use crate::view::{Content, Fact, View, ViewChange, ViewChanges};

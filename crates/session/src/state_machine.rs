@@ -325,7 +325,7 @@ impl<'a> Context<'a> {
             }
         }
         let has_room = |session: &SessionId| {
-            let backlog = self.outboxes.map(|outboxes| outboxes.backlog(*session)).unwrap_or_default();
+            let backlog = self.backlog(*session);
             backlog.events < limits::OPTIONAL_EVENTS
                 && backlog.bytes < limits::OPTIONAL_EVENTS_BYTES
                 && in_entry.get(session).copied().unwrap_or(0) + charge(&body) <= limits::OPTIONAL_ENTRY_BYTES
@@ -335,6 +335,12 @@ impl<'a> Context<'a> {
             self.publish(told, body);
         }
         left_out
+    }
+
+    /// Returns the events of earlier entries that a session has not acknowledged, according to the log. All replicas agree on them.
+    #[must_use]
+    pub fn backlog(&self, session: SessionId) -> Backlog {
+        self.outboxes.map(|outboxes| outboxes.backlog(session)).unwrap_or_default()
     }
 
     /// Requests that clients acknowledge the events of this command at once. The query

@@ -138,14 +138,9 @@ impl<K, V> MapView<K, V> {
     /// # Errors
     /// [`StreamEnd::Ended`] if the map was deleted, or the session has ended and the client does not recover.
     pub async fn changed(&self) -> Result<(), StreamEnd> {
-        let end = match &self.copy {
-            Copy::Table(view) => view.changes().next().await.map(drop),
-            Copy::Earlier(view) => view.changes().next().await.map(drop),
-        };
-        match end {
-            // More changes than it has room for are changes too.
-            Err(StreamEnd::Lagged) => Ok(()),
-            end => end,
+        match &self.copy {
+            Copy::Table(view) => view.changed().await,
+            Copy::Earlier(view) => view.changed().await,
         }
     }
 

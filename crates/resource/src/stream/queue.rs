@@ -1,0 +1,334 @@
+//! The queue of a stream, which is bounded in events and in bytes.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker, ready};
+
+use atomix_protocol::{Index, limits};
+use futures_core::Stream;
+
+use super::StreamEnd;
+
+/// Capacity that an empty queue keeps. The memory of a larger burst is freed.
+const IDLE_CAPACITY: usize = 64;
+
+/// The sending side of a stream. If it is dropped, the stream ends after the events that are already queued.
+pub struct Feed<T>(Arc<Mutex<Queue<T>>>);
+
+/// The receiving side of a stream.
+pub struct EventStream<T> {
+    queue: Arc<Mutex<Queue<T>>>,
+    /// Whether the [`Stream`] has returned its last item.
+    is_over: bool,
+}
+
+struct Queue<T> {
+    /// The waiting events, each with its size.
+    events: VecDeque<(T, usize)>,
+    /// Invariant: the sum of the sizes in `events`.
+    bytes: usize,
+    /// Most waiting events.
+    capacity: usize,
+    overflow: Overflow<T>,
+    /// The error that follows the waiting events.
+    end: Option<StreamEnd>,
+    reader: Option<Waker>,
+}
+
+/// What happens to a full queue when an event arrives.
+enum Overflow<T> {
+    /// The stream ends as lagged.
+    Lags,
+    /// The oldest events make room. This is the last event that did.
+    DropsOldest(Option<T>),
+}
+
+/// Creates a stream whose queue has room for `capacity` events, and for [`STREAM_BYTES`](limits::STREAM_BYTES) bytes of the events that
+/// [`Feed::push_sized`] queues. Handles use the capacity [`STREAM_EVENTS`](limits::STREAM_EVENTS) by default.
+///
+/// # Panics
+/// If `capacity` is zero.
+#[must_use]
+pub fn stream<T>(capacity: usize) -> (Feed<T>, EventStream<T>) {
+    assert!(capacity > 0, "a stream needs room for one event");
+    let queue = Queue {
+        events: VecDeque::new(),
+        bytes: 0,
+        capacity,
+        overflow: Overflow::Lags,
+        end: None,
+        reader: None,
+    };
+    let queue = Arc::new(Mutex::new(queue));
+    (Feed(queue.clone()), EventStream { queue, is_over: false })
+}
+
+impl<T> Queue<T> {
+    /// An empty queue has room for an event of any size.
+    fn has_room(&self, bytes: usize) -> bool {
+        let fits = self.bytes.saturating_add(bytes) <= limits::STREAM_BYTES;
+        self.events.is_empty() || fits && self.events.len() < self.capacity
+    }
+
+    fn push(&mut self, event: T, bytes: usize) {
+        while self.end.is_none() && !self.has_room(bytes) {
+            match self.overflow {
+                Overflow::Lags => self.end = Some(StreamEnd::Lagged),
+                Overflow::DropsOldest(_) => self.overflow = Overflow::DropsOldest(self.pop()),
+            }
+        }
+        if self.end.is_none() {
+            self.events.push_back((event, bytes));
+            self.bytes += bytes;
+        }
+    }
+
+    fn pop(&mut self) -> Option<T> {
+        let (event, bytes) = self.events.pop_front()?;
+        self.bytes -= bytes;
+        if self.events.is_empty() {
+            self.events.shrink_to(IDLE_CAPACITY);
+        }
+        Some(event)
+    }
+
+    fn next(&mut self) -> Result<Option<T>, StreamEnd> {
+        match (self.pop(), self.end) {
+            (None, Some(end)) => Err(end),
+            (event, _) => Ok(event),
+        }
+    }
+
+    /// Drops the waiting events, and ends the stream.
+    fn discard(&mut self, end: StreamEnd) {
+        self.events = VecDeque::new();
+        self.bytes = 0;
+        self.end = Some(end);
+    }
+}
+
+fn locked<T>(queue: &Mutex<Queue<T>>) -> MutexGuard<'_, Queue<T>> {
+    // The queue is valid at each point where an event is dropped.
+    queue.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl<T> Feed<T> {
+    /// Queues an event without waiting. If the queue is full, the stream ends as lagged: this event and all
+    /// later ones are dropped. For events that can be large, use [`Feed::push_sized`].
+    pub fn push(&mut self, event: T) {
+        self.push_sized(event, 0);
+    }
+
+    /// As [`Feed::push`], for an event that keeps this many bytes in memory.
+    ///
+    /// ```
+    /// use atomix_resource::limits::STREAM_BYTES;
+    ///
+    /// let (mut feed, _stream) = atomix_resource::stream::stream(100);
+    /// feed.push_sized("a large event", STREAM_BYTES);
+    /// feed.push_sized("a small one", 1);
+    /// assert!(feed.has_lagged());
+    /// ```
+    pub fn push_sized(&mut self, event: T, bytes: usize) {
+        self.change(|queue| queue.push(event, bytes));
+    }
+
+    /// Ends the stream as lagged, after the events that are already queued.
+    pub fn lag(&mut self) {
+        self.change(|queue| queue.end = Some(StreamEnd::Lagged));
+    }
+
+    /// Ends the stream after the events that are already queued.
+    pub fn end(&mut self) {
+        self.change(|queue| queue.end = queue.end.or(Some(StreamEnd::Ended)));
+    }
+
+    /// Returns whether the stream has lagged.
+    #[must_use]
+    pub fn has_lagged(&self) -> bool {
+        locked(&self.0).end == Some(StreamEnd::Lagged)
+    }
+
+    /// Changes the queue, and wakes the reader.
+    fn change(&self, change: impl FnOnce(&mut Queue<T>)) {
+        let mut queue = locked(&self.0);
+        change(&mut queue);
+        let reader = queue.reader.take();
+        drop(queue);
+        if let Some(reader) = reader {
+            reader.wake();
+        }
+    }
+}
+
+impl<T> Drop for Feed<T> {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+impl<T> fmt::Debug for Feed<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let end = locked(&self.0).end;
+        f.debug_struct("Feed").field("end", &end).finish_non_exhaustive()
+    }
+}
+
+impl<T> EventStream<T> {
+    /// Waits for the next event. If the future is dropped, no event is lost.
+    ///
+    /// # Errors
+    /// [`StreamEnd`] once the stream is over, on this call and every later one.
+    pub async fn next(&mut self) -> Result<T, StreamEnd> {
+        poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    /// Polls for the next event, like [`EventStream::next`].
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, StreamEnd>> {
+        let mut queue = locked(&self.queue);
+        let Some(event) = queue.next()? else {
+            queue.reader = Some(cx.waker().clone());
+            return Poll::Pending;
+        };
+        Poll::Ready(Ok(event))
+    }
+
+    /// Returns the next event if one is already queued, or `None`.
+    ///
+    /// # Errors
+    /// As [`EventStream::next`].
+    pub fn try_next(&mut self) -> Result<Option<T>, StreamEnd> {
+        locked(&self.queue).next()
+    }
+}
+
+/// A watch must receive events before the index of its registration is known. Some of them can belong to earlier watches of its instance.
+impl<T> EventStream<(Index, T)> {
+    /// Creates the stream of a watch that is not registered yet. Until [`EventStream::start_after`], a full queue drops its oldest events.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unstarted(capacity: usize) -> (Feed<(Index, T)>, Self) {
+        let (feed, events) = stream(capacity);
+        locked(&events.queue).overflow = Overflow::DropsOldest(None);
+        (feed, events)
+    }
+
+    /// Drops the events up to the index of the registration. If a later one was dropped for lack of room, the stream ends as lagged.
+    #[doc(hidden)]
+    pub fn start_after(&mut self, registration: Index) {
+        let mut queue = locked(&self.queue);
+        let overflow = std::mem::replace(&mut queue.overflow, Overflow::Lags);
+        if matches!(overflow, Overflow::DropsOldest(Some((dropped, _))) if dropped > registration) {
+            queue.discard(StreamEnd::Lagged);
+        }
+        while queue.events.front().is_some_and(|((index, _), _)| *index <= registration) {
+            queue.pop();
+        }
+    }
+}
+
+impl<T> Stream for EventStream<T> {
+    type Item = Result<T, StreamEnd>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        if this.is_over {
+            return Poll::Ready(None);
+        }
+        let event = ready!(this.poll_next(cx));
+        this.is_over = event.is_err();
+        Poll::Ready(Some(event))
+    }
+}
+
+impl<T> Drop for EventStream<T> {
+    fn drop(&mut self) {
+        let mut queue = locked(&self.queue);
+        let (end, events) = (queue.end.unwrap_or(StreamEnd::Ended), std::mem::take(&mut queue.events));
+        queue.discard(end);
+        let reader = queue.reader.take();
+        // An event may use the session when it is dropped, and the session may wait for this queue.
+        drop(queue);
+        drop((events, reader));
+    }
+}
+
+impl<T> fmt::Debug for EventStream<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let queued = locked(&self.queue).events.len();
+        f.debug_struct("EventStream").field("queued", &queued).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn taken<T>(stream: &mut EventStream<T>) -> (Vec<T>, Option<StreamEnd>) {
+        let events = std::iter::from_fn(|| stream.try_next().ok().flatten()).collect();
+        (events, stream.try_next().err())
+    }
+
+    #[test]
+    fn e3_a_full_queue_ends_the_stream_as_lagged() {
+        let (mut feed, mut stream) = stream(2);
+        for event in 1..=4 {
+            feed.push(event);
+        }
+        assert!(feed.has_lagged());
+        assert_eq!((stream.try_next(), stream.try_next()), (Ok(Some(1)), Ok(Some(2))));
+        feed.push(5);
+        assert_eq!((stream.try_next(), stream.try_next()), (Err(StreamEnd::Lagged), Err(StreamEnd::Lagged)));
+    }
+
+    #[test]
+    fn only_the_bytes_that_wait_count() {
+        let (mut feed, mut stream) = stream(usize::MAX);
+        feed.push_sized(0, usize::MAX);
+        assert_eq!(taken(&mut stream), (vec![0], None));
+        for event in 1..=3 {
+            feed.push_sized(event, limits::STREAM_BYTES / 2);
+        }
+        assert_eq!(taken(&mut stream), (vec![1, 2], Some(StreamEnd::Lagged)));
+    }
+
+    #[test]
+    fn a_burst_leaves_no_memory() {
+        let (mut feed, mut stream) = stream(usize::MAX);
+        (0..10_000).for_each(|event| feed.push(event));
+        assert_eq!(taken(&mut stream).0.len(), 10_000);
+        assert!(locked(&feed.0).events.capacity() <= IDLE_CAPACITY);
+        drop(stream);
+        feed.push(1);
+        assert_eq!(locked(&feed.0).events.capacity(), 0);
+    }
+
+    #[test]
+    fn events_before_the_registration_take_no_room() {
+        for (registration, expected) in
+            [(4, (vec![5], None)), (3, (vec![4, 5], None)), (2, (vec![], Some(StreamEnd::Lagged)))]
+        {
+            let (mut feed, mut stream) = EventStream::unstarted(2);
+            (1..=5).for_each(|index| feed.push((Index(index), index)));
+            stream.start_after(Index(registration));
+            let (events, end) = taken(&mut stream);
+            assert_eq!((events.into_iter().map(|(_, event)| event).collect(), end), expected);
+        }
+    }
+
+    #[test]
+    fn a_stream_ends_after_the_queued_events() {
+        let (mut feed, mut stream) = stream(2);
+        feed.push(2);
+        feed.end();
+        feed.push(3);
+        let mut next = || Stream::poll_next(Pin::new(&mut stream), &mut Context::from_waker(Waker::noop()));
+        assert_eq!(
+            [next(), next(), next()],
+            [Some(Ok(2)), Some(Err(StreamEnd::Ended)), None].map(Poll::Ready)
+        );
+    }
+}
