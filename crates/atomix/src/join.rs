@@ -3,13 +3,18 @@
 use std::future::pending;
 use std::io;
 use std::sync::OnceLock;
+use std::task::{Context, Poll, Waker};
 use std::thread;
 
 use atomix_resource::ResourceError;
 use tokio::runtime::{Builder, Handle};
+use tokio::task::coop;
 
 /// Waits for a call, in a program without async code. It works for all calls of Atomix whose error type can
-/// contain a [`ResourceError`].
+/// contain a [`ResourceError`]. Futures without an error have [a `join` of their own](atomix_resource::Joinable).
+///
+/// When a client that was connected with `join` is dropped, or one of its guards, the thread waits a moment until the release has left.
+/// So a program frees its locks when `main` returns.
 ///
 /// ```no_run
 /// use atomix::{Atomix, Join};
@@ -27,9 +32,9 @@ pub trait Join<T, E>: Future<Output = Result<T, E>> + Sized {
     /// thread drives all clients that were connected with `join`.
     ///
     /// # Errors
-    /// The errors of the call. [`ResourceError::Unknown`] if this thread belongs to a tokio runtime. The
-    /// operation may then have been submitted, but its outcome is lost. Use `.await` there, or
-    /// [`Handle::block_on`] in a thread of [`spawn_blocking`](tokio::task::spawn_blocking).
+    /// The errors of the call. [`ResourceError::Unknown`] in async code, because blocking would stop other tasks. The
+    /// operation may then have been submitted, but its outcome is lost. Use `.await` there. A job of
+    /// [`spawn_blocking`](tokio::task::spawn_blocking) is no async code.
     fn join(self) -> Result<T, E>;
 }
 
@@ -39,8 +44,8 @@ where
     E: From<ResourceError>,
 {
     fn join(self) -> Result<T, E> {
-        if Handle::try_current().is_ok() {
-            let remedy = "`join` was called in a thread of a tokio runtime; use `.await` there";
+        if is_async_code() {
+            let remedy = "`join` was called in async code; use `.await` there, or `spawn_blocking`";
             return Err(ResourceError::Unknown(remedy.into()).into());
         }
         match runtime() {
@@ -53,8 +58,30 @@ where
 }
 
 /// The runtime of this process for `join`.
+static RUNTIME: OnceLock<Result<Handle, String>> = OnceLock::new();
+
+/// More operations than tokio lets a task do without yielding. Its budget is a byte.
+const BEYOND_ANY_BUDGET: usize = 256;
+
+/// Returns whether a runtime is polling this thread's code. Tokio tells that only by a panic, or by the budget of the code: a job of
+/// `spawn_blocking` has no limit.
+fn is_async_code() -> bool {
+    if Handle::try_current().is_err() {
+        return false;
+    }
+    let mut cx = Context::from_waker(Waker::noop());
+    // It restores the whole budget when it is dropped.
+    let Poll::Ready(_budget) = coop::poll_proceed(&mut cx) else { return true };
+    (0..BEYOND_ANY_BUDGET).any(|_| coop::poll_proceed(&mut cx).map(|step| step.made_progress()).is_pending())
+}
+
+/// Returns whether the calling code runs in `join`.
+pub(crate) fn is_current_runtime() -> bool {
+    let ours = RUNTIME.get().and_then(|runtime| runtime.as_ref().ok());
+    ours.is_some_and(|ours| Handle::try_current().is_ok_and(|current| current.id() == ours.id()))
+}
+
 fn runtime() -> &'static Result<Handle, String> {
-    static RUNTIME: OnceLock<Result<Handle, String>> = OnceLock::new();
     RUNTIME.get_or_init(|| start().map_err(|error| error.to_string()))
 }
 
@@ -85,5 +112,15 @@ mod tests {
     async fn in_async_code_it_names_the_remedy() {
         let refused = async { Ok::<_, ResourceError>(7) }.join().expect_err("it would block the runtime");
         assert!(refused.is_unknown() && refused.to_string().contains("use `.await`"), "{refused}");
+        assert!(coop::has_budget_remaining(), "the check has used up the task's budget");
+    }
+
+    #[tokio::test]
+    async fn in_a_blocking_job_it_waits() {
+        let slow = async {
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+            Ok::<_, ResourceError>(7)
+        };
+        assert_eq!(tokio::task::spawn_blocking(|| slow.join()).await.unwrap(), Ok(7));
     }
 }

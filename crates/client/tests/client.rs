@@ -45,7 +45,7 @@ async fn a_full_window_is_busy_at_once() {
     let network = MemoryNetwork::new();
     Server::start(&network, "server", Script::Silent).await;
     let mut options = options(&["server"]);
-    (options.window, options.reserve) = (2, 1);
+    (options.window, options.reserve, options.waiting_bytes) = (2, 1, 0);
     let client = Client::connect(options, Arc::new(network)).await.expect("connected");
     let session = client.session();
     let _in_flight = (submit(&session, "one"), submit(&session, "two"));

@@ -59,6 +59,14 @@ pub const SNAPSHOT_BYTES_IN_FLIGHT: u64 = 2 << 20;
 pub const COMMANDS_IN_FLIGHT: u64 = 1_024;
 /// Additional commands in flight, reserved for releases and cancels that are sent from `Drop`.
 pub const COMMANDS_RESERVED: u64 = 64;
+/// A client sends no further command while this many bytes of commands are in flight. The same holds for queries.
+pub const REQUEST_BYTES_IN_FLIGHT: usize = 4 << 20;
+/// Most bytes of calls that wait at a client for their turn. Beyond it, calls end as *not done*.
+pub const WAITING_BYTES: usize = 1 << 30;
+/// Bytes that a waiting call counts beside its body.
+pub const WAITING_CALL_BYTES: usize = 256;
+/// A server holds back answers and large replies while a client has not confirmed this many bytes of them.
+pub const RESULT_BYTES_IN_FLIGHT: u64 = 8 << 20;
 /// Most unacknowledged events of a session. Beyond it, the session ends.
 pub const OUTBOX_EVENTS: u64 = 10_000;
 /// Most bytes of unacknowledged events of a session.

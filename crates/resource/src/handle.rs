@@ -4,25 +4,30 @@
 //! take effect in the order of the calls. If the future is dropped, the reply is lost, but the
 //! operation still takes effect.
 
+mod sending;
+
 use std::fmt;
 use std::marker::PhantomData;
+use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_protocol::client::Consistency;
-use atomix_protocol::envelope::{self, Envelope, Sharing};
+use atomix_protocol::envelope::Sharing;
 use atomix_protocol::question::Delivered;
 use atomix_protocol::{Index, InstanceId, ResourceId, Sequence};
-use atomix_session::{Completion, Guard, NotDone, Session, SessionError, Sessions, Subscription};
+use atomix_session::{CallKind, Guard, GuardOrigin, NotDone, Session, SessionError, Sessions, Subscription};
 use bytes::Bytes;
 
-use crate::call::{Call, deleted};
-use crate::encoding::{Encoder, EncodingError};
+pub(crate) use self::sending::is_between_sessions;
+use self::sending::submit;
+use crate::call::Call;
+use crate::encoding::Encoder;
 use crate::error::ResourceError;
 use crate::fencing::{FenceRefusal, Fenceable, Fenced, Fencing, FencingToken, Form};
 use crate::opening::{LEVEL_PATIENCE, Opening};
 use crate::operation::{Answer, Apply, Operation};
-use crate::place::{Checking, Missing, Opened, Place};
+use crate::place::{Checking, Opened, Place};
 use crate::resource::{Resource, encoding_of};
 
 /// Pause before a query is sent again that was refused.
@@ -152,26 +157,6 @@ impl<R: Resource> Handle<R> {
         }
     }
 
-    /// Immediately calls `attempt` with the [present](Handle::present) handle. Use it for a call that ties something to a session,
-    /// such as a watch.
-    ///
-    /// If the program has asked that calls wait for the next session, an attempt is repeated there that was *not done* because its
-    /// session had ended.
-    ///
-    /// # Errors
-    /// Those of the last attempt.
-    pub fn in_open_session<T, F, A>(
-        &self,
-        mut attempt: A,
-    ) -> impl Future<Output = Result<T, ResourceError>> + Send + use<R, T, F, A>
-    where
-        T: Send,
-        F: Future<Output = Result<T, ResourceError>> + Send,
-        A: FnMut(Self) -> F + Send,
-    {
-        attempt(self.present())
-    }
-
     /// Returns this handle with commands that carry the token of a lock's guard. Once the lock has a later holder, they fail with
     /// [`ResourceError::Fenced`]: see [`fencing`](crate::fencing). Queries are not affected.
     /// The returned handle ends with the present session.
@@ -221,8 +206,15 @@ impl<R: Resource> Handle<R> {
     /// The program holds something that this resource has granted in the present session. The client opens no later session before the
     /// returned value is dropped.
     #[must_use]
+    #[track_caller]
     pub fn hold_back_recovery(&self) -> Option<Guard> {
-        self.client.as_ref().map(|client| client.guard())
+        self.hold_back_recovery_from(Location::caller())
+    }
+
+    /// As [`Handle::hold_back_recovery`]. Logs and errors name the guard by the resource's path and by `location`.
+    #[must_use]
+    pub fn hold_back_recovery_from(&self, location: &'static Location<'static>) -> Option<Guard> {
+        self.client.as_ref().map(|client| client.guard_from(GuardOrigin::new(self.path.clone(), location)))
     }
 
     /// A resource that was removed while it was unused may have been created by another client, with another configuration. Then `is_same`
@@ -247,6 +239,12 @@ impl<R: Resource> Handle<R> {
     where
         R: Apply<O>,
     {
+        if self.patient_client().is_some() {
+            let is_reserved = self.is_reserved;
+            return self.patient_call(command, CallKind::Command, move |session, command| {
+                submit(session, is_reserved, command, &mut |_| ())
+            });
+        }
         self.command_numbered(command, |_| ())
     }
 
@@ -264,12 +262,12 @@ impl<R: Resource> Handle<R> {
         R: Apply<O>,
     {
         self.call(command, |session, encoded| {
-            let command = self.in_form(self.fence.map(Form::Wrapped), encoded);
-            if self.is_reserved {
-                session.submit_reserved(command, &mut numbered)
-            } else {
-                session.submit(command, &mut numbered)
-            }
+            submit(
+                session,
+                self.is_reserved,
+                self.in_form(self.fence.map(Form::Wrapped), encoded),
+                &mut numbered,
+            )
         })
     }
 
@@ -309,9 +307,10 @@ impl<R: Resource> Handle<R> {
         R: Apply<O>,
         O: Operation<Reply: Send>,
     {
-        let (place, client, call) = (self.opened.place(), self.client.clone(), self.command(command));
+        let (opened, client, call) = (self.opened.clone(), self.client.clone(), self.command(command));
         async move {
             let (index, reply) = call.await?;
+            let place = opened.place();
             let session = &place.session;
             loop {
                 let query = session.query(Delivered { index }.encode(), Consistency::Linearizable);
@@ -333,10 +332,11 @@ impl<R: Resource> Handle<R> {
 
     /// Waits until this client has all events of commands that completed before this call.
     pub fn synchronize(&self) -> impl Future<Output = Result<(), ResourceError>> + Send + use<R> {
-        let (place, client) = (self.opened.place(), self.client.clone());
-        let query = Delivered { index: Index::ZERO }.encode();
-        let answer = place.session.query(query, Consistency::Linearizable).of(client);
-        async move { Ok(answer.await.map(drop)?) }
+        self.in_open_session(|present| {
+            let query = Delivered { index: Index::ZERO }.encode();
+            let answer = present.session().query(query, Consistency::Linearizable).of(present.client.clone());
+            async move { Ok(answer.await.map(drop)?) }
+        })
     }
 
     /// Submits a command without waiting for its reply, for use in `Drop`. The session reserves room for such
@@ -358,7 +358,11 @@ impl<R: Resource> Handle<R> {
     where
         R: Answer<O>,
     {
-        self.call(query, |session, encoded| session.query(encoded, consistency))
+        let send = move |session: &dyn Session, encoded| session.query(encoded, consistency);
+        if self.patient_client().is_some() {
+            return self.patient_call(query, CallKind::Query, send);
+        }
+        self.call(query, send)
     }
 
     /// Passes every event of this instance to `sink`, with the index at which it was published. When the
@@ -416,33 +420,6 @@ impl<R: Resource> Handle<R> {
     #[must_use]
     pub fn encoder(&self) -> Encoder {
         self.encoder
-    }
-
-    fn encode<O: Operation>(&self, instance: InstanceId, operation: &O) -> Result<Bytes, EncodingError> {
-        let head =
-            Envelope::Operation(envelope::Operation { instance, number: O::NUMBER }, Bytes::new()).encode();
-        encoding_of::<R>().encode_request(&head, operation, self.encoder.most)
-    }
-
-    fn call<O: Operation>(
-        &self,
-        operation: &O,
-        send: impl FnOnce(&dyn Session, Bytes) -> Completion,
-    ) -> Call<O::Reply> {
-        let place = self.opened.place();
-        let completion = match place.missing {
-            Some(Missing::Deleted) => Ok(Completion::ready(Ok(deleted()))),
-            Some(Missing::Denied(why)) => Ok(Completion::ready(Err(SessionError::NotDone(why)))),
-            None => self.encode(place.instance, operation).map(|encoded| send(&*place.session, encoded)),
-        };
-        Call {
-            completion: completion.map(|completion| completion.of(self.client.clone())),
-            kind: R::KIND,
-            operation: O::NUMBER,
-            encoding: encoding_of::<R>(),
-            _place: Some(place).filter(|place| place.can_be_closed()),
-            reply: PhantomData,
-        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
@@ -24,11 +24,15 @@ pub(crate) const LEVEL_PATIENCE: Duration = Duration::from_secs(2);
 /// Pause between two attempts.
 const LEVEL_PAUSE: Duration = Duration::from_millis(20);
 
-/// A resource that is being opened. Await it to get the handle.
+/// A resource that is being opened. Await it to get the handle. Dropping it closes the instance again.
 #[must_use = "the resource is being opened, but only awaiting this returns the handle"]
 pub struct Opening<R> {
     path: Arc<str>,
-    handle: Pin<Box<dyn Future<Output = Result<Handle<R>, ResourceError>> + Send>>,
+    /// `None` after the opening has ended.
+    handle: Option<Pin<Box<dyn Future<Output = Result<Handle<R>, ResourceError>> + Send>>>,
+    session: Option<Arc<dyn Session>>,
+    /// Ends an opening that was dropped. `Drop` can't name the bounds that this needs.
+    abandon: fn(&mut Self),
 }
 
 impl<R: Resource> Opening<R> {
@@ -50,7 +54,7 @@ impl<R: Resource> Opening<R> {
             },
         );
         let give_up = session.now() + patience;
-        let shown = path.clone();
+        let (shown, spawner) = (path.clone(), session.clone());
         let handle = Box::pin(async move {
             let (mut reply, open) = submitted.map_err(EncodingError::of_operation)?;
             let outcome = loop {
@@ -76,7 +80,21 @@ impl<R: Resource> Opening<R> {
             let reopened = reopened.ok_or(ResourceError::NotDone(NotDone::Recovering))?;
             Ok(Handle::new(Opened::Again(reopened), Some(client), path, sharing))
         });
-        Opening { path: shown, handle }
+        Opening { path: shown, handle: Some(handle), session: Some(spawner), abandon: Self::abandon }
+    }
+
+    /// The request is under way, so the servers will open an instance. The client waits for it in the background, and closes it.
+    fn abandon(&mut self) {
+        let (Some(mut handle), Some(session)) = (self.handle.take(), self.session.take()) else { return };
+        if handle.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            session.spawn(Box::pin(async move { drop(handle.await) })).detach();
+        }
+    }
+}
+
+impl<R> Drop for Opening<R> {
+    fn drop(&mut self) {
+        (self.abandon)(self);
     }
 }
 
@@ -95,7 +113,10 @@ impl<R: Resource> Future for Opening<R> {
     type Output = Result<Handle<R>, ResourceError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.handle.as_mut().poll(cx)
+        let handle = self.handle.as_mut().expect("an opening is not polled after its end");
+        let opened = ready!(handle.as_mut().poll(cx));
+        (self.handle, self.session) = (None, None);
+        Poll::Ready(opened)
     }
 }
 

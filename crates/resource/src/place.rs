@@ -179,6 +179,10 @@ impl Reopened {
 }
 
 impl Renewal for Reopened {
+    fn opens_resource(&self) -> bool {
+        true
+    }
+
     fn renew(self: Arc<Self>, session: Arc<dyn Session>) -> Renewing {
         let (again, last) = (self.again.clone(), self.place().clone());
         // The program may drop its handles meanwhile, and with them the client.

@@ -19,6 +19,7 @@
 //! | [`deliveries`] | the leader's record of events sent and acknowledged |
 //! | [`core`] | the client: commands, queries, events, keep-alives and the search for the leader |
 //! | `session` | the interface for resource handles: [`Session`] |
+//! | `completion` | the future of a command or query: [`Completion`] |
 //! | `sessions` | a client that opens a new session when the last one has ended: [`Sessions`] |
 //! | `locals` | values that the handles of one client share: [`Locals`] |
 //! | `shared` | the client core behind a lock: [`SharedCore`], [`CoreSession`] |
@@ -31,6 +32,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod access;
+mod completion;
 pub mod core;
 pub mod deliveries;
 mod levels;
@@ -46,11 +48,12 @@ mod timers;
 mod traced;
 
 pub use access::{Access, Action, Scope, Usage};
+pub use completion::Completion;
 pub use levels::{KindLevel, LEADERSHIPS, Levels};
 pub use locals::Locals;
 pub use outcome::{NotDone, Outcome, SessionError};
-pub use session::{Completion, EventSink, Session, SessionEnd, SessionState, Subscription, Task};
-pub use sessions::{ClientState, Guard, Renewal, Renewing, Sessions};
+pub use session::{EventSink, Session, SessionEnd, SessionState, Subscription, Task};
+pub use sessions::{CallKind, ClientState, Guard, GuardOrigin, Patience, Renewal, Renewing, Sessions};
 pub use shared::{Clock, CoreSession, Due, SharedCore};
 pub use state_machine::{
     Context, Publication, Published, QueryContext, RestoreError, Savepoint, Slice, SnapshotSource,

@@ -5,6 +5,8 @@ use atomix_protocol::{Effect, HasEffect, Index};
 use bytes::Bytes;
 use thiserror::Error;
 
+use crate::sessions::HeldUp;
+
 /// Result of a command that took effect, or of a query that was answered. The state machine's reply may itself be a
 /// refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,8 +33,10 @@ pub enum SessionError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum NotDone {
-    /// Too many commands are in flight at this client, or the server is busy.
-    #[error("too many commands are in flight, or the server is busy")]
+    /// The calls that wait at this client have reached its limit in bytes. A client whose limit is zero also reports a busy server so.
+    #[error(
+        "too many calls wait at this client, or the server is busy; make fewer calls at once, or raise `waiting_bytes`"
+    )]
     Busy,
     /// The servers' disks are full. Until there is room again, servers accept only commands that free something.
     #[error("the servers' disks are full")]
@@ -53,9 +57,11 @@ pub enum NotDone {
     UnknownKind,
     /// The session ended before the command was sent. A retry does not help: the client opens no other session, or does
     /// so only after the program has dropped the guards of this one.
-    #[error("the session has ended")]
+    ///
+    /// While guards hold up the recovery of a client in this process, the text names them.
+    #[error("the session has ended{}", HeldUp)]
     SessionEnded,
-    /// The time limit of a query passed.
+    /// The time limit passed for a query, or for a command that was still waiting for its turn.
     #[error("timed out")]
     TimedOut,
     /// The session ended before the command was sent, and the client is opening the next one. A retry may succeed.

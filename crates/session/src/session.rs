@@ -3,17 +3,16 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 
 use async_trait::async_trait;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::{Index, InstanceId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 use thiserror::Error;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
+use crate::completion::Completion;
 use crate::locals::Locals;
-use crate::outcome::{NotDone, Outcome, SessionError};
 use crate::sessions::Sessions;
 
 /// An open session, as resource handles use it. The client implements it over a cluster, and testkit without one.
@@ -125,6 +124,11 @@ impl Subscription {
     pub fn new(end: impl FnOnce() + Send + Sync + 'static) -> Self {
         Subscription { end: Some(Box::new(end)) }
     }
+
+    /// Leaves the sink registered, or the task running, until it ends by itself.
+    pub fn detach(mut self) {
+        self.end = None;
+    }
 }
 
 impl Drop for Subscription {
@@ -175,6 +179,10 @@ pub enum SessionEnd {
     /// locks until its timeout has passed.
     #[error("the client has lost its token, or the right to read a resource that it had open")]
     Denied,
+    /// Most of the cluster's addresses now belong to another cluster. The servers have lost their data, or a new cluster was made from
+    /// a backup. A client that recovers does not go on with that cluster, because its state does not continue what the program has seen.
+    #[error("another cluster runs at the servers' addresses; connect anew to use it")]
+    ClusterReplaced,
 }
 
 impl SessionEnd {
@@ -183,9 +191,11 @@ impl SessionEnd {
     pub const fn state(self) -> SessionState {
         match self {
             SessionEnd::Closed => SessionState::Closed,
-            SessionEnd::Expired | SessionEnd::TakenOver | SessionEnd::Restored | SessionEnd::Denied => {
-                SessionState::Expired
-            }
+            SessionEnd::Expired
+            | SessionEnd::TakenOver
+            | SessionEnd::Restored
+            | SessionEnd::Denied
+            | SessionEnd::ClusterReplaced => SessionState::Expired,
         }
     }
 }
@@ -195,52 +205,5 @@ impl SessionState {
     #[must_use]
     pub const fn is_final(self) -> bool {
         matches!(self, SessionState::Expired | SessionState::Closed)
-    }
-}
-
-/// Future of the result of a command or query. Dropping it does not cancel the command.
-#[derive(Debug)]
-pub struct Completion {
-    receiver: oneshot::Receiver<Result<Outcome, SessionError>>,
-    /// The client, if it can open further sessions.
-    client: Option<Arc<Sessions>>,
-}
-
-impl Completion {
-    /// Creates a completion and the sender of its result.
-    #[must_use]
-    pub fn new() -> (oneshot::Sender<Result<Outcome, SessionError>>, Self) {
-        let (sender, receiver) = oneshot::channel();
-        (sender, Completion { receiver, client: None })
-    }
-
-    /// Creates a completion that already has its result.
-    #[must_use]
-    pub fn ready(result: Result<Outcome, SessionError>) -> Self {
-        let (sender, completion) = Self::new();
-        let _ = sender.send(result);
-        completion
-    }
-
-    /// Adds the client that submitted the command. If the session has ended, the error then shows whether a retry may
-    /// succeed.
-    #[must_use]
-    pub fn of(self, client: Option<Arc<Sessions>>) -> Self {
-        Completion { client, ..self }
-    }
-}
-
-impl Future for Completion {
-    type Output = Result<Outcome, SessionError>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let result = ready!(Pin::new(&mut self.receiver).poll(cx));
-        let gone = |_| Err(SessionError::Unknown("the client's background task has stopped".into()));
-        Poll::Ready(match (result.unwrap_or_else(gone), &self.client) {
-            (Err(SessionError::NotDone(NotDone::SessionEnded)), Some(client)) => {
-                Err(SessionError::NotDone(client.refusal()))
-            }
-            (result, _) => result,
-        })
     }
 }

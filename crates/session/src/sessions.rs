@@ -1,10 +1,16 @@
 //! A client that opens a new session when the last one has ended.
 
+mod guards;
+mod patient;
+
 use std::fmt;
 use std::future::poll_fn;
+use std::panic::Location;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Poll;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use atomix_protocol::client::Consistency;
@@ -12,9 +18,17 @@ use atomix_protocol::{InstanceId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 use tokio::sync::watch;
 
+use self::guards::Guards;
+pub(crate) use self::guards::HeldUp;
+pub use self::guards::{Guard, GuardOrigin};
+pub use self::patient::CallKind;
+use self::patient::Calls;
+pub(crate) use self::patient::PatientCall;
+use crate::completion::Completion;
+use crate::core::admission::waiting_size;
 use crate::locals::Locals;
 use crate::outcome::NotDone;
-use crate::session::{Completion, EventSink, Session, SessionEnd, SessionState, Subscription, Task};
+use crate::session::{EventSink, Session, SessionEnd, SessionState, Subscription, Task};
 
 /// State of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -41,13 +55,30 @@ pub enum ClientState {
 pub trait Renewal: Send + Sync {
     /// Opens it in `session`. The future ends when this is done, or when the session has ended.
     fn renew(self: Arc<Self>, session: Arc<dyn Session>) -> Renewing;
+
+    /// Returns whether this only opens a resource. Such renewals run first. Then the waiting calls follow, and then the other renewals.
+    fn opens_resource(&self) -> bool {
+        false
+    }
+}
+
+/// What waits for what during a recovery. By default, the recovery waits for guards, and calls wait for nothing.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Patience {
+    /// Whether the next session opens while the program holds guards of the last one.
+    pub ignores_guards: bool,
+    /// How long a call waits for the next session, counted from the call. `None`: it ends at once.
+    pub calls: Option<Duration>,
+    /// Most bytes of the calls that wait for the next session.
+    pub waiting_bytes: usize,
 }
 
 /// The future of a [`Renewal`].
 pub type Renewing = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Most renewals that run at the same time.
-const RENEWED_AT_ONCE: usize = 4;
+const RENEWED_AT_ONCE: usize = 64;
 
 /// The successive sessions of one client. As a [`Session`], it stands for the current one, which may have ended.
 ///
@@ -56,8 +87,11 @@ const RENEWED_AT_ONCE: usize = 4;
 pub struct Sessions {
     myself: Weak<Sessions>,
     inner: Mutex<Inner>,
-    /// Number of guards that the program holds.
-    guards: watch::Sender<usize>,
+    patience: Patience,
+    guards: Arc<Guards>,
+    /// Whether guards have held up the recovery for so long that calls wait for it no more.
+    is_overdue: AtomicBool,
+    calls: Calls,
     /// Whether later sessions may follow. During a recovery, receivers are also notified without a change of the value.
     goes_on: watch::Sender<bool>,
     locals: Locals,
@@ -68,23 +102,21 @@ struct Inner {
     renewals: Vec<Weak<dyn Renewal>>,
 }
 
-/// A guard, for example of a held lock. As long as it exists, the client opens no later session.
-#[derive(Debug)]
-pub struct Guard(watch::Sender<usize>);
-
-impl Drop for Guard {
-    fn drop(&mut self) {
-        self.0.send_modify(|guards| *guards -= 1);
-    }
-}
-
 impl Sessions {
     /// Creates a client with its first session.
     pub fn new(first: Arc<dyn Session>) -> Arc<Self> {
+        Self::with_patience(first, Patience::default())
+    }
+
+    /// Creates a client with its first session, and with other rules for a recovery.
+    pub fn with_patience(first: Arc<dyn Session>, patience: Patience) -> Arc<Self> {
         Arc::new_cyclic(|myself| Sessions {
             myself: myself.clone(),
             inner: Mutex::new(Inner { present: first, renewals: Vec::new() }),
-            guards: watch::Sender::new(0),
+            patience,
+            guards: Arc::default(),
+            is_overdue: AtomicBool::new(false),
+            calls: Calls::default(),
             goes_on: watch::Sender::new(true),
             locals: Locals::default(),
         })
@@ -113,6 +145,8 @@ impl Sessions {
     /// Makes `next` the current session. The returned future ends when all renewals are done or the session has ended.
     /// It does not keep the client alive.
     pub fn follow(&self, next: Arc<dyn Session>) -> impl Future<Output = ()> + Send + use<> {
+        self.set_held_up(false);
+        self.calls.suspend();
         let (last, renewals) = {
             let mut inner = self.lock();
             (std::mem::replace(&mut inner.present, next.clone()), inner.renewals.clone())
@@ -121,27 +155,71 @@ impl Sessions {
         self.wake();
         let myself = self.myself.clone();
         async move {
-            let mut renewals = renewals.into_iter();
-            let mut running: Vec<Renewing> = Vec::new();
-            poll_fn(|cx| {
-                loop {
-                    let before = running.len();
-                    running.retain_mut(|renewal| renewal.as_mut().poll(cx).is_pending());
-                    if running.len() < before
-                        && let Some(client) = myself.upgrade()
-                    {
-                        client.wake();
-                    }
-                    let free = RENEWED_AT_ONCE - running.len();
-                    let more = renewals.by_ref().filter_map(|renewal| renewal.upgrade()).take(free);
-                    let more: Vec<_> = more.map(|renewal| renewal.renew(next.clone())).collect();
-                    if more.is_empty() {
-                        return if running.is_empty() { Poll::Ready(()) } else { Poll::Pending };
-                    }
-                    running.extend(more);
-                }
-            })
-            .await;
+            let opens = |renewal: &Weak<dyn Renewal>| {
+                renewal.upgrade().is_some_and(|renewal| renewal.opens_resource())
+            };
+            let (openings, others) = renewals.into_iter().partition(opens);
+            renew_all(&myself, openings, &next).await;
+            if let Some(client) = myself.upgrade() {
+                client.calls.resume(&client);
+                client.wake();
+            }
+            renew_all(&myself, others, &next).await;
+        }
+    }
+
+    /// Returns whether calls wait for the next session.
+    #[must_use]
+    pub fn is_patient(&self) -> bool {
+        self.patience.calls.is_some()
+    }
+
+    /// Immediately calls `submit`, which submits a call of `bytes` in the session in which its resource is open. If that session has
+    /// ended without doing the call, `submit` is called again in the next one, within the time of [`Patience::calls`].
+    pub fn submit_patiently(
+        self: &Arc<Self>,
+        kind: CallKind,
+        bytes: usize,
+        submit: impl Fn() -> Completion + Send + Sync + 'static,
+    ) -> Completion {
+        Completion::patient(self.calls.begin(self, kind, waiting_size(bytes), Box::new(submit)))
+    }
+
+    /// Waits until the resources are open in a session that goes on. Returns `false` if a call that began at `since` should wait no
+    /// longer: see [`Patience::calls`].
+    pub async fn reopened(&self, since: LocalTime) -> bool {
+        let Some(limit) = self.patience.calls else { return false };
+        let is_open = || !self.calls.is_reopening() && !self.state().is_final();
+        let mut decided = std::pin::pin!(self.recovered(|| is_open() || !self.is_worth_waiting()));
+        let mut time_up = self.sleep_until(since + limit);
+        poll_fn(|cx| match time_up.as_mut().poll(cx) {
+            Poll::Ready(()) => Poll::Ready(false),
+            Poll::Pending => decided.as_mut().poll(cx).map(|goes_on| goes_on && self.is_worth_waiting()),
+        })
+        .await
+    }
+
+    fn is_worth_waiting(&self) -> bool {
+        self.is_patient() && !self.is_overdue.load(Ordering::Acquire) && *self.goes_on.borrow()
+    }
+
+    /// Notes whether the recovery waits for guards. Meanwhile the errors of calls name them.
+    pub fn set_held_up(&self, is_held_up: bool) {
+        self.guards.set_holding_up(is_held_up);
+        self.is_overdue.store(false, Ordering::Release);
+    }
+
+    /// Notes that guards have held up the recovery for too long, so that calls end instead of waiting. Their callers may be the
+    /// holders.
+    pub fn set_overdue(&self) {
+        self.is_overdue.store(true, Ordering::Release);
+        self.refuse_calls();
+        self.wake();
+    }
+
+    fn refuse_calls(&self) {
+        if let Some(client) = self.myself.upgrade() {
+            self.calls.refuse(&client);
         }
     }
 
@@ -153,6 +231,8 @@ impl Sessions {
     /// Records that no later session follows.
     pub fn end(&self) {
         self.goes_on.send_replace(false);
+        self.guards.set_holding_up(false);
+        self.refuse_calls();
     }
 
     /// Returns whether later sessions may follow. The sender is dropped with the program's last reference to the
@@ -178,28 +258,74 @@ impl Sessions {
 
     /// Returns a guard for something that the program holds in the current session.
     #[must_use]
+    #[track_caller]
     pub fn guard(&self) -> Guard {
-        self.guards.send_modify(|guards| *guards += 1);
-        Guard(self.guards.clone())
+        self.guard_from(GuardOrigin::at(Location::caller()))
+    }
+
+    /// As [`Sessions::guard`], with the name that logs and errors give the guard.
+    #[must_use]
+    pub fn guard_from(&self, origin: GuardOrigin) -> Guard {
+        if self.patience.ignores_guards { Guard(None) } else { self.guards.add(origin) }
     }
 
     /// Returns the number of guards that the program holds.
     pub fn guards(&self) -> watch::Receiver<usize> {
-        self.guards.subscribe()
+        self.guards.count.subscribe()
+    }
+
+    /// Names the oldest guards that the program holds, each with its path and the line that took it. `None` if it holds no guard.
+    #[must_use]
+    pub fn guard_names(&self) -> Option<String> {
+        self.guards.names()
     }
 
     /// Returns the error for a command after the end of a session.
     #[must_use]
     pub fn refusal(&self) -> NotDone {
         // Guards matter only after the current session has ended.
-        let is_free = *self.guards.borrow() == 0 || !self.state().is_final();
-        if is_free && *self.goes_on.borrow() { NotDone::Recovering } else { NotDone::SessionEnded }
+        let is_held_up = *self.guards.count.borrow() > 0 && self.state().is_final();
+        let goes_on = *self.goes_on.borrow();
+        if is_held_up && goes_on {
+            // A caller can learn of the end before the client's supervisor does.
+            self.guards.set_holding_up(true);
+        }
+        if goes_on && !is_held_up { NotDone::Recovering } else { NotDone::SessionEnded }
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // No code that can panic runs while the lock is held.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.inner)
     }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No code that can panic leaves a value half changed.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Runs renewals in `session`, some at a time. The future does not keep the client alive.
+async fn renew_all(client: &Weak<Sessions>, renewals: Vec<Weak<dyn Renewal>>, session: &Arc<dyn Session>) {
+    let mut renewals = renewals.into_iter();
+    let mut running: Vec<Renewing> = Vec::new();
+    poll_fn(|cx| {
+        loop {
+            let before = running.len();
+            running.retain_mut(|renewal| renewal.as_mut().poll(cx).is_pending());
+            if running.len() < before
+                && let Some(client) = client.upgrade()
+            {
+                client.wake();
+            }
+            let free = RENEWED_AT_ONCE - running.len();
+            let more = renewals.by_ref().filter_map(|renewal| renewal.upgrade()).take(free);
+            let more: Vec<_> = more.map(|renewal| renewal.renew(session.clone())).collect();
+            if more.is_empty() {
+                return if running.is_empty() { Poll::Ready(()) } else { Poll::Pending };
+            }
+            running.extend(more);
+        }
+    })
+    .await;
 }
 
 #[async_trait]
@@ -277,7 +403,7 @@ impl fmt::Debug for Sessions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Sessions")
             .field("present", &self.id())
-            .field("guards", &*self.guards.borrow())
+            .field("guards", &*self.guards.count.borrow())
             .finish_non_exhaustive()
     }
 }

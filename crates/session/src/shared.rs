@@ -14,9 +14,10 @@ use atomix_protocol::{InstanceId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 use tokio::sync::{Notify, oneshot, watch};
 
+use crate::completion::Completion;
 use crate::core::{Core, Input, Output};
 use crate::outcome::{NotDone, Outcome, SessionError};
-use crate::session::{Completion, EventSink, Session, SessionEnd, SessionState, Subscription};
+use crate::session::{EventSink, Session, SessionEnd, SessionState, Subscription};
 
 /// A monotonic clock that counts the time during which the machine is suspended.
 #[async_trait]
@@ -169,6 +170,11 @@ impl SharedCore {
         None
     }
 
+    /// Returns the time on the session's clock.
+    pub fn now(&self) -> LocalTime {
+        self.clock.now()
+    }
+
     /// Waits until a handle has submitted something since the last turn.
     pub async fn woken(&self) {
         self.wake.notified().await;
@@ -245,6 +251,17 @@ impl SharedCore {
         drop(sink);
     }
 
+    /// Drops a query that still waits for its turn.
+    fn withdraw(&self, query: u64) {
+        let mut inner = self.lock();
+        if inner.core.cancel_queued(query) {
+            inner.queries.remove(&query);
+            drop(inner);
+            // The next query may have waited only for this one.
+            self.wake.notify_one();
+        }
+    }
+
     fn deadline(&self, now: LocalTime) -> Option<LocalTime> {
         self.operation_timeout.map(|timeout| now + timeout)
     }
@@ -317,6 +334,15 @@ impl Session for CoreSession {
         })
     }
 
+    fn submit_reserved(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion {
+        self.shared.request(|inner, now, completer| {
+            let sequence = inner.core.submit_reserved(now, command, self.shared.deadline(now))?;
+            numbered(sequence);
+            inner.commands.insert(sequence, completer);
+            Ok(())
+        })
+    }
+
     fn command_bytes(&self) -> usize {
         self.shared.command_bytes
     }
@@ -330,11 +356,21 @@ impl Session for CoreSession {
     }
 
     fn query(&self, query: Bytes, consistency: Consistency) -> Completion {
-        self.shared.request(|inner, now, completer| {
+        let mut queued = None;
+        let completion = self.shared.request(|inner, now, completer| {
             let number = inner.core.query(now, query, consistency, self.shared.deadline(now))?;
             inner.queries.insert(number, completer);
+            queued = inner.core.is_queued(number).then_some(number);
             Ok(())
-        })
+        });
+        let Some(number) = queued else { return completion };
+        // Under overload, the queries of callers that have given up must not delay the others.
+        let shared = Arc::downgrade(&self.shared);
+        completion.withdrawn_by(Subscription::new(move || {
+            if let Some(shared) = shared.upgrade() {
+                shared.withdraw(number);
+            }
+        }))
     }
 
     fn events(&self, instance: InstanceId, sink: EventSink) -> Subscription {

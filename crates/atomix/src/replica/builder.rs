@@ -170,6 +170,24 @@ impl ReplicaBuilder {
         self
     }
 
+    /// See [`AtomixBuilder::wait_for_recovery`](crate::AtomixBuilder::wait_for_recovery).
+    pub fn wait_for_recovery(mut self) -> Self {
+        self.client.wait_for_recovery = true;
+        self.recover()
+    }
+
+    /// See [`AtomixBuilder::recover_despite_guards`](crate::AtomixBuilder::recover_despite_guards).
+    pub fn recover_despite_guards(mut self) -> Self {
+        self.client.recover_despite_guards = true;
+        self.recover()
+    }
+
+    /// See [`AtomixBuilder::waiting_bytes`](crate::AtomixBuilder::waiting_bytes).
+    pub fn waiting_bytes(mut self, bytes: usize) -> Self {
+        self.client.waiting_bytes = bytes;
+        self
+    }
+
     /// Adds kinds of resources to those of Atomix. All servers of a cluster should have the same kinds.
     pub fn registry(mut self, add: impl FnOnce(Registry) -> Registry) -> Self {
         self.registry = add(self.registry);

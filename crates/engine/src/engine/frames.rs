@@ -44,6 +44,10 @@ impl Engine {
             // Until it is decided which process stays, no frame of this one counts.
             (Stage::Contested(_) | Stage::Dialing, _) => {}
             (_, Frame::Ping(token)) => node.send(id, &Frame::Pong(token)),
+            (Stage::Client(_), Frame::Pong(count)) => {
+                node.confirm_results(id, count);
+                self.reads.serve_all(node, self.leader.as_mut());
+            }
             (_, Frame::Pong(token)) => self.connections.on_pong(node, id, token),
             (Stage::Peer(peer), Frame::Kinds(kinds)) if accepted => {
                 handshake::on_kinds(node, id, peer.server, kinds)

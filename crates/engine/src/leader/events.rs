@@ -47,7 +47,7 @@ impl Leader {
         let Some(id) = attachment.link else { return };
         if !is_confined || !node.machine.access().is_some_and(|access| access.is_refusal(&body)) {
             let body = ReplyTooLarge::limit(body, node.options.reply_bytes);
-            return node.respond(id, ClientResponse::Reply(header, body));
+            return node.send_reply(id, header, body);
         }
         // The entry had no effect. Clients of all releases know this pair of frames as a forbidden command.
         node.stats.denied += 1;

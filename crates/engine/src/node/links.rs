@@ -8,6 +8,7 @@ use atomix_protocol::client::{ClientRequest, Seen};
 use atomix_protocol::handshake::{ACCESS, Hello};
 use atomix_protocol::{Address, BootNonce, Incarnation, LinkId, LocalTime, ServerId, SessionId};
 
+use super::pacing::Pacing;
 use crate::origin::Origin;
 
 /// Time between two probes of a dialled link.
@@ -79,6 +80,8 @@ pub(crate) struct ClientLink {
     pub(crate) reads: usize,
     /// Memory that these reads take.
     pub(crate) read_bytes: usize,
+    /// Results that the client has not taken yet.
+    pub(crate) pacing: Pacing,
     /// Whether a backup was allowed under rules that were up to date.
     pub(crate) backs_up: bool,
     /// The latest state that the client had seen when it connected. `None` if its version does not send that.

@@ -7,6 +7,7 @@ mod addresses;
 pub(crate) mod levels;
 pub(crate) mod links;
 pub(crate) mod membership;
+mod pacing;
 mod peers;
 mod sending;
 

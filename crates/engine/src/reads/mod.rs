@@ -167,6 +167,9 @@ impl Reads {
             node.stats.reads_waited += u64::from(!core::mem::replace(&mut waiting.waits_for_sequence, true));
             return;
         }
+        if node.is_congested(link) && Delivered::decode(&waiting.read.query).is_none() {
+            return;
+        }
         let leased =
             node.raft.as_ref().and_then(atomix_raft::Raft::lease_until).filter(|until| node.now <= *until);
         let not_after = leased.filter(|_| waiting.lease);
@@ -203,6 +206,7 @@ impl Reads {
             }
         };
         let answer = AnswerHeader { ticket: header.ticket, index, event_index: info.needed_event };
+        let bytes = body.len();
         let answer = ClientResponse::Answer(answer, body);
         let Some(read) = self.take_read(node, read) else { return };
         node.stats.queries_answered += 1;
@@ -214,6 +218,7 @@ impl Reads {
             }
             None => node.respond(link, answer),
         }
+        node.count_result(link, bytes);
     }
 
     /// Forgets the reads of a closed link.

@@ -41,7 +41,7 @@ pub(crate) struct WaitingReads {
     pub(crate) bytes: usize,
     /// Reads whose index is not applied yet. Invariant: all are in `waiting`.
     by_index: BTreeSet<(Index, u64)>,
-    /// Reads whose index is applied, and that wait for a command of their session.
+    /// Reads whose index is applied, and that wait for a command of their session, or for their client to take earlier results.
     pub(crate) by_sequence: BTreeSet<u64>,
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::{pending, poll_fn};
+use std::panic::Location;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -54,8 +55,13 @@ impl From<ResourceError> for Lost {
 }
 
 impl Hold {
-    pub(super) fn new(requests: Arc<dyn AnyRequests>, request: Sequence, index: Index) -> Self {
-        let (revoked, guard) = (requests.revoked(), requests.guard());
+    pub(super) fn new(
+        requests: Arc<dyn AnyRequests>,
+        request: Sequence,
+        index: Index,
+        location: &'static Location<'static>,
+    ) -> Self {
+        let (revoked, guard) = (requests.revoked(), requests.guard(location));
         Hold { requests, request, index, revoked, over: AtomicBool::new(false), held: true, _guard: guard }
     }
 

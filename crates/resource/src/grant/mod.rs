@@ -15,6 +15,7 @@ mod capacity;
 mod grants;
 mod hold;
 mod protocol;
+mod request;
 mod requests;
 mod waiting;
 

@@ -1,24 +1,26 @@
 //! Requests for a grant, from the call until the grant is there or the call has ended (L4).
 
 use std::fmt;
-use std::future::{pending, ready};
-use std::pin::{Pin, pin};
+use std::future::ready;
+use std::panic::Location;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use atomix_protocol::{Index, LocalTime, ResourceId, Sequence};
 use atomix_session::{Guard, NotDone, Session, Subscription};
 use thiserror::Error;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
-use super::hold::{Hold, ended, first};
+use super::hold::Hold;
 use super::protocol::{GrantEvent, Refusal, Verdict};
+use super::request::{Request, before, sleep_until};
 use super::waiting::{Decided, Waiting};
 use crate::error::ResourceError;
-use crate::handle::Handle;
+use crate::handle::{Handle, is_between_sessions};
 use crate::operation::{Apply, Operation};
 use crate::renewed::Renewed;
-use crate::resource::Resource;
+use crate::resource::{Resource, encoding_of};
 use crate::stopped::is_guarded;
 
 /// A resource that grants something to the requests of clients.
@@ -51,7 +53,7 @@ pub enum Denied {
 }
 
 impl Denied {
-    fn is_unknown(&self) -> bool {
+    pub(super) fn is_unknown(&self) -> bool {
         matches!(self, Denied::Resource(error) if !error.is_not_done())
     }
 }
@@ -115,12 +117,12 @@ impl<S: Granting> Requests<S> {
     pub async fn recover_from(&self, denied: &Denied) -> bool {
         use NotDone::{Busy, Full, Recovering, SessionEnded, TimedOut, TooFast, TooManyBytes};
         let Denied::Resource(error) = denied else { return false };
-        if matches!(error, ResourceError::NotDone(TooFast | TooManyBytes | Busy | Full)) {
+        if matches!(error, ResourceError::NotDone(TooFast | TooManyBytes | Busy | Full | TimedOut)) {
             let session = self.handle.session();
             session.sleep_until(session.now() + std::time::Duration::from_millis(50)).await;
             return true;
         }
-        let is_over = matches!(error, ResourceError::NotDone(SessionEnded | Recovering | TimedOut));
+        let is_over = matches!(error, ResourceError::NotDone(SessionEnded | Recovering));
         let recovers = self.handle.session().client().is_some();
         recovers && (is_over || denied.is_unknown()) && self.handle.recovered().await
     }
@@ -130,13 +132,80 @@ impl<S: Granting> Requests<S> {
     ///
     /// # Errors
     /// [`Denied`].
+    #[track_caller]
     pub fn request<O>(self: &Arc<Self>, command: &O, deadline: Option<LocalTime>) -> Pending<S::Grant>
     where
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
-        let (request, reply) = self.submit(command);
-        Pending(Box::pin(request.grant(reply, deadline)))
+        self.request_from(Location::caller(), command, deadline)
+    }
+
+    /// As [`Requests::request`], for a request that the library makes later on behalf of the program's call at `location`.
+    ///
+    /// # Errors
+    /// [`Denied`].
+    pub fn request_from<O>(
+        self: &Arc<Self>,
+        location: &'static Location<'static>,
+        command: &O,
+        deadline: Option<LocalTime>,
+    ) -> Pending<S::Grant>
+    where
+        S: Apply<O>,
+        O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
+    {
+        let attempt = move |requests: &Self, command: &O| {
+            let (request, reply) = requests.submit(command, location);
+            request.grant(reply, deadline)
+        };
+        // A grant ends with its session, so even an unknown request may be made again.
+        Pending(Box::pin(self.across_sessions(command, deadline, Denied::is_unknown, attempt)))
+    }
+
+    /// Immediately makes an attempt. If calls wait for a recovery, makes it again in the next session after one has ended without
+    /// doing the request, or with an error that `is_repeatable` accepts.
+    fn across_sessions<O, T, F, A>(
+        self: &Arc<Self>,
+        command: &O,
+        deadline: Option<LocalTime>,
+        is_repeatable: fn(&Denied) -> bool,
+        attempt: A,
+    ) -> impl Future<Output = Result<T, Denied>> + Send + use<S, O, T, F, A>
+    where
+        O: Operation,
+        T: Send,
+        F: Future<Output = Result<T, Denied>> + Send,
+        A: Fn(&Self, &O) -> F + Send,
+    {
+        // An operation need not be `Clone`, but it can be encoded.
+        let patient = self.handle.patient_client().and_then(|client| {
+            let encoded = encoding_of::<S>().encode_request(&[], command, usize::MAX).ok()?;
+            Some((self.clone(), client.clone(), self.handle.present(), encoded))
+        });
+        let first = attempt(self, command);
+        async move {
+            let mut result = first.await;
+            let Some((requests, client, mut present, encoded)) = patient else { return result };
+            while let Err(denied) = &result {
+                let was_not_done = matches!(denied, Denied::Resource(error) if is_between_sessions(error));
+                if !was_not_done && !(is_repeatable(denied) && present.session().state().is_final()) {
+                    break;
+                }
+                match before(client.reopened(client.now()), sleep_until(client.clone(), deadline)).await {
+                    Some(true) => present = requests.handle.present(),
+                    Some(false) => break,
+                    None => return Err(Denied::Refused(Refusal::TimedOut)),
+                }
+                let Ok(next) =
+                    encoding_of::<S>().decode(&encoded).map(|command| attempt(&requests, &command))
+                else {
+                    break;
+                };
+                result = next.await;
+            }
+            result
+        }
     }
 
     /// Immediately submits a command that requests a grant which the resource does not keep, such as the
@@ -153,8 +222,11 @@ impl<S: Granting> Requests<S> {
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
-        let (request, reply) = self.submit(command);
-        request.pass(reply, deadline)
+        let attempt = move |requests: &Self, command: &O| {
+            let (request, reply) = requests.submit(command, Location::caller());
+            request.pass(reply, deadline)
+        };
+        self.across_sessions(command, deadline, |_| false, attempt)
     }
 
     /// Immediately submits a command that requests a grant. The future completes as soon as the request is in
@@ -162,6 +234,7 @@ impl<S: Granting> Requests<S> {
     ///
     /// # Errors
     /// [`Denied`].
+    #[track_caller]
     pub fn enqueue<O>(
         self: &Arc<Self>,
         command: &O,
@@ -170,7 +243,7 @@ impl<S: Granting> Requests<S> {
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
-        let (mut request, reply) = self.submit(command);
+        let (mut request, reply) = self.submit(command, Location::caller());
         async move {
             match reply.await {
                 Some(Err(error)) => {
@@ -185,6 +258,7 @@ impl<S: Granting> Requests<S> {
     fn submit<O>(
         &self,
         command: &O,
+        location: &'static Location<'static>,
     ) -> (Request<S::Grant>, impl Future<Output = Reply<S::Grant>> + Send + use<S, O>)
     where
         S: Apply<O>,
@@ -203,7 +277,7 @@ impl<S: Granting> Requests<S> {
                 Err(error) => Some(Err(error.into())),
             }
         };
-        (Request { requests: present, request, event }, reply)
+        (Request { requests: present, request, event, location }, reply)
     }
 }
 
@@ -212,7 +286,7 @@ impl<S: Granting> Requests<S> {
 pub struct Pending<G>(Pin<Box<dyn Future<Output = Granted<G>> + Send>>);
 
 /// The grant and its data.
-type Granted<G> = Result<(Hold, G), Denied>;
+pub(super) type Granted<G> = Result<(Hold, G), Denied>;
 
 impl<G> Future for Pending<G> {
     type Output = Granted<G>;
@@ -229,7 +303,7 @@ impl<G> fmt::Debug for Pending<G> {
 }
 
 /// The reply to a request. `None` if the request waits for an event.
-type Reply<G> = Option<Decided<G>>;
+pub(super) type Reply<G> = Option<Decided<G>>;
 
 /// A request in the queue. Dropping it ends the request, or gives the grant back.
 pub struct Queued<G> {
@@ -294,8 +368,8 @@ pub(super) trait AnyRequests: Send + Sync {
     fn session(&self) -> &Arc<dyn Session>;
     /// Returns the error of an operation that was not done because the session has ended.
     fn session_ended(&self) -> ResourceError;
-    /// See [`Handle::hold_back_recovery`].
-    fn guard(&self) -> Option<Guard>;
+    /// See [`Handle::hold_back_recovery_from`].
+    fn guard(&self, location: &'static Location<'static>) -> Option<Guard>;
     fn resource(&self) -> ResourceId;
     /// All grants up to this index are revoked.
     fn revoked(&self) -> watch::Receiver<Index>;
@@ -318,8 +392,8 @@ impl<S: Granting> AnyRequests for InSession<S> {
         self.handle.session_ended()
     }
 
-    fn guard(&self) -> Option<Guard> {
-        self.handle.hold_back_recovery()
+    fn guard(&self, location: &'static Location<'static>) -> Option<Guard> {
+        self.handle.hold_back_recovery_from(location)
     }
 
     fn resource(&self) -> ResourceId {
@@ -331,7 +405,7 @@ impl<S: Granting> AnyRequests for InSession<S> {
     }
 
     fn leave(&self, request: Sequence) -> Pin<Box<dyn Future<Output = Result<(), ResourceError>> + Send>> {
-        let call = self.handle.command(&S::Leave::from(request));
+        let call = self.handle.reserved().command(&S::Leave::from(request));
         Box::pin(async move { call.await.map(drop) })
     }
 
@@ -352,131 +426,4 @@ impl<S: Granting> fmt::Debug for Requests<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Requests").field("handle", &self.handle).finish_non_exhaustive()
     }
-}
-
-/// A request without a verdict. Dropping it ends the request on the server too, which gives back a grant that is on the way.
-struct Request<G> {
-    requests: Arc<dyn AnyRequests>,
-    /// `None`: there is nothing to end on the server.
-    request: Option<Sequence>,
-    /// The event that brings the verdict if the request waits. `None` if the request was not submitted.
-    event: Option<oneshot::Receiver<Decided<G>>>,
-}
-
-impl<G> Request<G> {
-    /// Waits for the reply, or for the event that follows it. After a lost connection, the event can arrive before the reply.
-    async fn decision(
-        &mut self,
-        reply: impl Future<Output = Reply<G>>,
-        time_up: impl Future<Output = ()>,
-        session_ended: impl Fn() -> Denied,
-    ) -> Decided<G> {
-        let session = self.requests.session().clone();
-        let told = async {
-            match self.event.take() {
-                // The sender is dropped only after the session has ended.
-                Some(event) => event.await.unwrap_or_else(|_| Err(session_ended())),
-                None => pending().await,
-            }
-        };
-        let answered = async {
-            match reply.await {
-                Some(decided) => decided,
-                None => pending().await,
-            }
-        };
-        let over = async {
-            ended(&*session).await;
-            Err(session_ended())
-        };
-        let decided = before(first(first(told, answered), over), time_up).await;
-        let decided = decided.ok_or(Denied::Refused(Refusal::TimedOut))?;
-        if let Err(error) = &decided {
-            self.failed(error);
-        }
-        decided
-    }
-
-    /// Waits for a grant that the resource does not keep.
-    async fn pass(mut self, reply: impl Future<Output = Reply<G>>, until: Option<LocalTime>) -> Decided<G> {
-        let ended = || ResourceError::Unknown("the session has ended".into()).into();
-        let time_up = sleep_until(self.requests.session().clone(), until);
-        let passed = self.decision(reply, time_up, ended).await?;
-        self.decided();
-        Ok(passed)
-    }
-
-    /// Waits for a grant that the resource keeps, until it is valid.
-    async fn grant(mut self, reply: impl Future<Output = Reply<G>>, until: Option<LocalTime>) -> Granted<G> {
-        let requests = self.requests.clone();
-        let (session, session_ended) = (requests.session(), || Denied::Resource(requests.session_ended()));
-        let mut time_up = pin!(sleep_until(session.clone(), until));
-        let (index, grant) = self.decision(reply, time_up.as_mut(), session_ended).await?;
-        let Some(request) = self.decided() else { return Err(ResourceError::Undecodable.into()) };
-        let hold = Hold::new(self.requests.clone(), request, index);
-        match before(is_valid(&**session), time_up).await {
-            Some(true) => Ok((hold, grant)),
-            Some(false) => {
-                drop(hold);
-                Err(session_ended())
-            }
-            None => Err(Denied::Refused(Refusal::TimedOut)),
-        }
-    }
-
-    /// After an unknown outcome, the request may still be in the queue. Then dropping this ends it.
-    fn failed(&mut self, error: &Denied) {
-        if !error.is_unknown() {
-            self.decided();
-        }
-    }
-
-    /// There is nothing to end on the server any more. Returns the request, if there was one.
-    fn decided(&mut self) -> Option<Sequence> {
-        let request = self.request.take()?;
-        self.requests.forget(request);
-        Some(request)
-    }
-}
-
-impl<G> Drop for Request<G> {
-    fn drop(&mut self) {
-        if let Some(request) = self.decided() {
-            self.requests.cancel(request);
-        }
-    }
-}
-
-/// Waits until a grant of this session has a known validity. Returns false if the session ends before.
-///
-/// There is none right after the session was opened or was out of contact, or after the servers' data was restored.
-async fn is_valid(session: &dyn Session) -> bool {
-    let settled_at = session.settled_at();
-    if settled_at > session.now() {
-        first(session.sleep_until(settled_at), ended(session)).await;
-    }
-    let mut states = session.states();
-    while session.valid_until() <= session.now() {
-        if session.state().is_final() || states.changed().await.is_err() {
-            return false;
-        }
-    }
-    !session.state().is_final()
-}
-
-/// Without a deadline, this never resolves.
-async fn sleep_until(session: Arc<dyn Session>, deadline: Option<LocalTime>) {
-    match deadline {
-        Some(deadline) => session.sleep_until(deadline).await,
-        None => pending().await,
-    }
-}
-
-/// The output of a future, unless the other is ready before.
-async fn before<T>(future: impl Future<Output = T>, other: impl Future<Output = ()>) -> Option<T> {
-    let over = async {
-        other.await;
-        None
-    };
-    first(async { Some(future.await) }, over).await
 }

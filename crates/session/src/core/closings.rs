@@ -56,7 +56,7 @@ impl Core {
         closings.count = closings.count.saturating_add(1);
         closings.at_reply = closings.at_reply.saturating_add(u8::from(first <= closings.applied));
         if closings.count >= ONE_BY_ONE {
-            closings.careful_through = self.window.last_submitted();
+            closings.careful_through = self.window.last_admitted();
         }
     }
 

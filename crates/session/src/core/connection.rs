@@ -167,7 +167,7 @@ impl Core {
                 let server = link.to.clone();
                 if self.router.is_lost(&server) {
                     self.gave_up = true;
-                    self.finish(SessionEnd::Expired);
+                    self.finish(SessionEnd::ClusterReplaced);
                 } else {
                     self.leave(now, role);
                 }

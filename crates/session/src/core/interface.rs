@@ -30,7 +30,7 @@ pub struct Options {
     pub handshake_timeout: Duration,
     /// Most commands in flight.
     pub window: u64,
-    /// Additional commands in flight, reserved for those submitted from `Drop`.
+    /// Additional commands in flight, reserved for those that the library sends by itself.
     pub reserve: u64,
     /// Most bytes of one command.
     pub command_bytes: usize,

@@ -5,6 +5,7 @@
 //! The main link leads to the leader. It carries commands, keep-alives, linearizable queries and events. An optional
 //! read link leads to a server of the user's choice and carries only queries.
 
+pub(crate) mod admission;
 mod closings;
 mod connection;
 mod events;
@@ -19,7 +20,6 @@ mod router;
 mod tests;
 mod window;
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use atomix_protocol::access::Denial;
@@ -73,8 +73,10 @@ pub struct Core {
     events: Sequencer,
     contacts: Contacts,
     closing: Option<Closing>,
-    /// Commands from `Drop` for which even the reserve had no room. Empty while there is room.
-    detached: VecDeque<Bytes>,
+    /// Most bytes of calls that wait for their turn.
+    waiting_bytes: usize,
+    /// Since when servers refuse commands for the client's log rate, and none was applied.
+    throttled_since: Option<LocalTime>,
     /// The state last reported.
     state: SessionState,
     end: Option<SessionEnd>,
@@ -143,7 +145,8 @@ impl Core {
             events: Sequencer::default(),
             contacts: Contacts::new(options.clock_drift),
             closing: None,
-            detached: VecDeque::new(),
+            waiting_bytes: 0,
+            throttled_since: None,
             state: SessionState::Suspended,
             end: None,
             gave_up: false,
@@ -160,43 +163,55 @@ impl Core {
     }
 
     /// Submits a command, which takes its sequence now. After `deadline` its outcome is unknown to the caller, but the
-    /// client sends it until it is answered.
+    /// client sends it until it is answered. If the command still waits for its turn then, it is not done.
     ///
     /// # Errors
-    /// If the window is full, the command is too large, or the session has ended. The command does not take effect.
+    /// If the command finds no room to wait ([`Core::with_waiting_bytes`]), is too large, or the session has ended. The command
+    /// does not take effect.
     pub fn submit(
         &mut self,
         now: LocalTime,
         command: Bytes,
         deadline: Option<LocalTime>,
     ) -> Result<Sequence, NotDone> {
-        let room = self.detached.is_empty() && self.window.len() < self.options.window;
-        self.admit(&command, room)?;
+        self.check_call(&command, self.window.queued_bytes() == 0 && self.has_room_for_command(false))?;
         let sequence = self.window.submit(command, deadline);
-        self.send_commands(now, sequence, sequence);
         self.advance(now);
         Ok(sequence)
     }
 
-    /// Submits a command from `Drop`, which takes its sequence now. It is never refused because a client or server is
-    /// busy. If even the reserve has no room, it waits here, and later commands wait behind it.
+    /// Submits a command that the library sends by itself, which takes its sequence now. It is never refused because a client or
+    /// server is busy. After `deadline` its outcome is unknown to the caller, but the client sends it until it is answered.
     ///
     /// # Errors
     /// If the command is too large, or the session has ended or is closing. The end of the session then releases what
     /// the session held.
-    pub fn submit_detached(&mut self, now: LocalTime, command: Bytes) -> Result<Sequence, NotDone> {
-        self.admit(&command, true)?;
-        self.detached.push_back(command);
-        let sequence = self.last_submitted();
+    pub fn submit_reserved(
+        &mut self,
+        now: LocalTime,
+        command: Bytes,
+        deadline: Option<LocalTime>,
+    ) -> Result<Sequence, NotDone> {
+        self.check_call(&command, true)?;
+        let sequence = self.window.submit(command, deadline);
+        self.window.reserve(sequence);
         self.advance(now);
         Ok(sequence)
+    }
+
+    /// Submits a command from `Drop`: as [`Core::submit_reserved`], without a deadline.
+    ///
+    /// # Errors
+    /// As [`Core::submit_reserved`].
+    pub fn submit_detached(&mut self, now: LocalTime, command: Bytes) -> Result<Sequence, NotDone> {
+        self.submit_reserved(now, command, None)
     }
 
     /// Submits a query and returns its number, which [`Output::Answered`] repeats. After `deadline` it ends as timed
     /// out.
     ///
     /// # Errors
-    /// If too many queries are pending, the query is too large, or the session has ended.
+    /// If the query finds no room to wait, is too large, or the session has ended.
     pub fn query(
         &mut self,
         now: LocalTime,
@@ -204,12 +219,12 @@ impl Core {
         consistency: Consistency,
         deadline: Option<LocalTime>,
     ) -> Result<u64, NotDone> {
-        self.admit(&query, self.queries.len() < self.options.window)?;
+        self.check_call(&query, self.is_query_within_window())?;
         let after_sequence = match consistency {
             Consistency::Causal => self.window.last_completed(),
-            Consistency::Sequential | Consistency::Linearizable => self.last_submitted(),
+            Consistency::Sequential | Consistency::Linearizable => self.window.last_submitted(),
         };
-        let number = self.queries.submit(now, query, consistency, after_sequence, deadline);
+        let number = self.queries.submit(query, consistency, after_sequence, deadline);
         self.advance(now);
         Ok(number)
     }
@@ -365,18 +380,6 @@ impl Core {
         self.options.command_bytes
     }
 
-    fn admit(&self, body: &Bytes, room: bool) -> Result<(), NotDone> {
-        if self.state.is_final() || self.closing.is_some() {
-            Err(NotDone::SessionEnded)
-        } else if body.len() > self.options.command_bytes {
-            Err(NotDone::TooLarge)
-        } else if room {
-            Ok(())
-        } else {
-            Err(NotDone::Busy)
-        }
-    }
-
     /// Does everything that is due.
     fn advance(&mut self, now: LocalTime) {
         if self.state.is_final() {
@@ -384,12 +387,12 @@ impl Core {
         }
         self.give_up_links(now);
         self.dial_links(now);
-        self.submit_waiting(now);
         let endings = self.window.pass_deadlines(now);
         self.conclude(endings);
         for number in self.queries.pass_deadlines(now) {
             self.outputs.push(Output::Answered(number, Err(SessionError::NotDone(NotDone::TimedOut))));
         }
+        self.admit_calls(now);
         self.resend_commands(now);
         self.send_queries(now);
         if [self.contacts.next_at(), self.next_probe()].into_iter().flatten().any(|at| at <= now) {
@@ -397,20 +400,6 @@ impl Core {
         }
         self.go_on_closing(now);
         self.report_state(now);
-    }
-
-    /// Returns the last sequence, counting the commands that wait for room.
-    fn last_submitted(&self) -> Sequence {
-        self.window.last_submitted().plus(self.detached.len() as u64)
-    }
-
-    fn submit_waiting(&mut self, now: LocalTime) {
-        while self.window.len() < self.options.window + self.options.reserve {
-            let Some(command) = self.detached.pop_front() else { return };
-            let sequence = self.window.submit(command, None);
-            self.window.retry_until_accepted(sequence);
-            self.send_commands(now, sequence, sequence);
-        }
     }
 
     fn conclude(&mut self, endings: Vec<Ending>) {
@@ -465,13 +454,8 @@ impl Core {
 
     /// Ends the session, and every command and query with it.
     fn finish(&mut self, end: SessionEnd) {
-        let (mut last, waiting) = (self.window.last_submitted(), std::mem::take(&mut self.detached));
         let endings = self.window.abandon();
         self.conclude(endings);
-        for _ in waiting {
-            last = last.next();
-            self.outputs.push(Output::Completed(last, Err(SessionError::NotDone(NotDone::SessionEnded))));
-        }
         for number in self.queries.abandon() {
             self.outputs.push(Output::Answered(number, Err(SessionError::NotDone(NotDone::SessionEnded))));
         }

@@ -7,6 +7,7 @@ use atomix_protocol::client::{Consistency, QueryHeader};
 use atomix_protocol::{Index, LinkId, LocalTime, Sequence};
 use bytes::Bytes;
 
+use super::admission::waiting_size;
 use super::closings::ONE_BY_ONE;
 use crate::outcome::Outcome;
 
@@ -21,6 +22,11 @@ pub(super) struct Queries {
     /// The last number given to a query or ticket.
     last: u64,
     waiting: BTreeMap<u64, Query>,
+    /// Queries that wait for their turn. The others are in flight.
+    queued: BTreeSet<u64>,
+    /// Bytes that these queries count.
+    queued_bytes: usize,
+    bytes_in_flight: usize,
     /// The link and the query of each ticket. Each sending has a fresh ticket, so answers to an earlier one are recognised.
     tickets: BTreeMap<u64, (LinkId, u64)>,
     /// Queries to send, and when.
@@ -51,6 +57,8 @@ struct Query {
 
 #[derive(Debug)]
 enum Progress {
+    /// Waiting for its turn. The query is in `queued`.
+    Queued,
     /// To be sent at this time. The query is in `pending`.
     Pending(LocalTime),
     /// Sent with this ticket. The query is in `tickets`.
@@ -60,10 +68,9 @@ enum Progress {
 }
 
 impl Queries {
-    /// Adds a query to be sent at once, and returns its number.
+    /// Adds a query that waits for its turn, and returns its number.
     pub(super) fn submit(
         &mut self,
-        now: LocalTime,
         body: Bytes,
         consistency: Consistency,
         after_sequence: Sequence,
@@ -73,9 +80,10 @@ impl Queries {
         if let Some(deadline) = deadline {
             self.deadlines.insert((deadline, number));
         }
-        self.pending.insert((now, number));
+        self.queued.insert(number);
+        self.queued_bytes += waiting_size(body.len());
         let leader_only = consistency == Consistency::Linearizable;
-        let progress = Progress::Pending(now);
+        let progress = Progress::Queued;
         let query = Query {
             body,
             consistency,
@@ -90,8 +98,46 @@ impl Queries {
         number
     }
 
+    /// Puts the first waiting query into flight, if the commands through `admitted` are all that it must see. Returns whether it did.
+    pub(super) fn admit_next(&mut self, now: LocalTime, admitted: Sequence) -> bool {
+        let Some(number) = self.queued.first().copied() else { return false };
+        let Some(query) = self.waiting.get(&number).filter(|query| query.after_sequence <= admitted) else {
+            return false;
+        };
+        self.queued.remove(&number);
+        self.queued_bytes -= waiting_size(query.body.len());
+        self.bytes_in_flight += query.body.len();
+        self.reschedule(number, now);
+        true
+    }
+
+    pub(super) fn is_queued(&self, number: u64) -> bool {
+        self.queued.contains(&number)
+    }
+
+    /// Drops a query that waits for its turn. Returns whether it did.
+    pub(super) fn cancel_queued(&mut self, number: u64) -> bool {
+        let is_queued = self.is_queued(number);
+        if is_queued {
+            self.remove(number);
+        }
+        is_queued
+    }
+
     pub(super) fn len(&self) -> u64 {
         self.waiting.len() as u64
+    }
+
+    pub(super) fn in_flight(&self) -> u64 {
+        (self.waiting.len() - self.queued.len()) as u64
+    }
+
+    pub(super) fn bytes_in_flight(&self) -> usize {
+        self.bytes_in_flight
+    }
+
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.queued_bytes
     }
 
     /// Takes the queries that are due and that `accepts` admits, and returns them as sent on `link`, in order of
@@ -256,6 +302,11 @@ impl Queries {
             return;
         };
         match query.progress {
+            Progress::Queued => self.queued_bytes -= waiting_size(query.body.len()),
+            _ => self.bytes_in_flight -= query.body.len(),
+        }
+        match query.progress {
+            Progress::Queued => self.queued.remove(&number),
             Progress::Pending(at) => self.pending.remove(&(at, number)),
             Progress::Sent(ticket) => self.tickets.remove(&ticket).is_some(),
             Progress::Answered(event) => self.held.remove(&(event, number)).is_some(),
@@ -286,7 +337,9 @@ mod tests {
     }
 
     fn submit(queries: &mut Queries, deadline: Option<LocalTime>) -> u64 {
-        queries.submit(at(0), Bytes::new(), Consistency::Sequential, Sequence(1), deadline)
+        let number = queries.submit(Bytes::new(), Consistency::Sequential, Sequence(1), deadline);
+        assert!(queries.admit_next(at(0), Sequence(1)));
+        number
     }
 
     #[test]
@@ -301,7 +354,7 @@ mod tests {
         assert_eq!(queries.answer(LINK, first), None);
         assert_eq!(queries.answer(LINK, second), None);
         assert_eq!(queries.answer(LinkId(2), second), Some(number));
-        assert_eq!(queries.len(), 0);
+        assert_eq!(queries.in_flight(), 0);
     }
 
     #[test]
@@ -344,7 +397,7 @@ mod tests {
         assert_eq!(send(&mut queries, at(1), LINK).len(), 1, "the one that was not answered");
         assert_eq!(queries.release(Index(4)), []);
         assert_eq!(queries.release(Index(5)), [(numbers[1], outcome(7)), (numbers[0], outcome(9))]);
-        assert_eq!(queries.len(), 2);
+        assert_eq!(queries.in_flight(), 2);
         assert_eq!(queries.abandon(), numbers[2..]);
         assert_eq!(queries.release(Index(100)), []);
     }

@@ -140,7 +140,10 @@ impl Core {
     fn on_reply(&mut self, now: LocalTime, header: ReplyHeader, body: Bytes) {
         self.seen = self.seen.max(header.index);
         let result = match header.outcome {
-            ReplyOutcome::Applied => Ok(Outcome { index: header.index, body }),
+            ReplyOutcome::Applied => {
+                self.throttled_since = None;
+                Ok(Outcome { index: header.index, body })
+            }
             ReplyOutcome::ReplyGone => {
                 Err(SessionError::Unknown("it was done, but its reply is no longer kept".into()))
             }
@@ -178,7 +181,8 @@ impl Core {
     /// no later command is applied before the sequence is consumed. An earlier copy of the command may be in the log,
     /// so only the reply to the skip shows the outcome.
     fn on_not_logged(&mut self, now: LocalTime, sequence: Sequence, reason: NotLogged) {
-        let news = self.window.refuse(sequence, reason);
+        let waits = self.waits_after(now, reason);
+        let news = self.window.refuse(sequence, reason, waits);
         // A skip needs room too. If the server has none, the client sends it after a pause, and only one at a time.
         if news && !window::is_temporary(reason) && self.resend.due.is_none() {
             // The server refuses the later commands of the window as a gap, and the client then sends them again.
@@ -191,7 +195,7 @@ impl Core {
     /// Sends commands again after a gap. The server reports the gap for each later command in flight. Only the first
     /// report causes an immediate resend.
     fn on_gap(&mut self, now: LocalTime, expected: Sequence) {
-        let (lowest, last) = (self.window.lowest_unanswered(), self.window.last_submitted());
+        let (lowest, last) = (self.window.lowest_unanswered(), self.window.last_admitted());
         // A server that expects a sequence outside the window lags behind, or answers an old request.
         let plausible = (lowest..=last).contains(&expected);
         if plausible && self.resend.due.is_none() && self.resend.answered_gap != Some(expected) {

@@ -1,5 +1,7 @@
 //! Tests the core with crafted frames, also in orders in which no correct server sends them.
 
+mod admission;
+
 use atomix_protocol::client::{
     AnswerHeader, Attach, Attached, ClientResponse, EndReason, EventHeader, NotLogged, Opened, ReplyHeader,
     ReplyOutcome,

@@ -9,6 +9,7 @@ use atomix_protocol::session::{CommandHeader, SessionEntry};
 use atomix_protocol::{Index, InstanceId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 
+use super::admission::waiting_size;
 use crate::outcome::{NotDone, Outcome, SessionError};
 
 /// Result of a command.
@@ -17,6 +18,9 @@ pub(super) type Ending = (Sequence, Result<Outcome, SessionError>);
 /// Commands whose results are reported in order: those of one instance, or those without an instance.
 type Stream = Option<InstanceId>;
 
+/// After a burst, the window keeps memory for at most this many commands.
+const KEPT_CAPACITY: usize = 2_048;
+
 /// Submitted commands, until they are answered and their results have been reported to the callers.
 #[derive(Debug, Default)]
 pub(super) struct Window {
@@ -24,6 +28,12 @@ pub(super) struct Window {
     lowest: Sequence,
     /// Commands without gaps from `lowest` on. The first one is unanswered, or its result was not reported.
     commands: VecDeque<Command>,
+    /// Number of the last commands, which wait for their turn. The others are in flight.
+    queued: usize,
+    /// Bytes that these commands count.
+    queued_bytes: usize,
+    /// Bytes of the commands that are in flight and have no answer.
+    bytes_in_flight: usize,
     /// Streams with unreported results: the first and the last sequence of each.
     streams: BTreeMap<Stream, (Sequence, Sequence)>,
     /// All events up to this index were delivered.
@@ -48,8 +58,9 @@ struct Command {
     sent: bool,
     /// Why the server refused it before logging it. From then on it is sent as a skip.
     refused: Option<NotLogged>,
-    /// Whether it is sent again as it is when a server is busy or full, because no caller could submit it again.
-    until_accepted: bool,
+    /// Whether the library has submitted it by itself. It is sent again as it is when a server is busy or full, because no caller
+    /// could submit it again.
+    is_reserved: bool,
     /// Whether its result was reported to the caller.
     reported: bool,
     answer: Option<Answer>,
@@ -67,7 +78,7 @@ impl Window {
         Window { lowest: Sequence(1), ..Window::default() }
     }
 
-    /// Adds a command and returns its sequence.
+    /// Adds a command that waits for its turn, and returns its sequence.
     pub(super) fn submit(&mut self, body: Bytes, deadline: Option<LocalTime>) -> Sequence {
         let sequence = self.last_submitted().next();
         if let Some(deadline) = deadline {
@@ -79,19 +90,50 @@ impl Window {
         if let Some(before) = self.command_mut(before) {
             before.next = Some(sequence);
         }
+        self.queued += 1;
+        self.queued_bytes += waiting_size(body.len());
         self.commands.push_back(Command { body, stream, deadline, ..Command::default() });
         sequence
     }
 
-    /// Marks a command without a caller: if the server is busy or full, the client sends it again as it is until the
-    /// server accepts it.
-    pub(super) fn retry_until_accepted(&mut self, sequence: Sequence) {
+    /// Marks a command that the library has submitted by itself.
+    pub(super) fn reserve(&mut self, sequence: Sequence) {
         if let Some(command) = self.command_mut(sequence) {
-            command.until_accepted = true;
+            command.is_reserved = true;
         }
     }
 
-    pub(super) fn len(&self) -> u64 {
+    /// Returns whether the first waiting command is reserved. `None` if no command waits.
+    pub(super) fn is_next_reserved(&self) -> Option<bool> {
+        self.commands.get(self.commands.len() - self.queued).map(|command| command.is_reserved)
+    }
+
+    /// Puts the first waiting command into flight.
+    pub(super) fn admit_next(&mut self) {
+        let Some(command) = self.commands.get(self.commands.len() - self.queued) else { return };
+        self.queued -= 1;
+        self.queued_bytes -= waiting_size(command.body.len());
+        self.bytes_in_flight += command.body.len();
+    }
+
+    /// Returns the sequence of the last command that has gone into flight.
+    pub(super) fn last_admitted(&self) -> Sequence {
+        Sequence(self.lowest.0 + self.in_flight() - 1)
+    }
+
+    pub(super) fn in_flight(&self) -> u64 {
+        self.len() - self.queued as u64
+    }
+
+    pub(super) fn bytes_in_flight(&self) -> usize {
+        self.bytes_in_flight
+    }
+
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.queued_bytes
+    }
+
+    fn len(&self) -> u64 {
         self.commands.len() as u64
     }
 
@@ -137,7 +179,7 @@ impl Window {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Returns the log entries of the unanswered commands from `from` through `through`, in order.
+    /// Returns the log entries of the unanswered commands in flight from `from` through `through`, in order.
     pub(super) fn send(
         &mut self,
         from: Sequence,
@@ -146,7 +188,7 @@ impl Window {
         acknowledged_event: Index,
     ) -> Vec<Bytes> {
         let lowest_unanswered = self.lowest;
-        let end = self.place(through.next()).min(self.commands.len());
+        let end = self.place(through.next()).min(self.commands.len() - self.queued);
         let first = self.place(from).min(end);
         let mut entries = Vec::new();
         for (sequence, command) in (self.lowest.0 + first as u64..).zip(self.commands.range_mut(first..end)) {
@@ -186,6 +228,7 @@ impl Window {
         }
         command.answer = Some(Answer { result, event });
         let (stream, reported) = (command.stream, command.reported);
+        self.bytes_in_flight -= std::mem::take(&mut command.body).len();
         self.unanswered -= 1;
         if event > self.events && !reported {
             self.waiting.insert((event, sequence));
@@ -212,9 +255,12 @@ impl Window {
     }
 
     /// Notes that the server refused a command before logging it. Returns whether to send its skip now.
-    pub(super) fn refuse(&mut self, sequence: Sequence, reason: NotLogged) -> bool {
+    ///
+    /// With `waits`, the command is sent again as it is, as long as its caller waits.
+    pub(super) fn refuse(&mut self, sequence: Sequence, reason: NotLogged, waits: bool) -> bool {
         match self.command_mut(sequence) {
-            Some(command) if command.until_accepted && is_temporary(reason) => false,
+            Some(command) if command.is_reserved && is_temporary(reason) => false,
+            Some(command) if waits && !command.reported => false,
             Some(command) if command.sent && command.answer.is_none() && command.refused.is_none() => {
                 command.refused = Some(reason);
                 true
@@ -234,14 +280,25 @@ impl Window {
 
     /// Ends commands whose deadline has passed as unknown for their callers. They stay in the window until they are
     /// answered. If the answer has arrived, it is reported, unless its event is still missing.
+    ///
+    /// A caller's command that still waits for its turn is not done. A skip takes its sequence.
     pub(super) fn pass_deadlines(&mut self, now: LocalTime) -> Vec<Ending> {
         let (mut endings, events) = (Vec::new(), self.events);
         while let Some((deadline, sequence)) = self.deadlines.first().copied().filter(|(at, _)| *at <= now) {
             self.deadlines.remove(&(deadline, sequence));
+            let is_queued = sequence > self.last_admitted();
             let Some(command) = self.command_mut(sequence) else {
                 continue;
             };
             command.reported = true;
+            if is_queued && !command.is_reserved {
+                command.refused = Some(NotLogged::Busy);
+                let stream = command.stream;
+                self.queued_bytes -= std::mem::take(&mut command.body).len();
+                endings.push((sequence, Err(SessionError::NotDone(NotDone::TimedOut))));
+                self.report(stream, &mut endings);
+                continue;
+            }
             let (stream, event) = (command.stream, command.answer.as_ref().map(|answer| answer.event));
             let known = command.answer.as_ref().filter(|answer| answer.event <= events);
             let unknown = || Err(SessionError::Unknown("no answer before the deadline".into()));
@@ -274,6 +331,7 @@ impl Window {
         self.waiting.clear();
         self.deadlines.clear();
         self.unanswered = 0;
+        (self.queued, self.queued_bytes, self.bytes_in_flight) = (0, 0, 0);
         endings
     }
 
@@ -308,6 +366,9 @@ impl Window {
     fn drop_ended(&mut self) {
         while self.commands.pop_front_if(|command| command.reported && command.answer.is_some()).is_some() {
             self.lowest = self.lowest.next();
+        }
+        if self.commands.len() < KEPT_CAPACITY / 2 {
+            self.commands.shrink_to(KEPT_CAPACITY);
         }
     }
 
@@ -346,177 +407,4 @@ pub(super) fn not_logged(reason: NotLogged) -> SessionError {
 }
 
 #[cfg(test)]
-mod tests {
-    use atomix_protocol::envelope::Operation;
-
-    use super::*;
-
-    const SESSION: SessionId = SessionId(7);
-    const NONE: Index = Index::ZERO;
-
-    fn done(index: u64) -> Result<Outcome, SessionError> {
-        Ok(Outcome { index: Index(index), body: Bytes::new() })
-    }
-
-    /// A command of an instance; zero for none.
-    fn command_of(instance: u64) -> Bytes {
-        if instance == 0 {
-            return Bytes::new();
-        }
-        let operation = Operation { instance: InstanceId(instance), number: 1 };
-        Envelope::Operation(operation, Bytes::new()).encode()
-    }
-
-    fn send_all(window: &mut Window) -> Vec<Bytes> {
-        window.send(Sequence::ZERO, window.last_submitted(), SESSION, Index(3))
-    }
-
-    /// Creates a window with one sent command for each of `instances`.
-    fn sent(instances: &[u64]) -> Window {
-        let mut window = Window::new();
-        for instance in instances {
-            window.submit(command_of(*instance), None);
-        }
-        assert_eq!(send_all(&mut window).len(), instances.len());
-        window
-    }
-
-    fn sequences(endings: &[Ending]) -> Vec<u64> {
-        endings.iter().map(|(sequence, _)| sequence.0).collect()
-    }
-
-    fn answer(window: &mut Window, sequence: u64) -> Vec<u64> {
-        sequences(&window.answer(Sequence(sequence), done(sequence), NONE))
-    }
-
-    #[test]
-    fn s11_endings_come_in_order_of_submission() {
-        let mut window = sent(&[5; 4]);
-        assert_eq!(answer(&mut window, 2), []);
-        assert_eq!(answer(&mut window, 3), []);
-        assert_eq!(window.lowest_unanswered(), Sequence(1));
-        assert_eq!(answer(&mut window, 1), [1, 2, 3]);
-        assert_eq!(answer(&mut window, 1), []);
-        assert_eq!((window.lowest_unanswered(), window.last_submitted()), (Sequence(4), Sequence(4)));
-        assert_eq!(window.last_completed(), Sequence(3));
-        assert!(window.awaits_answer());
-        assert_eq!(answer(&mut window, 4), [4]);
-        assert!(window.is_empty() && !window.awaits_answer() && window.streams.is_empty());
-    }
-
-    #[test]
-    fn s11_e6_a_held_reply_holds_back_only_its_own_handle() {
-        let mut window = sent(&[5, 0, 6, 5, 0, 6]);
-        assert_eq!(answer(&mut window, 6), [], "behind 3");
-        assert_eq!(answer(&mut window, 3), [3, 6]);
-        assert_eq!(answer(&mut window, 5), [], "what belongs to no instance is a stream of its own");
-        assert_eq!(answer(&mut window, 2), [2, 5]);
-        assert_eq!(window.lowest_unanswered(), Sequence(1), "its reply is still to be kept (S4)");
-        assert_eq!(answer(&mut window, 4), []);
-        assert_eq!(window.submit(command_of(6), None), Sequence(7));
-        assert_eq!(send_all(&mut window).len(), 2, "what is answered is not sent again");
-        assert_eq!(answer(&mut window, 7), [7]);
-        assert_eq!(answer(&mut window, 1), [1, 4]);
-        assert!(window.is_empty() && window.streams.is_empty());
-    }
-
-    #[test]
-    fn q2_a_reply_waits_for_its_event_and_holds_back_what_is_behind_it() {
-        let mut window = sent(&[5, 6, 5, 5]);
-        assert_eq!(window.release(Index(9)), []);
-        assert_eq!(window.answer(Sequence(1), done(11), Index(11)), []);
-        assert_eq!(sequences(&window.answer(Sequence(2), done(12), Index(9))), [2]);
-        assert_eq!(window.answer(Sequence(3), done(13), Index(9)), [], "S11");
-        assert_eq!(window.answer(Sequence(4), done(14), Index(14)), []);
-        assert_eq!(window.release(Index(10)), []);
-        assert_eq!((window.lowest_unanswered(), window.awaits_answer()), (Sequence(1), false));
-        assert_eq!(sequences(&window.release(Index(11))), [1, 3]);
-        assert_eq!(sequences(&window.release(Index(14))), [4]);
-        assert!(window.is_empty() && window.waiting.is_empty());
-    }
-
-    #[test]
-    fn s4_a_passed_deadline_is_unknown_and_the_command_stays() {
-        let mut window = Window::new();
-        let at = LocalTime::from_millis;
-        let first = window.submit(Bytes::new(), None);
-        let second = window.submit(Bytes::new(), Some(at(10)));
-        let third = window.submit(Bytes::new(), Some(at(30)));
-        send_all(&mut window);
-        assert_eq!(window.next_deadline(), Some(at(10)));
-        assert!(matches!(window.pass_deadlines(at(10))[..], [(Sequence(2), Err(SessionError::Unknown(_)))]));
-        assert_eq!(send_all(&mut window).len(), 3);
-        assert_eq!(window.retries(), 3);
-        // A known answer is reported even if an earlier command is still unanswered.
-        assert_eq!(window.answer(third, done(3), NONE), []);
-        assert_eq!(window.pass_deadlines(at(30)), [(third, done(3))]);
-        assert_eq!(sequences(&window.answer(first, done(1), NONE)), [1]);
-        assert_eq!((window.len(), window.lowest_unanswered()), (2, second), "it is still to be answered");
-        assert_eq!(window.answer(second, done(2), NONE), []);
-        assert!(window.is_empty() && window.next_deadline().is_none() && window.streams.is_empty());
-    }
-
-    #[test]
-    fn s4_q2_past_its_deadline_a_reply_does_not_overtake_its_event() {
-        let mut window = Window::new();
-        let at = LocalTime::from_millis;
-        let first = window.submit(Bytes::new(), Some(at(10)));
-        let second = window.submit(Bytes::new(), None);
-        send_all(&mut window);
-        assert_eq!(window.answer(first, done(8), Index(8)), []);
-        assert_eq!(window.answer(second, done(9), NONE), []);
-        let endings = window.pass_deadlines(at(10));
-        assert!(matches!(endings[0], (Sequence(1), Err(SessionError::Unknown(_)))), "{endings:?}");
-        assert_eq!(endings[1..], [(second, done(9))], "the earlier result was reported before");
-        assert!(window.is_empty() && window.waiting.is_empty());
-        assert_eq!(window.release(Index(8)), []);
-    }
-
-    #[test]
-    fn s5_the_end_of_the_session_keeps_outcomes_apart() {
-        let mut window = sent(&[0, 0, 0]);
-        window.submit(Bytes::new(), None);
-        assert_eq!(window.answer(Sequence(2), done(2), NONE), []);
-        assert_eq!(window.answer(Sequence(3), done(3), Index(3)), []);
-        let endings = window.abandon();
-        assert!(matches!(endings[0], (Sequence(1), Err(SessionError::Unknown(_)))));
-        assert_eq!(endings[1], (Sequence(2), done(2)));
-        assert_eq!(
-            endings[2],
-            (Sequence(3), done(3)),
-            "a known result is reported, even if its event is missing"
-        );
-        assert_eq!(endings[3], (Sequence(4), Err(SessionError::NotDone(NotDone::SessionEnded))));
-        assert!(!window.awaits_answer() && window.release(Index(9)).is_empty());
-    }
-
-    #[test]
-    fn s4_a_refused_command_is_sent_as_a_skip_from_then_on() {
-        let mut window = sent(&[0, 0]);
-        assert!(window.refuse(Sequence(1), NotLogged::Busy));
-        assert!(!window.refuse(Sequence(1), NotLogged::Busy));
-        assert!(!window.refuse(Sequence(3), NotLogged::Busy));
-        let entries: Vec<_> = send_all(&mut window).iter().map(SessionEntry::decode).collect();
-        assert!(matches!(entries[..], [Ok(SessionEntry::Skip(_)), Ok(SessionEntry::Command(..))]));
-        assert_eq!(window.skipped(Sequence(1)), SessionError::NotDone(NotDone::Busy));
-    }
-
-    #[test]
-    fn e2_commands_carry_the_acknowledgement() {
-        let mut window = sent(&[0]);
-        let Ok(SessionEntry::Command(header, _)) = SessionEntry::decode(&send_all(&mut window)[0]) else {
-            panic!("a command")
-        };
-        assert_eq!((header.sequence, header.acknowledged_event), (Sequence(1), Index(3)));
-    }
-
-    #[test]
-    fn answers_to_what_was_never_sent_are_not_believed() {
-        let mut window = Window::new();
-        window.submit(Bytes::new(), None);
-        for sequence in [0, 1, 2, u64::MAX] {
-            assert_eq!(window.answer(Sequence(sequence), done(1), NONE), []);
-        }
-        assert_eq!(window.len(), 1);
-    }
-}
+mod tests;

@@ -1,0 +1,177 @@
+//! Settings of a client.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix_client::ClientOptions;
+use atomix_protocol::{Address, ClientId};
+use atomix_transport::Transport;
+
+use crate::{AccessToken, Atomix, Credentials, Error, Host};
+
+/// Settings of an [`Atomix`] client.
+#[must_use]
+pub struct AtomixBuilder {
+    pub(super) options: ClientOptions,
+    pub(super) credentials: Credentials,
+}
+
+impl AtomixBuilder {
+    /// Sets another transport than TCP.
+    pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
+        self.credentials = self.credentials.over(transport);
+        self
+    }
+
+    /// Sets another clock and other random numbers than those of the operating system.
+    pub fn host(mut self, host: Arc<dyn Host>) -> Self {
+        self.options.host = host;
+        self
+    }
+
+    /// Connects with TLS. The client needs a certificate or a [token](AtomixBuilder::token).
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, files: crate::tls::TlsFiles) -> Self {
+        self.credentials = self.credentials.tls(files);
+        self
+    }
+
+    /// Sets the token by which the cluster knows this client. Without TLS, it travels in the clear.
+    pub fn token(mut self, token: AccessToken) -> Self {
+        self.credentials = self.credentials.token(token);
+        self
+    }
+
+    /// Sets the session timeout. The cluster may raise or lower it to its own limits.
+    pub fn session_timeout(mut self, timeout: Duration) -> Self {
+        self.options.session_timeout = timeout;
+        self
+    }
+
+    /// Sets the longest wait of [`AtomixBuilder::connect`].
+    pub fn connect_timeout(mut self, timeout: Duration) -> Self {
+        self.options.connect_timeout = timeout;
+        self
+    }
+
+    /// Sets the longest wait for an operation. After that, a command ends as *unknown*, and a query as timed
+    /// out. A command that still waits for its turn is *not done*.
+    pub fn operation_timeout(mut self, timeout: Duration) -> Self {
+        self.options.operation_timeout = Some(timeout);
+        self
+    }
+
+    /// Sets how many bytes of calls may wait for their turn, 1 GiB by default. Each call counts its encoded arguments and 256 bytes.
+    ///
+    /// Beyond the limit, calls end as [`NotDone::Busy`](crate::NotDone::Busy). With zero, they do so as soon as 1,024 are in flight.
+    /// What the library sends by itself, such as a release, always waits.
+    ///
+    /// ```
+    /// let builder = atomix::Atomix::builder().waiting_bytes(16 << 20);
+    /// ```
+    pub fn waiting_bytes(mut self, bytes: usize) -> Self {
+        self.options.waiting_bytes = bytes;
+        self
+    }
+
+    /// Sets the client's id across its sessions. By default it is random.
+    pub fn client_id(mut self, client: ClientId) -> Self {
+        self.options.client = Some(client);
+        self
+    }
+
+    /// Sends sequential and causal reads to this server instead of the leader.
+    pub fn read_from(mut self, server: impl Into<Address>) -> Self {
+        self.options.read_from = Some(server.into());
+        self
+    }
+
+    /// Opens a new session when the last one has ended, for example after a network failure. The program's
+    /// resources go on in it:
+    ///
+    /// - Nothing is sent twice. Pending operations end as *not done* or *unknown*. Calls between two sessions
+    ///   end as *not done*, unless they [wait](AtomixBuilder::wait_for_recovery).
+    /// - Guards, such as that of a lock, are lost. The new session opens after the program has dropped them, unless
+    ///   the client [ignores them](AtomixBuilder::recover_despite_guards). The log and the errors of calls name such guards.
+    /// - Streams end, unless the program has asked for `resubscribing()` ones. Views catch up. A candidate of an election
+    ///   registers again, behind the others.
+    /// - If another cluster runs at the addresses for five seconds, the client ends with
+    ///   [`SessionEnd::ClusterReplaced`](crate::SessionEnd::ClusterReplaced).
+    ///
+    /// [`Atomix::states`] reports the progress.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), atomix::Error> {
+    /// use atomix::{Atomix, ClientState};
+    ///
+    /// let atomix = Atomix::builder().recover().connect(["127.0.0.1:8701"]).await?;
+    /// let mut states = atomix.states();
+    /// loop {
+    ///     match *states.borrow_and_update() {
+    ///         ClientState::Recovering { guards } => println!("the session has ended; {guards} guards are to be dropped"),
+    ///         ClientState::Ended => break,
+    ///         _ => {}
+    ///     }
+    ///     let _ = states.changed().await;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn recover(mut self) -> Self {
+        self.options.recover = true;
+        self
+    }
+
+    /// As [`AtomixBuilder::recover`], and calls between two sessions wait for the next one, within the
+    /// [time limit of an operation](AtomixBuilder::operation_timeout). They keep their order.
+    ///
+    /// A call also goes on if the last session has ended before it was sent. A command that was sent still ends as *unknown*.
+    ///
+    /// Locks still protect writes. A fenced command ends with its session, and so does each command that is made while the client
+    /// holds a guard. If a lost guard holds up the recovery for a second, all calls end with an error that names it.
+    ///
+    /// ```
+    /// let builder = atomix::Atomix::builder().wait_for_recovery();
+    /// ```
+    pub fn wait_for_recovery(mut self) -> Self {
+        self.options.wait_for_recovery = true;
+        self.recover()
+    }
+
+    /// As [`AtomixBuilder::recover`], and the next session opens while the program still holds guards of the last one. One long
+    /// download then stops no other handler of a service.
+    ///
+    /// The guards are lost all the same. But the plain writes of their holder succeed again in the new session. So write through
+    /// `fenced` handles where a lock must protect the data.
+    ///
+    /// ```
+    /// let builder = atomix::Atomix::builder().recover_despite_guards();
+    /// ```
+    pub fn recover_despite_guards(mut self) -> Self {
+        self.options.recover_despite_guards = true;
+        self.recover()
+    }
+
+    /// Connects. Returns once the session is open.
+    ///
+    /// # Errors
+    /// If the client reaches no server with a leader in time, an address is malformed, or the listed servers
+    /// belong to different clusters.
+    pub async fn connect<A: Into<Address>>(
+        mut self,
+        servers: impl IntoIterator<Item = A>,
+    ) -> Result<Atomix, Error> {
+        self.options.servers = servers.into_iter().map(Into::into).collect();
+        let transport = self.credentials.transport()?;
+        let atomix = Atomix::lazy(self.options, transport);
+        atomix.client().await?;
+        Ok(atomix)
+    }
+}
+
+impl fmt::Debug for AtomixBuilder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AtomixBuilder").field("options", &self.options).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,130 @@
+//! A session as a program has it: with spans, background tasks, and a last flush before the program exits.
+
+use std::sync::mpsc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use atomix_protocol::client::Consistency;
+use atomix_protocol::{InstanceId, LocalTime, Sequence, SessionId};
+use atomix_session::{
+    Completion, CoreSession, EventSink, Locals, Session, SessionEnd, SessionState, Subscription, Task,
+};
+use bytes::Bytes;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::yield_now;
+
+use crate::spans::Spans;
+
+/// Longest time for which a `Drop` blocks its thread.
+const LONGEST_FLUSH: Duration = Duration::from_millis(500);
+
+/// A session whose driver runs on a tokio runtime.
+pub(crate) struct RunningSession {
+    pub(crate) inner: CoreSession,
+    pub(crate) spans: Spans,
+    pub(crate) runtime: Handle,
+    pub(crate) locals: Locals,
+    /// See [`ClientOptions::flush_on_drop`](crate::ClientOptions::flush_on_drop).
+    pub(crate) flush_on_drop: bool,
+}
+
+impl RunningSession {
+    /// Blocks a thread of a synchronous program until the runtime has run `flushed`.
+    fn flush(&self, flushed: impl Future<Output = ()> + Send + 'static) {
+        if !self.flush_on_drop || Handle::try_current().is_ok() {
+            return;
+        }
+        let (done, is_done) = mpsc::channel::<()>();
+        self.runtime.spawn(async move {
+            flushed.await;
+            drop(done);
+        });
+        // After the time limit, the session's timeout frees what it holds.
+        let _ = is_done.recv_timeout(LONGEST_FLUSH);
+    }
+}
+
+impl Drop for RunningSession {
+    fn drop(&mut self) {
+        self.inner.shared().close();
+        let mut states = self.inner.states();
+        self.flush(async move { drop(states.wait_for(|state| state.is_final()).await) });
+    }
+}
+
+#[async_trait]
+impl Session for RunningSession {
+    fn submit(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion {
+        self.spans
+            .follow((self.id(), command.len()), numbered, |numbered| self.inner.submit(command, numbered))
+    }
+
+    fn submit_reserved(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion {
+        self.spans.follow((self.id(), command.len()), numbered, |numbered| {
+            self.inner.submit_reserved(command, numbered)
+        })
+    }
+
+    fn id(&self) -> SessionId {
+        self.inner.id()
+    }
+
+    fn command_bytes(&self) -> usize {
+        self.inner.command_bytes()
+    }
+
+    fn submit_detached(&self, command: Bytes) {
+        self.inner.submit_detached(command);
+        // The driver was woken before this task, and yields at most once before its turn.
+        self.flush(async {
+            yield_now().await;
+            yield_now().await;
+        });
+    }
+
+    fn query(&self, query: Bytes, consistency: Consistency) -> Completion {
+        self.inner.query(query, consistency)
+    }
+
+    fn events(&self, instance: InstanceId, sink: EventSink) -> Subscription {
+        self.inner.events(instance, sink)
+    }
+
+    fn state(&self) -> SessionState {
+        self.inner.state()
+    }
+
+    fn states(&self) -> watch::Receiver<SessionState> {
+        self.inner.states()
+    }
+
+    fn end(&self) -> Option<SessionEnd> {
+        self.inner.end()
+    }
+
+    fn now(&self) -> LocalTime {
+        self.inner.now()
+    }
+
+    fn valid_until(&self) -> LocalTime {
+        self.inner.valid_until()
+    }
+
+    fn settled_at(&self) -> LocalTime {
+        self.inner.settled_at()
+    }
+
+    async fn sleep_until(&self, deadline: LocalTime) {
+        self.inner.sleep_until(deadline).await;
+    }
+
+    fn spawn(&self, task: Task) -> Subscription {
+        let task = self.runtime.spawn(task).abort_handle();
+        Subscription::new(move || task.abort())
+    }
+
+    fn locals(&self) -> Option<&Locals> {
+        Some(&self.locals)
+    }
+}

@@ -1,0 +1,173 @@
+//! Keeps a session's driver running while a task of the program computes without an await.
+//!
+//! Tokio has two ways to starve the driver although the runtime has idle threads:
+//!
+//! - Only one idle thread polls sockets and timers. If it begins a long task, the others go on sleeping. So the watchdog spawns an empty
+//!   task now and then, which wakes one of them.
+//! - A task that wakes the driver keeps it in a slot of its own thread, from which no other thread steals. So if the driver was woken but
+//!   does not run, the watchdog spawns a new task that takes it over.
+//!
+//! The driver stays on the program's runtime. If all threads stand still, the session expires, and other clients get its locks.
+
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread;
+use std::time::Duration;
+
+use atomix_session::Task;
+use parking_lot::Mutex;
+use tokio::runtime::{Handle, RuntimeFlavor};
+
+/// Time between two rounds. Two of them are well below the time for which a client waits for a response.
+const ROUND: Duration = Duration::from_millis(50);
+
+/// The drivers on each runtime of this process. `None` while the watchdog has no thread.
+static WATCHED: Mutex<Option<HashMap<tokio::runtime::Id, Runtime>>> = Mutex::new(None);
+
+struct Runtime {
+    handle: Handle,
+    drivers: Vec<Watched>,
+    /// Shared with the tasks of the last round, until they have run. A runtime that stands still gets no further ones.
+    unfinished: Arc<()>,
+}
+
+struct Watched {
+    /// Only tasks upgrade it, because a driver must be dropped within its runtime to close its session.
+    driver: Weak<Driver>,
+    relay: Arc<Relay>,
+    /// The count of polls in the last round, if the driver was waiting for its turn then.
+    ready_at: Option<u64>,
+}
+
+/// A future that any task can take over.
+struct Driver {
+    future: Mutex<Option<Task>>,
+    /// Number of the task that polls the future.
+    owner: AtomicU64,
+    relay: Arc<Relay>,
+}
+
+/// Wakes the task that owns a driver, and notes that.
+struct Relay {
+    is_woken: AtomicBool,
+    polls: AtomicU64,
+    owner: Mutex<Waker>,
+}
+
+impl Wake for Relay {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        if !self.is_woken.swap(true, Ordering::AcqRel) {
+            let owner = self.owner.lock().clone();
+            owner.wake();
+        }
+    }
+}
+
+/// Spawns the driver of a session. A runtime with one thread needs no watchdog, because it has no idle thread.
+pub(crate) fn spawn(runtime: &Handle, driver: impl Future<Output = ()> + Send + 'static) {
+    if runtime.runtime_flavor() != RuntimeFlavor::MultiThread {
+        runtime.spawn(driver);
+        return;
+    }
+    let driver = Arc::new(Driver {
+        future: Mutex::new(Some(Box::pin(driver))),
+        owner: AtomicU64::new(0),
+        relay: Arc::new(Relay {
+            is_woken: AtomicBool::new(true),
+            polls: AtomicU64::new(0),
+            owner: Mutex::new(Waker::noop().clone()),
+        }),
+    });
+    watch(runtime, &driver);
+    runtime.spawn(take_over(driver));
+}
+
+/// Polls a driver until it has ended, or another task has taken it over.
+async fn take_over(driver: Arc<Driver>) {
+    let (number, waker) =
+        (driver.owner.fetch_add(1, Ordering::AcqRel) + 1, Waker::from(driver.relay.clone()));
+    let mut is_first = true;
+    poll_fn(|cx| {
+        let mut future = driver.future.lock();
+        let Some(running) = future.as_mut().filter(|_| driver.owner.load(Ordering::Acquire) == number) else {
+            return Poll::Ready(());
+        };
+        let last = std::mem::replace(&mut *driver.relay.owner.lock(), cx.waker().clone());
+        if std::mem::take(&mut is_first) {
+            // The former owner must end, because it keeps the driver alive.
+            last.wake();
+        }
+        driver.relay.is_woken.swap(false, Ordering::AcqRel);
+        driver.relay.polls.fetch_add(1, Ordering::Relaxed);
+        let polled = running.as_mut().poll(&mut Context::from_waker(&waker));
+        if polled.is_ready() {
+            *future = None;
+        }
+        polled
+    })
+    .await;
+}
+
+fn watch(handle: &Handle, driver: &Arc<Driver>) {
+    let mut watched = WATCHED.lock();
+    // If the thread can't start, the driver runs without a watchdog.
+    if watched.is_none() && thread::Builder::new().name("atomix-watchdog".into()).spawn(run).is_err() {
+        return;
+    }
+    let new = || Runtime { handle: handle.clone(), drivers: Vec::new(), unfinished: Arc::new(()) };
+    let runtime = watched.get_or_insert_default().entry(handle.id()).or_insert_with(new);
+    runtime.drivers.push(Watched {
+        driver: Arc::downgrade(driver),
+        relay: driver.relay.clone(),
+        ready_at: None,
+    });
+}
+
+/// Runs rounds until no driver is left.
+fn run() {
+    loop {
+        thread::sleep(ROUND);
+        let mut watched = WATCHED.lock();
+        let Some(runtimes) = watched.as_mut() else { return };
+        runtimes.retain(|_, runtime| runtime.round());
+        if runtimes.is_empty() {
+            *watched = None;
+            return;
+        }
+    }
+}
+
+impl Runtime {
+    /// Returns whether a driver is left.
+    fn round(&mut self) -> bool {
+        self.drivers.retain(|watched| watched.driver.strong_count() > 0);
+        if Arc::strong_count(&self.unfinished) == 1 {
+            let starved: Vec<_> = self.drivers.iter_mut().filter_map(Watched::starved).collect();
+            let unfinished = self.unfinished.clone();
+            self.handle.spawn(async move {
+                for driver in starved.iter().filter_map(Weak::upgrade) {
+                    tokio::spawn(take_over(driver));
+                }
+                drop(unfinished);
+            });
+        }
+        !self.drivers.is_empty()
+    }
+}
+
+impl Watched {
+    /// Returns the driver if it has waited for its turn since the last round.
+    fn starved(&mut self) -> Option<Weak<Driver>> {
+        let relay = &self.relay;
+        let ready_at = relay.is_woken.load(Ordering::Acquire).then(|| relay.polls.load(Ordering::Relaxed));
+        let last = std::mem::replace(&mut self.ready_at, ready_at);
+        (ready_at.is_some() && ready_at == last).then(|| self.driver.clone())
+    }
+}

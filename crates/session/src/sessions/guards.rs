@@ -1,0 +1,117 @@
+//! Guards that the program holds, and where it has taken them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::panic::Location;
+use std::sync::{Arc, Mutex, Weak};
+
+use tokio::sync::watch;
+
+use super::locked;
+
+/// Most guards that a text names.
+const NAMED: usize = 3;
+
+/// The guards of the clients in this process that wait for them. The error of a call is a released unit variant with no room for a
+/// name, so its text takes the names from here.
+static HOLDING_UP: Mutex<Vec<Weak<Guards>>> = Mutex::new(Vec::new());
+
+/// Where the program has taken a guard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GuardOrigin {
+    path: Option<Arc<str>>,
+    location: &'static Location<'static>,
+}
+
+impl GuardOrigin {
+    /// Names the resource that grants the guard, and the call that requests it.
+    #[must_use]
+    pub fn new(path: Arc<str>, location: &'static Location<'static>) -> Self {
+        GuardOrigin { path: Some(path), location }
+    }
+
+    pub(super) fn at(location: &'static Location<'static>) -> Self {
+        GuardOrigin { path: None, location }
+    }
+}
+
+impl fmt::Display for GuardOrigin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (file, line) = (self.location.file(), self.location.line());
+        match &self.path {
+            Some(path) => write!(f, "the guard of {path:?}, taken at {file}:{line}"),
+            None => write!(f, "the guard taken at {file}:{line}"),
+        }
+    }
+}
+
+/// The guards of one client.
+#[derive(Debug, Default)]
+pub(super) struct Guards {
+    pub(super) count: watch::Sender<usize>,
+    held: Mutex<Held>,
+}
+
+#[derive(Debug, Default)]
+struct Held {
+    /// The last number of a guard.
+    last: u64,
+    origins: BTreeMap<u64, GuardOrigin>,
+}
+
+impl Guards {
+    pub(super) fn add(self: &Arc<Self>, origin: GuardOrigin) -> Guard {
+        let mut held = locked(&self.held);
+        held.last += 1;
+        let number = held.last;
+        held.origins.insert(number, origin);
+        drop(held);
+        self.count.send_modify(|count| *count += 1);
+        Guard(Some((self.clone(), number)))
+    }
+
+    /// Names the oldest guards. `None` if the program holds no guard.
+    pub(super) fn names(&self) -> Option<String> {
+        let held = locked(&self.held);
+        let mut names: Vec<_> = held.origins.values().take(NAMED).map(ToString::to_string).collect();
+        if held.origins.len() > NAMED {
+            names.push(format!("{} more", held.origins.len() - NAMED));
+        }
+        (!names.is_empty()).then(|| names.join(", and "))
+    }
+
+    /// Sets whether the client waits for these guards.
+    pub(super) fn set_holding_up(self: &Arc<Self>, holds_up: bool) {
+        let mut all = locked(&HOLDING_UP);
+        all.retain(|other| other.strong_count() > 0 && other.as_ptr() != Arc::as_ptr(self));
+        all.extend(holds_up.then(|| Arc::downgrade(self)));
+    }
+}
+
+/// A guard, for example of a held lock. As long as it exists, the client opens no later session, unless it
+/// [ignores guards](super::Patience::ignores_guards).
+#[derive(Debug)]
+pub struct Guard(pub(super) Option<(Arc<Guards>, u64)>);
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        if let Some((guards, number)) = &self.0 {
+            locked(&guards.held).origins.remove(number);
+            guards.count.send_modify(|count| *count -= 1);
+        }
+    }
+}
+
+/// The end of an error's text, which names the guards that hold up a recovery in this process. Empty if there are none.
+pub(crate) struct HeldUp;
+
+impl fmt::Display for HeldUp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let clients: Vec<_> = locked(&HOLDING_UP).iter().filter_map(Weak::upgrade).collect();
+        // The last one to be held up has most likely caused the error.
+        for names in clients.iter().rev().filter_map(|guards| guards.names()).take(NAMED) {
+            write!(f, "; a client of this process recovers only after the program has dropped {names}")?;
+        }
+        Ok(())
+    }
+}
