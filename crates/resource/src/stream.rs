@@ -10,6 +10,7 @@ mod events;
 mod queue;
 mod resubscribing;
 
+use atomix_protocol::{Effect, HasEffect};
 #[doc(no_inline)]
 pub use futures_core::Stream;
 use thiserror::Error;
@@ -33,6 +34,20 @@ pub enum StreamEnd {
     /// Not an end: `join` could not wait for the stream, for example in async code. No event is lost.
     #[error("`join` could not wait for the stream; in async code, use `.await`")]
     Interrupted,
+}
+
+impl StreamEnd {
+    /// Returns whether the call certainly has changed nothing. That is always so for reading a stream.
+    #[must_use]
+    pub fn is_not_done(&self) -> bool {
+        self.effect() == Effect::NotDone
+    }
+
+    /// Returns whether it is unknown if the call has changed something. That is never so for reading a stream.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        self.effect() == Effect::Unknown
+    }
 }
 
 impl From<ResourceError> for StreamEnd {

@@ -7,8 +7,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::vec;
 
-use atomix_resource::stream::{EventStream, StreamEnd};
-use atomix_resource::{Call, Index};
+use atomix_resource::stream::{EventStream, Interruption, StreamEnd};
+use atomix_resource::{Call, Index, ResourceError, Resubscribing};
 use bytes::Bytes;
 use futures_core::Stream;
 use serde::de::DeserializeOwned;
@@ -19,9 +19,11 @@ use super::error::WatchEnd;
 use super::handle::DistributedMap;
 use super::handle::{Versioned, example};
 use super::op::{Entry, MapEvent, Page, Version};
+use super::opened::Opened;
 use super::read::read_pair;
-use super::watch::Registration;
+use super::watch::{Registered, Registration, Subscriber};
 use crate::encoding::Encoding;
+use crate::table::op::Scope;
 
 /// A change of a map, or an entry that [`MapStream::current_first`] adds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,9 +72,13 @@ pub enum MapChange<K, V> {
 /// [`DistributedMap::watch_key`] return it.
 ///
 /// This is also a [`Stream`], whose last item is the error that ended it. To end the watch, drop the stream.
+/// [`MapStream::resubscribing`] makes it outlast a recovery.
 #[must_use = "dropping the stream ends the watch"]
 pub struct MapStream<K, V> {
     encoding: Encoding,
+    subscriber: Subscriber,
+    /// Whether the program has asked for the current entries.
+    is_current_first: bool,
     /// `None` once the stream has ended.
     registration: Option<Registration>,
     events: EventStream<Received>,
@@ -132,16 +138,15 @@ impl Showing {
 }
 
 impl<K, V> MapStream<K, V> {
-    /// Creates the stream of a registration. If the stream watches one key, `holds` is the entry of the key
-    /// at the registration.
     pub(super) fn new(
-        registration: Registration,
-        events: EventStream<Received>,
-        key: Option<Bytes>,
-        holds: Option<Entry>,
+        subscriber: Subscriber,
+        Registered { registration, events, holds }: Registered,
     ) -> Self {
+        let key = if let Scope::Key(key) = &subscriber.scope { Some(key.clone()) } else { None };
         MapStream {
-            encoding: registration.opened.encoding(),
+            encoding: subscriber.opened.encoding(),
+            subscriber,
+            is_current_first: false,
             registration: Some(registration),
             events,
             peeked: None,
@@ -168,6 +173,7 @@ let mut changes = map.watch().await?.current_first();
 assert!(matches!(changes.next().await?, MapChange::Current { key, .. } if key == "a"));
 "#)]
     pub fn current_first(mut self) -> Self {
+        self.is_current_first = true;
         self.phase = match (&self.key, &self.registration) {
             (Some(key), _) => {
                 let entries: Vec<_> = self.holds.iter().map(|entry| (key.clone(), entry.clone())).collect();
@@ -184,6 +190,47 @@ assert!(matches!(changes.next().await?, MapChange::Current { key, .. } if key ==
             (None, None) => Phase::Changes,
         };
         self
+    }
+
+    /// Makes the stream watch again after its client has recovered, or after it has lagged. It then returns
+    /// [`StreamItem::Gap`](atomix_resource::StreamItem::Gap).
+    ///
+    /// After [`current_first`](MapStream::current_first), the current entries follow each gap. So a program forgets its entries at a gap.
+    ///
+    #[doc = example!(r#"
+# use atomix_collections::MapChange;
+# use atomix_resource::StreamItem;
+let mut changes = map.with_queue(1).watch().await?.resubscribing();
+map.put("a", &1).await?;
+map.put("b", &2).await?; // the queue is full
+assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key, .. }) if key == "a"));
+assert_eq!(changes.next().await?, StreamItem::Gap);
+map.put("c", &3).await?;
+assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key, .. }) if key == "c"));
+"#)]
+    pub fn resubscribing(self) -> Resubscribing<MapChange<K, V>, WatchEnd>
+    where
+        K: 'static,
+        V: 'static,
+    {
+        let (subscriber, is_current_first) = (self.subscriber.clone(), self.is_current_first);
+        let subscribe = move |present| {
+            let (registered, subscriber) = (subscriber.register(present), subscriber.clone());
+            async move {
+                let registered =
+                    registered.await?.map_err(|refusal| ResourceError::with_effect_of(&refusal))?;
+                let stream = MapStream::new(subscriber, registered);
+                Ok(if is_current_first { stream.current_first() } else { stream })
+            }
+        };
+        match self.subscriber.opened.clone() {
+            Opened::Table(table) => Resubscribing::new(&table, self, interruption, move |present| {
+                subscribe(Opened::Table(present))
+            }),
+            Opened::Earlier(map) => Resubscribing::new(&map, self, interruption, move |present| {
+                subscribe(Opened::Earlier(present))
+            }),
+        }
     }
 
     /// Waits for the next change. If the future is dropped, no change is lost.
@@ -296,6 +343,16 @@ assert!(matches!(changes.next().await?, MapChange::Current { key, .. } if key ==
     }
 }
 
+fn interruption(end: &WatchEnd) -> Interruption {
+    match end {
+        WatchEnd::Unreadable(_) => Interruption::OneValue,
+        WatchEnd::Lagged | WatchEnd::SessionEnded => Interruption::Gap,
+        // The next attempt to subscribe finds out whether the reason lasts.
+        WatchEnd::Unread(ResourceError::NotDone(_) | ResourceError::Unknown(_)) => Interruption::Gap,
+        WatchEnd::Deleted | WatchEnd::Undecodable | WatchEnd::Unread(_) => Interruption::End,
+    }
+}
+
 fn end_of(end: StreamEnd) -> WatchEnd {
     match end {
         StreamEnd::Lagged => WatchEnd::Lagged,
@@ -359,9 +416,8 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Stream for MapStream<K, V> {
 
 impl<K, V> fmt::Debug for MapStream<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let registration = self.registration.as_ref();
         f.debug_struct("MapStream")
-            .field("map", &registration.map(|registration| &registration.opened))
+            .field("map", &self.subscriber.opened)
             .field("events", &self.events)
             .field("end", &self.end)
             .finish_non_exhaustive()

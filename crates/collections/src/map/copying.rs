@@ -90,7 +90,9 @@ where
         self.view.refresh().await?;
         let held = self.view.held();
         let (mut writes, mut number) = (Writes::default(), 0);
-        self.copied.push(held.clone());
+        if !self.copied.last().is_some_and(|last| last.ptr_eq(&held)) {
+            self.copied.push(held.clone());
+        }
         for change in self.copied.iter().flat_map(|copied| copied.diff(&held)).collect::<Vec<_>>() {
             match self.submit(change) {
                 Ok(write) => writes.outstanding.push_back(write),

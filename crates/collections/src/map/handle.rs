@@ -107,8 +107,8 @@ assert_eq!(replica.get("a").await?, Some(1)); // sees at least what this client 
     }
 
     /// Returns the same map with another queue size for the streams that it creates from then on. A queue has
-    /// room for at least one change, and by default for
-    /// [`HANDLE_QUEUE`](atomix_resource::limits::HANDLE_QUEUE).
+    /// room for at least one change, and by default for [`STREAM_EVENTS`](atomix_resource::limits::STREAM_EVENTS). It never holds more than
+    /// [`STREAM_BYTES`](atomix_resource::limits::STREAM_BYTES) of them.
     ///
     #[doc = example!(r#"
 let mut changes = map.with_queue(16).watch().await?;
@@ -457,7 +457,7 @@ impl<K, V> From<Opened> for DistributedMap<K, V> {
             updates: opened.updates(),
             opened,
             consistency: Consistency::default(),
-            queue: limits::HANDLE_QUEUE,
+            queue: limits::STREAM_EVENTS,
             fence: None,
             lifetime: Lifetime::default(),
             types: PhantomData,

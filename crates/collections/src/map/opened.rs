@@ -7,7 +7,7 @@ use std::sync::Arc;
 use atomix_resource::fencing::{Fenceable, Fenced, FencingToken};
 use atomix_resource::turns::{Update, Updates};
 use atomix_resource::{
-    Apply, Call, Consistency, Effect, Handle, Index, Renewed, Resource, ResourceError, Sequence, Subscription,
+    Apply, Call, Consistency, Effect, Handle, Index, Renewed, Resource, ResourceError, Sequence,
 };
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use super::dispatch::Watching;
 use super::earlier::{MapState, op};
 use super::error::{MapError, read_entry};
-use super::op::{Entry, MapEvent, MapRefusal, Page};
+use super::op::{Entry, MapRefusal, Page};
 use crate::encoding::Encoding;
 use crate::table::op::{self as table, Range, RemoveRange, Scope, Write};
 use crate::table::{Span, Table, When, Written};
@@ -65,14 +65,6 @@ impl Opened {
         }
     }
 
-    /// See [`Handle::present`].
-    pub(super) fn present(&self) -> Self {
-        match self {
-            Opened::Table(table) => Opened::Table(table.present()),
-            Opened::Earlier(map) => Opened::Earlier(map.present()),
-        }
-    }
-
     /// See [`Handle::for_fencing`].
     pub(super) fn for_fencing(&self) -> Self {
         match self {
@@ -84,8 +76,8 @@ impl Opened {
     /// What passes the events of this session to streams.
     pub(super) fn watching(&self, watching: &Renewed<Watching>) -> Arc<Watching> {
         match self {
-            Opened::Table(table) => watching.of(table, || Watching::new(self)),
-            Opened::Earlier(map) => watching.of(map, || Watching::new(self)),
+            Opened::Table(table) => watching.of(table, || Watching::new(table)),
+            Opened::Earlier(map) => watching.of(map, || Watching::new(map)),
         }
     }
 
@@ -248,16 +240,6 @@ impl Opened {
         match self {
             Opened::Table(table) => table.command_detached(&table::Unwatch { watch }),
             Opened::Earlier(map) => map.command_detached(&op::Unwatch { watch }),
-        }
-    }
-
-    pub(super) fn events(
-        &self,
-        sink: impl FnMut(Index, Result<MapEvent, ResourceError>) + Send + 'static,
-    ) -> Subscription {
-        match self {
-            Opened::Table(table) => table.events(sink),
-            Opened::Earlier(map) => map.events(sink),
         }
     }
 }

@@ -41,7 +41,7 @@ assert_eq!(view.get("a")?, Some(1)); // this client's own writes are there when 
                 Opened::Table(table) => Copy::Table(View::new(table).await?),
                 Opened::Earlier(map) => Copy::Earlier(View::new(map).await?),
             };
-            Ok(MapView { copy, encoding, types: PhantomData })
+            Ok(MapView { allows_old: false, copy, encoding, types: PhantomData })
         }
     }
 }
@@ -51,10 +51,14 @@ assert_eq!(view.get("a")?, Some(1)); // this client's own writes are there when 
 /// Events update it while they arrive, so slow tasks of the program do not delay it. A program that needs each change uses
 /// [`DistributedMap::watch`].
 ///
-/// If the whole client was too slow and has missed events, the copy is old, and [`MapView::is_confirmed`] returns false.
-/// [`MapView::refresh`] and [`MapView::changed`] then read it again. So a program that only reads the copy keeps one task
-/// that awaits `changed` in a loop. A client that recovers also reads the copy again in each new session.
+/// If the whole client was too slow, or has recovered, a background task reads the copy again. Until then the copy is old, and
+/// [`MapView::is_confirmed`] returns false. If the copy can't catch up any more, [`MapView::end`] returns why, and [`MapView::get`] and
+/// [`MapView::entries`] fail.
+///
+/// Clones share the copy. Each clone remembers for itself which changes [`MapView::changed`] has reported, so give each task its own.
 pub struct MapView<K, V> {
+    /// Whether reads succeed after the view has ended.
+    allows_old: bool,
     copy: Copy,
     encoding: Encoding,
     types: PhantomData<fn() -> (K, V)>,
@@ -70,22 +74,23 @@ impl<K: DeserializeOwned, V: DeserializeOwned> MapView<K, V> {
     /// Returns the value of a key.
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] if it does not decode.
+    /// [`MapError::Unreadable`] if it does not decode. After the [end](MapView::end) of the view, its reason, unless the program has closed
+    /// its client.
     pub fn get<Q>(&self, key: &Q) -> Result<Option<V>, MapError>
     where
         K: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
         let key = self.encoding.key(key)?;
-        self.held().get(&key).map(|entry| read_entry(self.encoding, &key, entry)).transpose()
+        self.readable()?.get(&key).map(|entry| read_entry(self.encoding, &key, entry)).transpose()
     }
 
     /// Returns all entries, as they are now.
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] names the first entry that does not decode.
+    /// [`MapError::Unreadable`] names the first entry that does not decode; otherwise as [`MapView::get`].
     pub fn entries(&self) -> Result<Vec<(K, V)>, MapError> {
-        self.held().iter().map(|(key, entry)| read_pair(self.encoding, key, entry)).collect()
+        self.readable()?.iter().map(|(key, entry)| read_pair(self.encoding, key, entry)).collect()
     }
 }
 
@@ -122,6 +127,31 @@ impl<K, V> MapView<K, V> {
         }
     }
 
+    /// Returns why the copy can't catch up any more: the map was deleted, the client has ended, or it may not read the map.
+    ///
+    #[doc = example!(r#"
+# use atomix_resource::ResourceError;
+map.put("a", &1).await?;
+let view = map.view().await?;
+atomix_resource::management::delete(&session, map.path(), false).await?;
+assert_eq!(view.end(), Some(ResourceError::Deleted));
+assert!(view.get("a").is_err());
+assert_eq!(view.allowing_old().get("a")?, Some(1));
+"#)]
+    #[must_use]
+    pub fn end(&self) -> Option<ResourceError> {
+        match &self.copy {
+            Copy::Table(view) => view.end(),
+            Copy::Earlier(view) => view.end(),
+        }
+    }
+
+    /// Returns a clone whose reads return the last known entries after the [end](MapView::end) of the view.
+    #[must_use]
+    pub fn allowing_old(&self) -> Self {
+        MapView { allows_old: true, ..self.clone() }
+    }
+
     /// Waits until the copy has all changes that completed before this call.
     ///
     /// # Errors
@@ -133,14 +163,52 @@ impl<K, V> MapView<K, V> {
         }
     }
 
-    /// Waits for the next change of the copy. Changes that happen before this call do not count.
+    /// Waits for a change that this clone has not seen, and marks all changes so far as seen. As with tokio's `watch`, a change between two
+    /// calls is remembered. If the future is dropped, nothing is marked.
+    ///
+    #[doc = example!(r#"
+let view = map.view().await?;
+map.put("a", &1).await?;
+assert!(view.has_changed());
+view.changed().await?; // returns at once
+assert!(!view.has_changed());
+map.put("a", &2).await?;
+view.mark_unchanged();
+assert!(!view.has_changed());
+"#)]
     ///
     /// # Errors
-    /// [`StreamEnd::Ended`] if the map was deleted, or the session has ended and the client does not recover.
+    /// [`StreamEnd::Ended`] if all changes were seen, and the view has [ended](MapView::end).
     pub async fn changed(&self) -> Result<(), StreamEnd> {
         match &self.copy {
             Copy::Table(view) => view.changed().await,
             Copy::Earlier(view) => view.changed().await,
+        }
+    }
+
+    /// Returns whether there is a change that this clone has not seen.
+    #[must_use]
+    pub fn has_changed(&self) -> bool {
+        match &self.copy {
+            Copy::Table(view) => view.has_changed(),
+            Copy::Earlier(view) => view.has_changed(),
+        }
+    }
+
+    /// Marks all changes so far as seen by this clone.
+    pub fn mark_unchanged(&self) {
+        match &self.copy {
+            Copy::Table(view) => view.mark_unchanged(),
+            Copy::Earlier(view) => view.mark_unchanged(),
+        }
+    }
+
+    /// The encoded entries, unless the view has ended.
+    fn readable(&self) -> Result<OrdMap<Bytes, Entry>, ResourceError> {
+        match &self.copy {
+            _ if self.allows_old => Ok(self.held()),
+            Copy::Table(view) => view.try_values(),
+            Copy::Earlier(view) => view.try_values(),
         }
     }
 
@@ -155,7 +223,7 @@ impl<K, V> MapView<K, V> {
 
 impl<K, V> Clone for MapView<K, V> {
     fn clone(&self) -> Self {
-        MapView { copy: self.copy.clone(), encoding: self.encoding, types: PhantomData }
+        MapView { copy: self.copy.clone(), ..*self }
     }
 }
 

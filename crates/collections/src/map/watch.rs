@@ -1,21 +1,22 @@
 //! Watching a map: registering streams for its changes.
 
 use std::borrow::Borrow;
-use std::sync::{Arc, Mutex};
+use std::pin::Pin;
+use std::sync::Arc;
 
-use atomix_resource::stream::stream;
-use atomix_resource::{Call, Consistency, ResourceError, Sequence};
+use atomix_resource::stream::EventStream;
+use atomix_resource::{Call, Consistency, Renewed, ResourceError, Sequence};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::changes::MapStream;
-use super::dispatch::{StreamInput, Watching, locked};
+use super::dispatch::{Received, Watching};
 use super::error::MapError;
 use super::handle::{DistributedMap, example};
 #[cfg(doc)]
 use super::op::MapRefusal;
-use super::op::Page;
+use super::op::{Entry, Page};
 use super::opened::Opened;
 use super::range::KeyRange;
 use crate::table::Span;
@@ -102,47 +103,90 @@ assert!(matches!(changes.next().await?, MapChange::Added { key, .. } if key == "
         &self,
         scope: Result<Scope, ResourceError>,
     ) -> impl Future<Output = Result<MapStream<K, V>, MapError>> + Send + use<K, V> {
-        let (feed, events) = stream(self.queue);
-        let submitted = scope.map_err(MapError::from).and_then(|scope| {
-            let input = Arc::new(Mutex::new(StreamInput::new(feed, self.queue)));
-            let opened = self.opened.present();
-            let watching = opened.watching(&self.watching);
-            // Add the stream before the command is submitted. Otherwise it could miss the first events.
-            watching.inputs.add(&scope, &input);
-            let mut registration = Registration { opened, watch: None, scope, input, watching };
-            let Registration { opened, watch, scope, .. } = &mut registration;
-            let call = opened.watch(scope.clone(), |sequence| *watch = Some(sequence))?;
-            Ok((registration, call))
-        });
+        let (opened, watching, queue) = (self.opened.clone(), self.watching.clone(), self.queue);
+        let subscriber = scope.map(|scope| Subscriber { opened, watching, queue, scope });
+        let submitted = subscriber.map(|subscriber| (subscriber.register_in_open_session(), subscriber));
         async move {
-            let (mut registration, call) = submitted?;
-            let reply = call.await.map_err(MapError::Resource);
-            let reply = reply.and_then(|(at, holds)| Ok((at, holds.map_err(MapError::Refused)?)));
-            if reply.as_ref().is_err_and(MapError::is_not_done) {
+            let (registered, subscriber) = submitted?;
+            Ok(MapStream::new(subscriber, registered.await??))
+        }
+    }
+}
+
+/// All that is needed to register a watch, in this session or a later one.
+#[derive(Clone)]
+pub(super) struct Subscriber {
+    pub(super) opened: Opened,
+    watching: Arc<Renewed<Watching>>,
+    /// Most changes in the queue of the stream.
+    queue: usize,
+    pub(super) scope: Scope,
+}
+
+/// A watch that the servers have registered.
+pub(super) struct Registered {
+    pub(super) registration: Registration,
+    pub(super) events: EventStream<Received>,
+    /// The entry of the watched key at the registration, if the watch is about one key.
+    pub(super) holds: Option<Entry>,
+}
+
+/// The outcome of a registration. The inner error is a refusal, which another session would get too.
+type Outcome = Result<Result<Registered, MapError>, ResourceError>;
+
+impl Subscriber {
+    fn register_in_open_session(&self) -> Pin<Box<dyn Future<Output = Outcome> + Send>> {
+        let this = self.clone();
+        match &self.opened {
+            Opened::Table(table) => {
+                Box::pin(table.in_open_session(move |present| this.register(Opened::Table(present))))
+            }
+            Opened::Earlier(map) => {
+                Box::pin(map.in_open_session(move |present| this.register(Opened::Earlier(present))))
+            }
+        }
+    }
+
+    /// Immediately registers the watch in the session of `present`.
+    pub(super) fn register(&self, present: Opened) -> impl Future<Output = Outcome> + Send + use<> {
+        let (feed, mut events) = EventStream::unstarted(self.queue);
+        let watching = present.watching(&self.watching);
+        // Add the stream before the command is submitted. Otherwise it could miss the first events.
+        let number = watching.add(&self.scope, feed);
+        let mut registration =
+            Registration { opened: present, watch: None, scope: self.scope.clone(), number, watching };
+        let Registration { opened, watch, scope, .. } = &mut registration;
+        let call = opened.watch(scope.clone(), |sequence| *watch = Some(sequence));
+        async move {
+            let reply = match call {
+                Ok(call) => call.await,
+                Err(refusal) => return Ok(Err(refusal)),
+            };
+            if reply.as_ref().map_or_else(ResourceError::is_not_done, |(_, holds)| holds.is_err()) {
                 registration.watch = None;
             }
             let (at, holds) = reply?;
-            locked(&registration.input).registered(at);
-            let key = if let Scope::Key(key) = &registration.scope { Some(key.clone()) } else { None };
-            Ok(MapStream::new(registration, events, key, holds))
+            events.start_after(at);
+            Ok(holds.map(|holds| Registered { registration, events, holds }).map_err(MapError::Refused))
         }
     }
 }
 
 /// The registration of a stream. Dropping it ends the watch, on any thread and without a runtime.
 pub(super) struct Registration {
-    pub(super) opened: Opened,
+    opened: Opened,
     /// Sequence number of the command that registered the watch. `None` if the servers have no watch to
     /// remove.
     pub(super) watch: Option<Sequence>,
     scope: Scope,
-    input: Arc<Mutex<StreamInput>>,
+    /// Number of the stream in `watching`.
+    number: u64,
     watching: Arc<Watching>,
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.watching.inputs.remove(&self.scope, &self.input);
+        self.watching.remove(&self.scope, self.number);
         if let Some(watch) = self.watch {
             self.opened.unwatch(watch);
         }

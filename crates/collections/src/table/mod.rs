@@ -7,6 +7,7 @@ mod entries;
 pub mod op;
 mod publishing;
 mod span;
+pub(crate) mod spans;
 mod state;
 #[cfg(test)]
 mod tests;

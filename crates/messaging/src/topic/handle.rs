@@ -10,8 +10,8 @@ use std::task::{Context, Poll, ready};
 use atomix_resource::encoding::{EncodingError, decode_value};
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::{
-    Bytes, Consistency, Effect, Following, Handle, HasEffect, News, ResourceError, ResourceHandle, Session,
-    Sharing, open,
+    Bytes, Consistency, Effect, Following, Handle, HasEffect, News, ResourceError, ResourceHandle,
+    Resubscribing, Session, Sharing, open,
 };
 use futures_core::Stream;
 use serde::Serialize;
@@ -78,6 +78,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
     }
 
     /// Sends a message to all subscribers. Returns the number of subscriptions.
+    ///
+    /// The message can have any type whose encoding reads as a `T`, such as `&str` for `String`. This call checks that.
     ///
     /// # Errors
     /// [`ResourceError::Refused`] if a `T` can't be read back from its encoding, and
@@ -150,6 +152,26 @@ pub enum MessageError {
     Ended(#[from] StreamEnd),
 }
 
+impl From<ResourceError> for MessageError {
+    fn from(error: ResourceError) -> Self {
+        MessageError::Ended(error.into())
+    }
+}
+
+impl MessageError {
+    /// Returns whether the call certainly has changed nothing. That is always so for reading a stream.
+    #[must_use]
+    pub fn is_not_done(&self) -> bool {
+        self.effect() == Effect::NotDone
+    }
+
+    /// Returns whether it is unknown if the call has changed something. That is never so for reading a stream.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        self.effect() == Effect::Unknown
+    }
+}
+
 /// Reading a stream changes nothing.
 impl HasEffect for MessageError {
     fn effect(&self) -> Effect {
@@ -177,6 +199,33 @@ impl<T: DeserializeOwned> Messages<T> {
     /// [`MessageError::Ended`] once the stream has ended, on this call and every later one. After [`MessageError::Unreadable`], it goes on.
     pub async fn next(&mut self) -> Result<T, MessageError> {
         poll_fn(|cx| self.poll(cx)).await
+    }
+
+    /// Makes the stream subscribe again after its client has recovered, or after it has lagged. In place of the messages in between, it
+    /// returns [`StreamItem::Gap`](atomix_resource::StreamItem::Gap).
+    ///
+    /// ```
+    /// # use atomix_messaging::*;
+    /// # use atomix_resource::StreamItem;
+    /// # use atomix_testkit::loopback::Loopback;
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let session = Loopback::new(register(atomix_resource::Registry::new())).session();
+    /// let topic = DistributedTopic::<String>::open(&session, "/news").await?;
+    /// let mut messages = topic.on_message().await?.resubscribing();
+    /// topic.publish("Hello world!").await?;
+    /// match messages.next().await? {
+    ///     StreamItem::Value(message) => assert_eq!(message, "Hello world!"),
+    ///     StreamItem::Gap => println!("messages may be missing"),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn resubscribing(self) -> Resubscribing<T, MessageError>
+    where
+        T: 'static,
+    {
+        let decode = |message: Bytes| decode_value(&message).map(Some).map_err(MessageError::Unreadable);
+        self.messages.resubscribing().convert(decode, MessageError::Ended)
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, MessageError>> {

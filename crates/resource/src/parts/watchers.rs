@@ -66,9 +66,15 @@ impl<S: Ord + Clone> Watchers<S> {
 
     /// Removes a watch, if it is there.
     pub fn remove(&mut self, watcher: Caller) {
-        if let Some(scope) = self.scopes.remove(&watcher) {
-            self.by_scope.remove(&(scope, watcher));
-        }
+        self.take(watcher);
+    }
+
+    /// Removes a watch, and returns its scope.
+    #[doc(hidden)]
+    pub fn take(&mut self, watcher: Caller) -> Option<S> {
+        let scope = self.scopes.remove(&watcher)?;
+        self.by_scope.remove(&(scope.clone(), watcher));
+        Some(scope)
     }
 
     /// Returns the number of watches.
@@ -111,23 +117,41 @@ impl<S: Ord + Clone> Watchers<S> {
         scopes: impl IntoIterator<Item = S>,
         event: &E,
     ) {
+        self.tell_and_take(cx, scopes, event);
+    }
+
+    /// As [`Watchers::tell`]. Returns the scopes of the watches that were lost.
+    #[doc(hidden)]
+    pub fn tell_and_take<E: Serialize>(
+        &mut self,
+        cx: &mut Context<'_>,
+        scopes: impl IntoIterator<Item = S>,
+        event: &E,
+    ) -> Vec<S> {
         let watchers = scopes.into_iter().flat_map(|scope| self.of_scope(scope)).collect::<Vec<_>>();
+        let mut lost = Vec::new();
         for (session, instance) in cx.publish_optional(watchers, event) {
             let first = Caller { session, instance, sequence: Sequence::ZERO };
             let last = Caller { sequence: Sequence(u64::MAX), ..first };
-            let lost: Vec<_> = self.scopes.range(first..=last).map(|(watcher, _)| *watcher).collect();
-            lost.into_iter().for_each(|watcher| self.remove(watcher));
+            lost.extend(self.scopes.range(first..=last).map(|(watcher, _)| *watcher));
         }
+        lost.into_iter().filter_map(|watcher| self.take(watcher)).collect()
     }
 
     /// Removes the watches of an ended session, a limited number per call.
     pub fn end_session(&mut self, session: SessionId) -> Slice {
+        self.take_session(session).0
+    }
+
+    /// As [`Watchers::end_session`]. Also returns the scopes of the removed watches.
+    #[doc(hidden)]
+    pub fn take_session(&mut self, session: SessionId) -> (Slice, Vec<S>) {
         let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
         let watchers = self.scopes.range(first..).map(|(watcher, _)| *watcher);
         let of_session = watchers.take_while(|watcher| watcher.session == session);
         let ended: Vec<_> = of_session.take(PER_SLICE + 1).collect();
-        ended.iter().take(PER_SLICE).for_each(|watcher| self.remove(*watcher));
-        if ended.len() <= PER_SLICE { Slice::Done } else { Slice::More }
+        let scopes = ended.iter().take(PER_SLICE).filter_map(|watcher| self.take(*watcher)).collect();
+        (if ended.len() <= PER_SLICE { Slice::Done } else { Slice::More }, scopes)
     }
 
     /// Returns the watches of one scope.

@@ -196,13 +196,6 @@ fn a_full_queue_ends_only_its_own_stream() {
     assert_eq!(short(&mut of_k), ["+k4"]);
     ready(map.put("k", &5)).unwrap();
     assert_eq!((short(&mut wide), short(&mut of_k)), (vec!["~k5".to_owned()], vec!["~k5".to_owned()]));
-
-    let mut by_default = ready(map.watch()).unwrap();
-    for _ in 0..=limits::HANDLE_QUEUE {
-        ready(map.put("k", &6)).unwrap();
-    }
-    let changes = taken(&mut by_default);
-    assert_eq!((changes.len(), changes.last()), (limits::HANDLE_QUEUE + 1, Some(&Err(WatchEnd::Lagged))));
 }
 
 #[test]
