@@ -11,7 +11,7 @@ use atomix_session::{
 };
 use bytes::Bytes;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::yield_now;
 
 use crate::spans::Spans;
@@ -122,6 +122,21 @@ impl Session for RunningSession {
     fn spawn(&self, task: Task) -> Subscription {
         let task = self.runtime.spawn(task).abort_handle();
         Subscription::new(move || task.abort())
+    }
+
+    fn spawn_apart(&self, task: Task) -> Subscription {
+        let (stop, stopped) = oneshot::channel::<()>();
+        let runtime = self.runtime.clone();
+        self.runtime.spawn_blocking(move || {
+            runtime.block_on(async {
+                tokio::select! {
+                    biased;
+                    _ = stopped => {}
+                    () = task => {}
+                }
+            });
+        });
+        Subscription::new(move || drop(stop))
     }
 
     fn locals(&self) -> Option<&Locals> {

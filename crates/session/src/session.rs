@@ -101,6 +101,12 @@ pub trait Session: Send + Sync + 'static {
         Subscription::new(|| ())
     }
 
+    /// As [`Session::spawn`], on a thread of its own. Use it for code of the program that may block its thread.
+    fn spawn_apart(&self, task: Task) -> Subscription {
+        drop(task);
+        Subscription::new(|| ())
+    }
+
     /// Returns the values that the handles of this client share. By default they share nothing.
     fn locals(&self) -> Option<&Locals> {
         None

@@ -394,6 +394,10 @@ impl Session for Sessions {
         self.present().spawn(task)
     }
 
+    fn spawn_apart(&self, task: Task) -> Subscription {
+        self.present().spawn_apart(task)
+    }
+
     fn locals(&self) -> Option<&Locals> {
         Some(&self.locals)
     }

@@ -70,6 +70,8 @@ const TERM: Term = Term(1);
 const MOST_ENTRIES_AT_ONE_TIME: u32 = 10_000;
 /// Number of events after which an idle session acknowledges them.
 const MOST_UNACKNOWLEDGED: u64 = 64;
+/// The same in bytes, as a leader has it.
+const MOST_UNACKNOWLEDGED_BYTES: u64 = limits::OUTBOX_BYTES / 4;
 
 /// A state machine with sessions and a clock, without a cluster. Clones share the state.
 #[derive(Clone)]
@@ -287,7 +289,8 @@ impl World {
                     meant.for_each(|(_, sink)| sink(index, body));
                 }
             }
-            if self.table.backlog(*session, Index::ZERO).events > MOST_UNACKNOWLEDGED {
+            let backlog = self.table.backlog(*session, Index::ZERO);
+            if backlog.events > MOST_UNACKNOWLEDGED || backlog.bytes > MOST_UNACKNOWLEDGED_BYTES {
                 let (event, lowest_unanswered) = (client.delivered, client.sequence.next());
                 let acknowledged = Acknowledged { session: *session, event, lowest_unanswered };
                 more.extend(self.append_one(&SessionEntry::Acknowledge(vec![acknowledged])));

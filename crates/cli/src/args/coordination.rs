@@ -11,13 +11,13 @@ use super::{At, Look};
 /// A command that runs while this process holds a lock, a permit, a leadership or a membership.
 #[derive(Debug, Args)]
 pub(crate) struct Job {
-    /// Session timeout: if the cluster does not hear from this process for this long, another client can get the lock
+    /// Session timeout: if the cluster does not hear from this process for this long, another client can take its place
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
     pub(crate) session_timeout: Duration,
     /// Time for the command to end after SIGTERM [default: 1s, at most a fifth of the session timeout]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) grace: Option<Duration>,
-    /// Release the lock when the command itself ends; do not wait for the processes that it started
+    /// End when the command itself ends; do not wait for the processes that it started
     #[arg(long)]
     pub(crate) command_only: bool,
     /// The command and its arguments

@@ -1,6 +1,8 @@
 //! Errors of a group.
 
+use atomix_resource::encoding::EncodingError;
 use atomix_resource::grant::{Denied, Refusal};
+use atomix_resource::stream::StreamEnd;
 use atomix_resource::text::brief;
 use atomix_resource::{Effect, HasEffect, ResourceError};
 use thiserror::Error;
@@ -20,8 +22,12 @@ pub enum GroupError {
     /// No member has run the task, and none will.
     #[error("not done: {0}")]
     NotRun(TaskRefusal),
-    /// The member has gone before it answered.
-    #[error("the member has gone; the task {}", if *.may_have_run { "may have run" } else { "has not run" })]
+    /// The member has gone before it answered, or its handler has panicked.
+    #[error("the member has gone{}", if *.may_have_run {
+        ", or its handler has panicked; the task may have run"
+    } else {
+        "; the task has not run"
+    })]
     Lost {
         /// Whether it may have begun to run the task.
         may_have_run: bool,
@@ -91,6 +97,18 @@ impl HasEffect for TaskRefusal {
 impl From<JoinRefusal> for GroupError {
     fn from(refusal: JoinRefusal) -> Self {
         GroupError::NotJoined(refusal)
+    }
+}
+
+impl From<EncodingError> for GroupError {
+    fn from(error: EncodingError) -> Self {
+        ResourceError::with_effect_of(&error).into()
+    }
+}
+
+impl From<StreamEnd> for GroupError {
+    fn from(end: StreamEnd) -> Self {
+        ResourceError::with_effect_of(&end).into()
     }
 }
 

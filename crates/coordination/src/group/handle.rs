@@ -6,24 +6,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_resource::encoding::Encoder;
-use atomix_resource::grant::Requests;
-use atomix_resource::{Bytes, Handle, ResourceError, ResourceHandle, Session, Sharing, open};
+use atomix_resource::{
+    Bytes, Consistency, Handle, Joinable, ResourceError, ResourceHandle, Session, Sharing, open,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::GroupError;
-use super::joined::{Joined, Opened, PAUSE};
+use super::joined::{Opened, PAUSE};
 use super::member::GroupMember;
 use super::members::{MemberChange, MemberStream, Members};
-use super::op::{How, JoinRefusal, Listed, Remove, SetData, Status};
+use super::op::{self, How, Join, Listed, Remove, Status};
 use super::serve::{Server, Tasks};
-use super::state::Group;
+use super::state::{Group, is_last_page};
 
 /// A membership group. See [the module](crate::group) for what it promises. `M` is the type of the members' data.
 ///
-/// Clones are cheap and share the open group. Each method submits its command when it is called. A client is
-/// a member only as long as it has a clone of the handle with which it has joined, or a [`GroupMember`] of
-/// that.
+/// Clones are cheap and share the open group. Each method submits its command when it is called.
+///
+/// A client is a member as long as it [serves](Self::serve), or has a handle with which it has joined. A clone or a [`GroupMember`] of
+/// that handle counts too.
 pub struct DistributedMembershipGroup<M = ()> {
     group: Arc<Opened>,
     forget_after: Option<Duration>,
@@ -42,10 +44,14 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         open(session, path, &(), Sharing::Shared)
     }
 
+    fn handle(&self) -> &Handle<Group> {
+        self.group.client.handle()
+    }
+
     /// The path of the group.
     #[must_use]
     pub fn path(&self) -> &str {
-        self.group.requests.handle().path()
+        self.handle().path()
     }
 
     /// Returns a handle that joins as persistent members which are removed when they have been dead for so long. By default they stay.
@@ -102,39 +108,26 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         data: &M,
     ) -> impl Future<Output = Result<GroupMember<M>, GroupError>> + Send + use<M> {
         let group = self.group.clone();
-        let joining = encoded(group.requests.handle().encoder(), data).map(|data| group.join(how, data));
+        let joining = encoded(self.handle().encoder(), data).map(|data| {
+            let (opened, join) = (group.clone(), Join { how, data: data.clone() });
+            (self.handle().in_open_session(move |present| opened.join(present, &join)), data)
+        });
         async move {
-            let Joined { id, data, .. } = joining?.await?;
-            Ok(GroupMember::new(group, id, Listed { data, status: Status::Alive }))
+            let (joining, data) = joining?;
+            Ok(GroupMember::new(group, joining.await??, Listed { data, status: Status::Alive }))
         }
     }
 
     /// Replaces the data of this client. When the future completes, each live client that follows the members has it.
     ///
     /// # Errors
-    /// [`GroupError::NoMember`] if this client has not joined. [`JoinRefusal::Full`] if the group has no room for the data; the client
+    /// [`GroupError::NoMember`] if this client has not joined. [`JoinRefusal::Full`](super::JoinRefusal::Full) if the group has no room for the data; the client
     /// then stays a member with its earlier data. *Not done* or *unknown*.
     pub fn set_data(&self, data: &M) -> impl Future<Output = Result<(), GroupError>> + Send + use<M> {
         let group = self.group.clone();
-        let changing = encoded(group.requests.handle().encoder(), data).map(|data| {
-            let call = group.requests.handle().command_delivered(&SetData { data: data.clone() });
-            (call, data, group.requests.handle().instance())
-        });
-        async move {
-            let (call, data, instance) = changing?;
-            if !call.await?.1 {
-                // The reply names no reason. A removal would have reached this client before it.
-                // After a recovery, the new instance is no member until it has joined again.
-                let is_member = group.joined().is_some_and(|joined| joined.instance == instance);
-                return Err(if is_member {
-                    GroupError::NotJoined(JoinRefusal::Full)
-                } else {
-                    GroupError::NoMember
-                });
-            }
-            group.set_data(data);
-            Ok(())
-        }
+        let changing = encoded(self.handle().encoder(), data)
+            .map(|data| self.handle().in_open_session(move |present| group.client.set_data(present, &data)));
+        async move { changing?.await? }
     }
 
     /// Leaves the group. Returns whether this client was a member.
@@ -142,14 +135,16 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// # Errors
     /// *not done* or *unknown*.
     pub fn leave(&self) -> impl Future<Output = Result<bool, GroupError>> + Send + use<M> {
-        self.group.leave()
+        let group = self.group.clone();
+        let leaving = self.handle().in_open_session(move |present| group.client.leave(present));
+        async move { Ok(leaving.await?) }
     }
 
     /// Resolves when this client is no member: it has not joined, has left, or was removed; another client
     /// has joined with its id; or its session has ended, and it does not recover.
-    pub fn left(&self) -> impl Future<Output = ()> + Send + use<M> {
+    pub fn left(&self) -> Joinable<impl Future<Output = ()> + Send + use<M>> {
         let group = self.group.clone();
-        async move { group.left().await }
+        Joinable::new(async move { group.client.left().await })
     }
 
     /// Removes a member, dead or alive. Returns whether it was there.
@@ -157,14 +152,20 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// # Errors
     /// *not done* or *unknown*.
     pub fn remove(&self, id: &str) -> impl Future<Output = Result<bool, GroupError>> + Send + use<M> {
-        self.group.requests.handle().command(&Remove { id: id.into() }).reply()
+        self.handle().command(&Remove { id: id.into() }).reply()
     }
 
-    /// Returns the members, with all changes that completed before this call.
+    /// Returns the members, with all changes that completed before this call. The client does not follow them afterwards.
     ///
     /// # Errors
     /// *not done*.
     pub async fn members(&self) -> Result<Vec<GroupMember<M>>, GroupError> {
+        let (_, page) = self.handle().query(&op::Members { after: None }, Consistency::Linearizable).await?;
+        if is_last_page(&page) {
+            let member = |(id, listed)| GroupMember::new(self.group.clone(), id, listed);
+            return Ok(page.into_iter().map(member).collect());
+        }
+        // Several pages could show the group at different times.
         let members = self.view().await?;
         members.refresh().await?;
         Ok(members.all())
@@ -221,19 +222,30 @@ assert_eq!(joined.next().await?.id(), member.id());
         Ok(self.view().await?.changes(Some))
     }
 
-    /// Runs the tasks that other clients ask of this member, up to 64 at the same time. Run this in a task of
-    /// your own: tasks are lost when it is dropped, or when one of them panics. If the client recovers, this
-    /// goes on.
+    /// Runs the tasks that other clients ask of this member, in their order, up to 64 at the same time. Run this in a task of
+    /// your own: tasks are lost when it is dropped. If the client recovers, this goes on.
+    ///
+    /// | if | then |
+    /// |---|---|
+    /// | a handler panics | Its caller gets [`GroupError::Lost`]. The other tasks go on. |
+    /// | a handler blocks its thread | Within a second, another thread polls the other tasks. |
+    /// | the member is full, and all tasks of one handler have run for a second | That handler gets no further task until one ends. Its tasks no longer count towards the 64. |
+    /// | no caller waits for a task any more | The task goes on. Once it has run for a second, its future is dropped if a wanted task needs its place. |
+    /// | such tasks have waited for a second | Wanted tasks that have waited as long go first. The member keeps 256 of them, or 4 MiB. |
+    ///
+    /// A [scheduled](GroupMember::schedule) task is always wanted. While a server has an earlier version, all tasks are.
     ///
     /// # Errors
     /// [`GroupError::IsServing`]; *not done*: the session has ended, or the group was deleted. This returns only with an error.
     pub fn serve(&self, tasks: Tasks) -> impl Future<Output = Result<(), GroupError>> + Send + use<M> {
         let group = self.group.clone();
-        let mut present = group.requests.handle().present();
-        let mut server = Server::serve(present.clone(), tasks.clone());
+        let serving = group.for_serving();
+        let mut present = self.handle().present();
+        let mut server = Server::serve(&present, tasks.clone());
         async move {
             // The client stays a member as long as it runs tasks.
-            let handle = group.requests.handle();
+            let _serving = serving;
+            let handle = group.client.handle();
             loop {
                 let end = server.await;
                 let goes_on = matches!(
@@ -246,11 +258,11 @@ assert_eq!(joined.next().await?.id(), member.id());
                 }
                 let session = present.session();
                 if !session.state().is_final() {
-                    // It was refused, for example because too many commands are under way.
+                    // It was refused, for example because a disk is full.
                     session.sleep_until(session.now() + PAUSE).await;
                 }
                 present = handle.present();
-                server = Server::serve(present.clone(), tasks.clone());
+                server = Server::serve(&present, tasks.clone());
             }
         }
     }
@@ -264,7 +276,7 @@ impl<M: Serialize + DeserializeOwned> ResourceHandle for DistributedMembershipGr
     type State = Group;
 
     fn from_handle(handle: Handle<Group>) -> Self {
-        let group = Opened::new(Requests::new(handle));
+        let group = Opened::new(handle);
         DistributedMembershipGroup { group, forget_after: None, data: PhantomData }
     }
 }
@@ -278,7 +290,7 @@ impl<M> Clone for DistributedMembershipGroup<M> {
 impl<M> fmt::Debug for DistributedMembershipGroup<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DistributedMembershipGroup")
-            .field("group", self.group.requests.handle())
+            .field("group", self.group.client.handle())
             .finish_non_exhaustive()
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use atomix_resource::Handle;
 use atomix_resource::encoding::{EncodingError, decode_value};
-use atomix_resource::grant::Queued;
+use atomix_resource::grant::{Denied, Queued};
 use serde::de::DeserializeOwned;
 
 use super::error::{GroupError, output};
@@ -52,16 +52,21 @@ impl<M> GroupMember<M> {
         decode_value(&self.listed.data)
     }
 
-    /// Has the member run a task, and returns the output. Dropping the future cancels a task that the member does not have yet.
+    /// Has the member run a task, and returns the output.
+    ///
+    /// Dropping the future cancels a task that the member does not have yet. Otherwise the task goes on, but it
+    /// [gives way](super::DistributedMembershipGroup::serve) to tasks that a caller waits for. So does a task whose caller's session
+    /// ends. For a task that needs no waiting caller, use [`GroupMember::schedule`] with a delay of zero.
     ///
     /// # Errors
-    /// [`GroupError::NotRun`]; [`GroupError::Lost`] if the member has gone before it answered;
+    /// [`GroupError::NotRun`], also if 16,384 tasks or 64 MiB wait in the group;
+    /// [`GroupError::Lost`] if the member has gone before it answered, or its handler has panicked;
     /// [`GroupError::NoOutput`]; *not done*; *unknown*, also if the session ends meanwhile.
     pub fn execute<T: Task>(
         &self,
         task: &T,
     ) -> impl Future<Output = Result<T::Output, GroupError>> + Send + use<M, T> {
-        let ending = self.request(task, 0).map(|execute| self.group.requests.pass(&execute, None));
+        let ending = self.request(task, 0).map(|execute| self.group.client.requests.pass(&execute, None));
         async move { read::<T>(ending?.await?.1) }
     }
 
@@ -78,10 +83,21 @@ impl<M> GroupMember<M> {
         task: &T,
     ) -> impl Future<Output = Result<Scheduled<T>, GroupError>> + Send + use<M, T> {
         let after_ms = u64::try_from(delay.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX).max(1);
-        let handle = self.group.requests.handle().present();
-        let queued = self.request(task, after_ms).map(|execute| self.group.requests.enqueue(&execute));
+        let requests = self.group.client.requests.clone();
+        let queuing = self.request(task, after_ms).map(|execute| {
+            self.group.client.handle().in_open_session(move |present| {
+                let queued = requests.enqueue(&execute);
+                async move {
+                    match queued.await {
+                        Err(Denied::Resource(error)) => Err(error),
+                        queued => Ok((present, queued)),
+                    }
+                }
+            })
+        });
         async move {
-            let queued = queued?.await?;
+            let (handle, queued) = queuing?.await?;
+            let queued = queued?;
             if let Some(TaskEnd::Refused(refusal)) = queued.decided() {
                 return Err(GroupError::NotRun(refusal.clone()));
             }
@@ -90,7 +106,7 @@ impl<M> GroupMember<M> {
     }
 
     fn request<T: Task>(&self, task: &T, after_ms: u64) -> Result<Execute, GroupError> {
-        let encoder = self.group.requests.handle().encoder();
+        let encoder = self.group.client.requests.handle().encoder();
         let body = encoder.readable_value::<T, T>(task).map_err(EncodingError::not_sent)?;
         Ok(Execute { to: self.id.clone(), name: T::NAME.into(), body, after_ms })
     }

@@ -1,5 +1,7 @@
 //! The operations and events of a group. Wire format: a released operation never changes, and a new one gets the next number.
 
+use std::collections::BTreeSet;
+
 use atomix_resource::grant::{GrantEvent, Verdict};
 use atomix_resource::{Bytes, Index, InstanceId, Sequence, operations};
 use serde::{Deserialize, Serialize};
@@ -31,6 +33,10 @@ operations! {
         10: Finish(task: Index, end: TaskEnd) -> bool,
         /// Cancels an [`Execute`] made by the same instance. Replies whether no member had the task yet.
         11: Cancel(task: Sequence) -> bool,
+        /// Replaces the stalls of a [`Serve`] made by the same instance.
+        ///
+        /// From the first report on, the member learns of abandoned tasks, and its large outputs wait for a slow caller.
+        14: Report(serve: Sequence, stalls: Stalls) -> (),
     }
     queries {
         /// Returns the members in the order of their ids, a page at a time.
@@ -109,6 +115,15 @@ pub enum Status {
     Dead,
 }
 
+/// The work that makes no progress at a member. It does not count towards the tasks that the member may have at the same time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stalls {
+    /// Names of the tasks whose handler is stuck. The member gets no further task with such a name.
+    pub handlers: BTreeSet<String>,
+    /// Single tasks that the member has had for long.
+    pub tasks: BTreeSet<Index>,
+}
+
 /// How a task ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -117,7 +132,7 @@ pub enum TaskEnd {
     Done(Bytes),
     /// No member has run it, and none will.
     Refused(TaskRefusal),
-    /// The member has gone, and did not answer.
+    /// The member has gone, or has given the task up.
     Lost {
         /// Whether it may have begun to run the task.
         may_have_run: bool,
@@ -168,6 +183,8 @@ pub enum GroupEvent {
     /// To a client: it is no longer a member. Another client has joined with the same id, or the member was removed.
     Dismissed,
     /// To the caller of [`Execute`]: how its task ended.
+    ///
+    /// To a member that has sent a [`Report`]: [`GrantEvent::Revoked`] names one task that no caller waits for any more.
     Ended(GrantEvent<TaskEnd>),
     /// To all: the group was deleted.
     Deleted,

@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 
 use super::op::{
     Cancel, Finish, GroupEvent, GroupOperations, How, Join, JoinRefusal, Leave, Leaving, Listed, Members,
-    Remove, SetData, Status, StopServing, TaskEnd, Unwatch, Watch,
+    Remove, SetData, Stalls, Status, StopServing, TaskEnd, Unwatch, Watch,
 };
-use super::tasks::Tasks;
+use super::table::Tasks;
 
 /// Longest id of a member.
 const ID_BYTES: usize = 256;
@@ -31,6 +31,11 @@ const MEMBER_BYTES: usize = 64;
 const PER_SLICE: usize = 128;
 /// Size of a page of members.
 const PAGE_BYTES: usize = 64 << 10;
+
+/// Returns whether a page of members has room left, so that no member follows it.
+pub(super) fn is_last_page(page: &[(String, Listed)]) -> bool {
+    page.iter().map(|(id, member)| id.len() + member.data.len() + MEMBER_BYTES).sum::<usize>() < PAGE_BYTES
+}
 
 /// The members of a group, their tasks, and the clients that watch.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -67,8 +72,33 @@ pub(super) struct Member {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Client {
     member: Option<String>,
-    /// The tasks that it runs, if any.
-    pub(super) serves: Option<Serving>,
+    pub(super) serves: Serves,
+}
+
+/// The tasks that an instance runs. The first two variants have the bytes of an `Option`, which earlier servers write.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) enum Serves {
+    #[default]
+    Nothing,
+    /// The instance has sent no [`Report`](super::op::Report). Servers of all versions treat it alike.
+    Legacy(Serving),
+    Reporting(Serving, Stalls),
+}
+
+impl Serves {
+    pub(super) fn serving(&self) -> Option<&Serving> {
+        match self {
+            Serves::Nothing => None,
+            Serves::Legacy(serving) | Serves::Reporting(serving, _) => Some(serving),
+        }
+    }
+
+    pub(super) fn stalls(&self) -> Option<&Stalls> {
+        match self {
+            Serves::Nothing | Serves::Legacy(_) => None,
+            Serves::Reporting(_, stalls) => Some(stalls),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -125,9 +155,10 @@ impl Group {
     /// Ends the membership of a client, for example because another client joined with the same id. Its
     /// unfinished tasks are lost.
     fn detach(&mut self, cx: &mut Context<'_>, id: &str) {
-        let Some(client) = self.members.get(id).map(|member| place(member.client)) else { return };
-        if self.member_of(client).as_deref() == Some(id) {
-            self.update(client, |client| client.member = None);
+        let Some(client) = self.members.get(id).map(|member| member.client) else { return };
+        if self.member_of(place(client)).as_deref() == Some(id) {
+            self.update(place(client), |client| client.member = None);
+            self.abandon_in_hand(cx, id, client);
             self.lose_in_hand(cx, id);
         }
     }
@@ -136,7 +167,7 @@ impl Group {
     pub(super) fn update(&mut self, client: (SessionId, InstanceId), change: impl FnOnce(&mut Client)) {
         let state = self.clients.entry(client).or_default();
         change(state);
-        if state.member.is_none() && state.serves.is_none() {
+        if state.member.is_none() && state.serves.serving().is_none() {
             self.clients.remove(&client);
         }
     }
@@ -196,6 +227,7 @@ impl Resource for Group {
         for _ in 0..PER_SLICE {
             let of_session = (session, InstanceId(0))..=(session, InstanceId(u64::MAX));
             let Some(client) = self.clients.range(of_session).next().map(|(client, _)| *client) else {
+                self.caller_ended(cx, session);
                 return self.watchers.end_session(session);
             };
             if let Some(id) = self.member_of(client) {
@@ -273,6 +305,7 @@ impl Apply<Join> for Group {
         }
         if let Some(earlier) = was_alive {
             self.update(place(earlier), |earlier| earlier.member = None);
+            self.abandon_in_hand(cx, &id, earlier);
             self.lose_in_hand(cx, &id);
             cx.publish([earlier], &GroupEvent::Dismissed);
         }
@@ -365,6 +398,10 @@ impl Content for Group {
 
     fn watch() -> Watch {
         Watch {}
+    }
+
+    fn bytes(id: &String, member: &Listed) -> usize {
+        id.len() + member.data.len()
     }
 
     fn told(event: GroupEvent) -> Fact<String, Listed> {

@@ -5,96 +5,30 @@
 use std::time::Duration;
 
 use atomix_resource::grant::{GrantEvent, Verdict};
-use atomix_resource::parts::Deadlines;
-use atomix_resource::{Apply, Bytes, Caller, CommandContext, Context, Index, TimerId};
-use imbl::OrdMap;
-use serde::{Deserialize, Serialize};
+use atomix_resource::{Apply, Bytes, Caller, CommandContext, Context, Index, SessionId, TimerId, limits};
 
-use super::op::{Cancel, Execute, Finish, GroupEvent, Serve, Status, StopServing, TaskEnd, TaskRefusal};
-use super::state::{Group, Serving, place};
+use super::op::{
+    Cancel, Execute, Finish, GroupEvent, Report, Serve, Stalls, Status, StopServing, TaskEnd, TaskRefusal,
+};
+use super::state::{Group, Serves, Serving, place};
+use super::table::{NO_MEMBER, Stage, Task};
 
-/// Most tasks of a group.
-const TASKS: usize = 16_384;
-/// Most bytes of all tasks.
-const TASK_BYTES: usize = 64 << 20;
-/// Most tasks that one member has at the same time.
-const IN_HAND: usize = 256;
-/// Most bytes of these tasks. A single task may be larger.
-const IN_HAND_BYTES: usize = 1 << 20;
+/// Smallest output that waits for a slow caller. All smaller ones together fit into an outbox.
+const LARGE_OUTPUT_BYTES: usize = 256;
+/// Size of a caller's outbox from which large outputs wait. The leader trims an outbox below this size, and watches lag above it.
+const FULL_OUTBOX_BYTES: u64 = limits::OPTIONAL_EVENTS_BYTES / 4 * 3;
+/// Most bytes of all outputs that wait for their callers.
+const HELD_BYTES: usize = 256 << 20;
+/// Size of the held outputs after which an entry sends no further one.
+const RELEASED_BYTES: usize = 256 << 10;
+/// Pause before the outboxes of slow callers are checked again.
+const HELD_PAUSE: Duration = Duration::from_millis(50);
+/// Key of the deadline at which they are checked. No task has this index.
+const HELD_CHECK: Index = Index::ZERO;
 
-/// All tasks that have not ended.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Tasks {
-    #[serde(with = "atomix_resource::ordered")]
-    all: OrdMap<Index, Task>,
-    /// Size of each task, by member and stage. Invariant: one to one with `all`.
-    by_member: ByMember,
-    /// The task of each call. Invariant: one to one with `all`.
-    #[serde(with = "atomix_resource::ordered")]
-    calls: OrdMap<Caller, Index>,
-    /// When scheduled tasks begin to wait for their member.
-    due: Deadlines<Index>,
-    bytes: usize,
-}
-
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct ByMember(#[serde(with = "atomix_resource::ordered")] OrdMap<(String, Stage, Index), usize>);
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Task {
-    to: String,
-    call: Caller,
-    name: String,
-    body: Bytes,
-    pub(super) is_scheduled: bool,
-    stage: Stage,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-enum Stage {
-    /// The member has the task.
-    InHand,
-    /// The task waits for the member.
-    Waiting,
-    /// The scheduled time has not come.
-    Delayed,
-}
-
-impl ByMember {
-    /// The tasks of a member at a stage, with their sizes.
-    fn at(&self, id: &str, stage: Stage) -> impl Iterator<Item = (Index, usize)> + '_ {
-        let range = (id.to_owned(), stage, Index::ZERO)..=(id.to_owned(), stage, Index(u64::MAX));
-        self.0.range(range).map(|((_, _, task), size)| (*task, *size))
-    }
-}
-
-impl Tasks {
-    fn add(&mut self, index: Index, task: Task) {
-        let size = task.name.len() + task.body.len();
-        self.bytes += size;
-        self.by_member.0.insert((task.to.clone(), task.stage, index), size);
-        self.calls.insert(task.call, index);
-        self.all.insert(index, task);
-    }
-
-    fn take(&mut self, index: Index) -> Option<Task> {
-        let task = self.all.remove(&index)?;
-        self.calls.remove(&task.call);
-        self.bytes -= self.by_member.0.remove(&(task.to.clone(), task.stage, index)).unwrap_or(0);
-        Some(task)
-    }
-
-    fn set_stage(&mut self, index: Index, stage: Stage) {
-        if let Some(task) = self.take(index) {
-            self.add(index, Task { stage, ..task });
-        }
-    }
-
-    /// The next task that waits for a member, with its size.
-    fn next_waiting(&self, id: &str) -> Option<(Index, usize, &Task)> {
-        let (index, size) = self.by_member.at(id, Stage::Waiting).next()?;
-        Some((index, size, self.all.get(&index)?))
-    }
+/// Returns whether the caller of a task can take a large output now.
+fn has_room(cx: &Context<'_>, task: &Task) -> bool {
+    cx.backlog_bytes(task.call.session) < FULL_OUTBOX_BYTES
 }
 
 impl Group {
@@ -124,9 +58,9 @@ impl Group {
         concerned: impl Fn(&Task) -> bool,
         end: &TaskEnd,
     ) {
-        let (waiting, delayed) =
-            (self.tasks.by_member.at(id, Stage::Waiting), self.tasks.by_member.at(id, Stage::Delayed));
-        let all = waiting.chain(delayed).map(|(task, _)| task);
+        let stages = [Stage::Waiting, Stage::Delayed, Stage::Orphaned];
+        let all =
+            stages.into_iter().flat_map(|stage| self.tasks.by_member.at(id, stage)).map(|(task, _)| task);
         let lost: Vec<Index> = all.filter(|task| self.tasks.all.get(task).is_some_and(&concerned)).collect();
         for task in lost {
             self.end_task(cx, task, end);
@@ -136,14 +70,18 @@ impl Group {
     /// Ends all tasks, because the group is deleted.
     pub(super) fn lose_all(&mut self, cx: &mut Context<'_>) {
         while let Some((index, task)) = self.tasks.all.get_min() {
-            let (index, may_have_run) = (*index, task.stage == Stage::InHand);
+            let (index, may_have_run) = (*index, task.has_reached_member());
             self.end_task(cx, index, &TaskEnd::Lost { may_have_run });
         }
     }
 
-    /// Sends the scheduled tasks whose time has come.
+    /// Sends the scheduled tasks whose time has come, and held outputs.
     pub(super) fn fall_due(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         while let Some(task) = self.tasks.due.next_due(cx, timer) {
+            if task == HELD_CHECK {
+                self.release_held(cx);
+                continue;
+            }
             self.tasks.set_stage(task, Stage::Waiting);
             if let Some(to) = self.tasks.all.get(&task).map(|task| task.to.clone()) {
                 self.hand_out(cx, &to);
@@ -156,32 +94,115 @@ impl Group {
     pub(super) fn hand_out(&mut self, cx: &mut Context<'_>, id: &str) {
         let alive = self.members.get(id).filter(|member| member.status == Status::Alive);
         let Some(client) = alive.map(|member| member.client) else { return };
-        let (mut tasks, mut bytes) = self
-            .tasks
-            .by_member
-            .at(id, Stage::InHand)
-            .fold((0, 0), |(tasks, bytes), (_, size)| (tasks + 1, bytes + size));
-        while let Some((task, size, waiting)) = self.tasks.next_waiting(id)
-            && let Some(serving) = self.serving(cx, client)
+        let mut whole = self.tasks.load(id, None);
+        let mut moving = self.stalls(client).map_or(whole, |stalls| self.tasks.load(id, Some(stalls)));
+        while let Some(serving) = self.serving(cx, client)
+            && let Some((task, waiting)) = self.tasks.next(id, &serving.names, self.stalls(client))
         {
             if !serving.names.contains(&waiting.name) {
                 self.end_task(cx, task, &TaskEnd::Refused(TaskRefusal::NotServed));
                 continue;
             }
-            if tasks >= IN_HAND || bytes > 0 && bytes + size > IN_HAND_BYTES {
+            // The room that stalls leave is only for tasks that a caller waits for.
+            let is_orphan = waiting.stage == Stage::Orphaned;
+            let load = if is_orphan { whole } else { moving };
+            if !load.has_room_for(waiting.size()) {
                 return;
             }
-            (tasks, bytes) = (tasks + 1, bytes + size);
+            whole = whole.with(waiting.size());
+            moving = moving.with(waiting.size());
             let (serve, name, body) = (serving.serve, waiting.name.clone(), waiting.body.clone());
             self.tasks.set_stage(task, Stage::InHand);
             cx.publish([client], &GroupEvent::Task { serve, task, name, body });
+            if is_orphan {
+                self.abandon(cx, task, client);
+            }
         }
     }
 
     /// Returns the tasks that a client runs, unless its session has ended.
     fn serving(&self, cx: &Context<'_>, client: Caller) -> Option<&Serving> {
         let lives = !cx.has_ended(client.session);
-        self.clients.get(&place(client)).filter(|_| lives)?.serves.as_ref()
+        self.clients.get(&place(client)).filter(|_| lives)?.serves.serving()
+    }
+
+    /// Returns the last report of a client. Without one, its tasks are treated as earlier servers treat them.
+    fn stalls(&self, client: Caller) -> Option<&Stalls> {
+        self.clients.get(&place(client))?.serves.stalls()
+    }
+
+    /// Tells the client that has a task that no caller waits for it.
+    fn abandon(&self, cx: &mut Context<'_>, task: Index, client: Caller) {
+        if self.stalls(client).is_some() {
+            cx.publish([client], &GroupEvent::Ended(GrantEvent::Revoked { through: task }));
+        }
+    }
+
+    /// Abandons all tasks of a client that is no longer the member `id`.
+    pub(super) fn abandon_in_hand(&self, cx: &mut Context<'_>, id: &str, client: Caller) {
+        self.tasks.by_member.at(id, Stage::InHand).for_each(|(task, _)| self.abandon(cx, task, client));
+    }
+
+    /// Makes a task give way, because its caller waits no more. A scheduled task needs no caller.
+    fn give_way(&mut self, cx: &mut Context<'_>, index: Index) {
+        let Some(task) = self.tasks.all.get(&index) else { return };
+        if task.stage == Stage::Held {
+            self.tasks.take(index);
+            return;
+        }
+        let Some(client) = self.members.get(&task.to).map(|member| member.client) else { return };
+        if task.is_scheduled || self.stalls(client).is_none() {
+            return;
+        }
+        match task.stage {
+            Stage::InHand => self.abandon(cx, index, client),
+            Stage::Waiting => self.tasks.set_stage(index, Stage::Orphaned),
+            Stage::Delayed | Stage::Orphaned | Stage::Held => {}
+        }
+    }
+
+    /// Makes the tasks of an ended session give way.
+    pub(super) fn caller_ended(&mut self, cx: &mut Context<'_>, session: SessionId) {
+        for task in self.tasks.called_by(session) {
+            self.give_way(cx, task);
+        }
+    }
+
+    /// Ends a task with a large output. While the caller's outbox is full, the output waits: it could end the caller's session.
+    fn end_or_hold(&mut self, cx: &mut Context<'_>, index: Index, output: Bytes) {
+        if self.tasks.all.get(&index).is_some_and(|task| has_room(cx, task)) {
+            return self.end_task(cx, index, &TaskEnd::Done(output));
+        }
+        if self.tasks.held_bytes() + output.len() > HELD_BYTES {
+            let reason = "256 MiB of outputs wait for slow callers already";
+            return self.end_task(cx, index, &TaskEnd::NoOutput(reason.into()));
+        }
+        if self.tasks.held_bytes() == 0 {
+            self.tasks.due.set(cx, HELD_CHECK, HELD_PAUSE);
+        }
+        self.tasks.hold(index, output);
+    }
+
+    /// Sends held outputs to the callers that have room now.
+    fn release_held(&mut self, cx: &mut Context<'_>) {
+        let mut released = Vec::new();
+        let mut bytes = 0;
+        for (index, size) in self.tasks.by_member.at(NO_MEMBER, Stage::Held) {
+            if bytes >= RELEASED_BYTES {
+                break;
+            }
+            if let Some(task) = self.tasks.all.get(&index).filter(|task| has_room(cx, task)) {
+                released.push((index, task.body.clone()));
+                bytes += size;
+            }
+        }
+        for (index, output) in released {
+            self.end_task(cx, index, &TaskEnd::Done(output));
+        }
+        if self.tasks.held_bytes() > 0 {
+            let pause = if bytes >= RELEASED_BYTES { Duration::ZERO } else { HELD_PAUSE };
+            self.tasks.due.set(cx, HELD_CHECK, pause);
+        }
     }
 
     /// Returns why a member can't get a task now.
@@ -202,11 +223,24 @@ impl Apply<Serve> for Group {
             return false;
         }
         let serving = Serving { serve: client.sequence, names: names.into_iter().collect() };
-        self.update(place(client), |client| client.serves = Some(serving));
+        self.update(place(client), |client| client.serves = Serves::Legacy(serving));
         if let Some(id) = self.member_of(place(client)) {
             self.hand_out(cx, &id);
         }
         true
+    }
+}
+
+impl Apply<Report> for Group {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Report { serve, stalls }: Report) {
+        let client = cx.caller();
+        let Some(serving) = self.serving(cx, client).filter(|serving| serving.serve == serve).cloned() else {
+            return;
+        };
+        self.update(place(client), |client| client.serves = Serves::Reporting(serving, stalls));
+        if let Some(id) = self.member_of(place(client)) {
+            self.hand_out(cx, &id);
+        }
     }
 }
 
@@ -217,7 +251,7 @@ impl Apply<StopServing> for Group {
             return;
         }
         let member = self.member_of(place(client));
-        self.update(place(client), |client| client.serves = None);
+        self.update(place(client), |client| client.serves = Serves::Nothing);
         if let Some(id) = member {
             self.lose_in_hand(cx, &id);
             // Scheduled tasks wait until it serves again.
@@ -236,9 +270,9 @@ impl Apply<Execute> for Group {
             Some(TaskRefusal::Dead | TaskRefusal::NotServed) if is_scheduled => None,
             refusal => refusal,
         };
-        let is_full =
-            self.tasks.all.len() >= TASKS || self.tasks.bytes + name.len() + body.len() > TASK_BYTES;
-        if let Some(refusal) = refusal.or(is_full.then_some(TaskRefusal::Busy)) {
+        let size = name.len() + body.len();
+        if let Some(refusal) = refusal.or_else(|| (!self.tasks.make_room(size)).then_some(TaskRefusal::Busy))
+        {
             return Verdict::Granted(TaskEnd::Refused(refusal));
         }
         let (index, call) = (cx.index(), cx.caller());
@@ -260,7 +294,14 @@ impl Apply<Finish> for Group {
         let Some(id) = found.map(|found| found.to.clone()).filter(|to| Some(to) == member.as_ref()) else {
             return false;
         };
-        self.end_task(cx, task, &end);
+        match end {
+            TaskEnd::Done(output)
+                if output.len() >= LARGE_OUTPUT_BYTES && self.stalls(cx.caller()).is_some() =>
+            {
+                self.end_or_hold(cx, task, output);
+            }
+            end => self.end_task(cx, task, &end),
+        }
         self.hand_out(cx, &id);
         true
     }
@@ -270,10 +311,12 @@ impl Apply<Cancel> for Group {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Cancel { task }: Cancel) -> bool {
         let call = Caller { sequence: task, ..cx.caller() };
         let Some(index) = self.tasks.calls.get(&call).copied() else { return false };
-        let is_free = self.tasks.all.get(&index).is_some_and(|task| task.stage != Stage::InHand);
+        let is_free = self.tasks.all.get(&index).is_some_and(|task| !task.has_reached_member());
         if is_free {
             self.tasks.take(index);
             self.tasks.due.clear(cx, &index);
+        } else {
+            self.give_way(cx, index);
         }
         is_free
     }

@@ -16,6 +16,9 @@ use serde::{Deserialize, Serialize};
 use super::op::*;
 use super::{Members, *};
 
+mod handles;
+mod serving;
+
 type Texts = DistributedMembershipGroup<String>;
 
 #[derive(Serialize, Deserialize)]
@@ -92,7 +95,7 @@ fn a_watcher_that_does_not_answer_delays_a_join_by_its_session_timeout() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
     let (watching, joining) = (open(&ada), open(&bob));
-    ready(watching.view()).unwrap();
+    let _members = ready(watching.view()).unwrap();
     loopback.mute(ada.id());
     let data = String::new();
     let mut join = pin!(joining.join_with(&data));
@@ -363,7 +366,7 @@ fn a_client_that_was_replaced_while_it_joined_is_no_member() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
     let (watching, joining, successor) = (open(&ada), open(&bob), open(&loopback.session()));
-    ready(watching.view()).unwrap();
+    let _members = ready(watching.view()).unwrap();
     loopback.mute(ada.id());
     let data = String::new();
     let (mut first, mut second) = (pin!(joining.join_as("b", &data)), pin!(successor.join_as("b", &data)));
@@ -393,8 +396,8 @@ fn a_caller_that_has_missed_changes_still_hears_of_its_task() {
     ready(group.join()).unwrap();
     let mut serving = pin!(group.serve(doubling(&runs)));
     assert!(poll(&mut serving).is_pending());
-    let members = ready(calling.members()).unwrap();
-    let mut result = pin!(members[0].execute(&Double(4)));
+    let members = ready(calling.view()).unwrap();
+    let mut result = pin!(members.all()[0].execute(&Double(4)));
     assert!(poll(&mut result).is_pending());
     loopback.mute(ada.id());
     let changing = open(&loopback.session());
@@ -406,7 +409,7 @@ fn a_caller_that_has_missed_changes_still_hears_of_its_task() {
     assert!(poll(&mut serving).is_pending());
     loopback.unmute(ada.id());
     assert_eq!(poll(&mut result), Poll::Ready(Ok(8)));
-    assert!(!ready(calling.view()).unwrap().is_confirmed(), "it has missed something");
+    assert!(!members.is_confirmed(), "it has missed something");
 }
 
 #[derive(Clone, Debug)]
