@@ -1,139 +1,110 @@
 //! Consumers, and the requests that they get.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::future::{pending, poll_fn};
 use std::marker::PhantomData;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
-use atomix_resource::Bytes;
+use atomix_resource::Joinable;
 use atomix_resource::encoding::decode_value;
 use atomix_resource::stream::StreamEnd;
+use futures_core::Stream;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::mpsc::{self, error::TrySendError};
+use tokio::sync::mpsc;
+use tokio::task::coop;
 
 use super::core::Asker;
 use super::driver::Order;
 use super::error::BusError;
 use super::frame::End;
+use super::inbox::{Effect, Inbox};
 use super::message::encode;
 use super::opened::Opened;
 
-/// Requests that wait for a consumer. With more, it is busy.
-const QUEUE: usize = 1_024;
-
-/// A request that a consumer has to answer.
+/// The inbox that the driver and the consumers share.
 #[derive(Debug)]
-pub(super) struct Incoming {
-    pub(super) message: Bytes,
-    pub(super) answering: Answering,
+pub(super) struct Consumers {
+    inbox: Mutex<Inbox>,
+    /// Weak: the driver keeps no bus open.
+    orders: mpsc::WeakUnboundedSender<Order>,
+}
+
+impl Consumers {
+    pub(super) fn new(orders: mpsc::WeakUnboundedSender<Order>) -> Arc<Self> {
+        Arc::new(Consumers { inbox: Mutex::default(), orders })
+    }
+
+    /// Changes the inbox, and carries out the effects.
+    pub(super) fn with<T>(&self, change: impl FnOnce(&mut Inbox) -> T) -> T {
+        let mut inbox = self.inbox.lock();
+        let result = change(&mut inbox);
+        let mut wakers = Vec::new();
+        // Orders are sent with the lock held, so that no refusal follows a later report of readiness.
+        for effect in inbox.take_effects() {
+            match effect {
+                Effect::Wake(waker) => wakers.push(waker),
+                Effect::Refuse(asker, end) => self.order(Order::Answer(asker, end)),
+                Effect::Ready(caller, name) => self.order(Order::Ready(caller, name)),
+            }
+        }
+        drop(inbox);
+        wakers.into_iter().for_each(std::task::Waker::wake);
+        result
+    }
+
+    fn order(&self, order: Order) {
+        // If the bus is closed, the caller has lost its connection.
+        if let Some(orders) = self.orders.upgrade() {
+            let _ = orders.send(order);
+        }
+    }
 }
 
 /// Answers a request. If it is dropped without an answer, the caller gets an error.
-#[derive(Debug)]
-pub(super) struct Answering {
-    pub(super) orders: mpsc::UnboundedSender<Order>,
-    /// `None` once it was answered.
-    pub(super) asker: Option<Asker>,
+struct Answering {
+    consumers: Arc<Consumers>,
+    /// Keeps the driver running until the answer is there.
+    orders: mpsc::UnboundedSender<Order>,
+    asker: Asker,
+    end: End,
 }
 
 impl Answering {
-    pub(super) fn end(mut self, end: End) {
-        self.send(end);
-    }
-
-    fn send(&mut self, end: End) {
-        if let Some(asker) = self.asker.take() {
-            // If the bus is closed, the caller has lost its connection.
-            let _ = self.orders.send(Order::Answer(asker, end));
-        }
+    fn end(mut self, end: End) {
+        self.end = end;
     }
 }
 
 impl Drop for Answering {
     fn drop(&mut self) {
-        self.send(End::Unanswered);
-    }
-}
-
-/// The queues of this client's consumers, by name.
-#[derive(Debug, Default)]
-pub(super) struct Consumers(Mutex<Queues>);
-
-#[derive(Debug, Default)]
-struct Queues {
-    by_name: BTreeMap<String, Vec<(u64, mpsc::Sender<Incoming>)>>,
-    last: u64,
-    is_over: bool,
-}
-
-impl Consumers {
-    fn add(&self, name: &str) -> (u64, mpsc::Receiver<Incoming>) {
-        let (sender, receiver) = mpsc::channel(QUEUE);
-        let mut queues = self.0.lock();
-        queues.last += 1;
-        let number = queues.last;
-        if !queues.is_over {
-            queues.by_name.entry(name.into()).or_default().push((number, sender));
-        }
-        (number, receiver)
-    }
-
-    /// Returns whether it was the last one of its name.
-    fn remove(&self, name: &str, number: u64) -> bool {
-        let mut queues = self.0.lock();
-        let Some(of_name) = queues.by_name.get_mut(name) else { return false };
-        of_name.retain(|(of, _)| *of != number);
-        let was_last = of_name.is_empty();
-        if was_last {
-            queues.by_name.remove(name);
-        }
-        was_last
-    }
-
-    pub(super) fn names(&self) -> BTreeSet<String> {
-        self.0.lock().by_name.keys().cloned().collect()
-    }
-
-    /// Gives a request to a consumer. They take turns.
-    pub(super) fn deliver(&self, name: &str, mut incoming: Incoming) {
-        let mut queues = self.0.lock();
-        let Some(of_name) = queues.by_name.get_mut(name) else {
-            return incoming.answering.end(End::NoConsumer);
-        };
-        for _ in 0..of_name.len() {
-            of_name.rotate_left(1);
-            let Some((_, queue)) = of_name.last() else { break };
-            incoming = match queue.try_send(incoming) {
-                Ok(()) => return,
-                Err(TrySendError::Full(incoming) | TrySendError::Closed(incoming)) => incoming,
-            };
-        }
-        incoming.answering.end(End::Busy);
-    }
-
-    /// No more requests come.
-    pub(super) fn end(&self) {
-        let mut queues = self.0.lock();
-        queues.is_over = true;
-        queues.by_name.clear();
+        self.consumers.with(|inbox| inbox.finish(self.asker));
+        let end = std::mem::replace(&mut self.end, End::Unanswered);
+        // If the bus is closed, the caller has lost its connection.
+        let _ = self.orders.send(Order::Answer(self.asker, end));
     }
 }
 
 /// Takes the requests to a name: messages of the type `Q`, to be answered with an `A`. Dropping this withdraws the consumer.
+///
+/// As a [`Stream`], it returns the error of [`Consumer::next`] once, and then ends.
 pub struct Consumer<Q, A> {
     bus: Arc<Opened>,
-    name: String,
+    name: Arc<str>,
     number: u64,
-    requests: mpsc::Receiver<Incoming>,
+    /// Whether the stream has returned its error.
+    is_over: bool,
     types: PhantomData<fn(Q) -> A>,
 }
 
 impl<Q: DeserializeOwned, A: Serialize> Consumer<Q, A> {
     pub(super) fn new(bus: Arc<Opened>, name: &str) -> Self {
-        let (number, requests) = bus.consumers.add(name);
-        Consumer { bus, name: name.into(), number, requests, types: PhantomData }
+        let name = name.into();
+        let number = bus.consumers.with(|inbox| inbox.add(&name));
+        Consumer { bus, name, number, is_over: false, types: PhantomData }
     }
 
     /// Waits for the next request. If the future is dropped, no request is lost. A message that does not
@@ -142,24 +113,58 @@ impl<Q: DeserializeOwned, A: Serialize> Consumer<Q, A> {
     /// # Errors
     /// [`StreamEnd::Ended`] if the client has ended, or the bus was deleted.
     pub async fn next(&mut self) -> Result<Request<Q, A>, StreamEnd> {
+        let mut waiting = Waiting(Some(self));
+        let request = poll_fn(|cx| self.poll(cx)).await;
+        waiting.0 = None;
+        request
+    }
+
+    fn poll(&self, cx: &mut Context<'_>) -> Poll<Result<Request<Q, A>, StreamEnd>> {
         loop {
-            let Incoming { message, answering } = self.requests.recv().await.ok_or(StreamEnd::Ended)?;
+            // A consumer with a long queue must let the driver run.
+            let budget = ready!(coop::poll_proceed(cx));
+            let consumers = &self.bus.consumers;
+            let taken = ready!(consumers.with(|inbox| inbox.take(&self.name, self.number, cx.waker())));
+            budget.made_progress();
+            let (asker, message) = taken.ok_or(StreamEnd::Ended)?;
+            let orders = self.bus.orders.clone();
+            let answering = Answering { consumers: consumers.clone(), orders, asker, end: End::Unanswered };
             match decode_value(&message) {
-                Ok(message) => return Ok(Request { message, answering, answer: PhantomData }),
+                Ok(message) => return Poll::Ready(Ok(Request { message, answering, answer: PhantomData })),
                 Err(error) => answering.end(End::Unreadable(error.to_string())),
             }
         }
     }
 }
 
+/// A consumer in [`Consumer::next`]. If that is cancelled, the consumer loses its turn.
+struct Waiting<'a, Q, A>(Option<&'a Consumer<Q, A>>);
+
+impl<Q, A> Drop for Waiting<'_, Q, A> {
+    fn drop(&mut self) {
+        if let Some(Consumer { bus, name, number, .. }) = self.0 {
+            bus.consumers.with(|inbox| inbox.stop_waiting(name, *number));
+        }
+    }
+}
+
+impl<Q: DeserializeOwned, A: Serialize> Stream for Consumer<Q, A> {
+    type Item = Result<Request<Q, A>, StreamEnd>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.is_over {
+            return Poll::Ready(None);
+        }
+        let request = ready!(Consumer::poll(&self, cx));
+        self.is_over = request.is_err();
+        Poll::Ready(Some(request))
+    }
+}
+
 impl<Q, A> Drop for Consumer<Q, A> {
     fn drop(&mut self) {
-        if self.bus.consumers.remove(&self.name, self.number) {
+        if self.bus.consumers.with(|inbox| inbox.remove(&self.name, self.number)) {
             self.bus.show_detached();
-        }
-        // The program has not seen these.
-        while let Ok(incoming) = self.requests.try_recv() {
-            self.bus.consumers.deliver(&self.name, incoming);
         }
     }
 }
@@ -181,6 +186,37 @@ impl<Q, A: Serialize> Request<Q, A> {
     /// The message.
     pub fn message(&self) -> &Q {
         &self.message
+    }
+
+    /// Returns whether the caller has given up: it has dropped its future, has timed out, or is gone. That is never so for a
+    /// [one-way request](super#cancelling).
+    #[must_use]
+    pub fn is_abandoned(&self) -> bool {
+        self.answering.consumers.with(|inbox| inbox.is_abandoned(self.answering.asker))
+    }
+
+    /// Resolves when the request [is abandoned](Request::is_abandoned). A handler can then stop its work.
+    ///
+    /// ```
+    /// # async fn render(page: &str) -> String { page.into() }
+    /// async fn handle(request: atomix_messaging::Request<String, String>) {
+    ///     let page = request.message().clone();
+    ///     tokio::select! {
+    ///         html = render(&page) => drop(request.reply(&html)),
+    ///         () = request.abandoned() => {}
+    ///     }
+    /// }
+    /// ```
+    pub fn abandoned(&self) -> Joinable<impl Future<Output = ()> + Send + use<Q, A>> {
+        let watch = self.answering.consumers.with(|inbox| inbox.watch(self.answering.asker));
+        Joinable::new(async move {
+            if let Some(mut watch) = watch
+                && watch.wait_for(|is_abandoned| *is_abandoned).await.is_err()
+            {
+                // The request was answered in time.
+                pending().await
+            }
+        })
     }
 
     /// Answers the request.

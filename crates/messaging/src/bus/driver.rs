@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use atomix_resource::stream::StreamEnd;
@@ -12,23 +13,48 @@ use imbl::OrdMap;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use super::consumer::{Answering, Consumers, Incoming};
+use super::consumer::Consumers;
 use super::core::{Asker, Core, Output};
 use super::error::BusError;
 use super::frame::End;
+use super::inbox::Inbox;
 use super::op::{Place, PlaceId};
+use super::producer::Room;
 use super::state::Bus;
 
 /// Most events that are taken before their outputs are carried out.
 const PER_TURN: usize = 256;
+/// Time that a consumer has to take the request for which it was woken. Then the other consumers of its name are woken.
+const TURN: Duration = Duration::from_millis(5);
 
 /// What the program wants.
 #[derive(Debug)]
 pub(super) enum Order {
-    /// An answer to a message, in this time.
-    Ask(Arc<str>, Bytes, Duration, oneshot::Sender<Result<Bytes, BusError>>),
+    /// An answer to a message, in this time. The driver stores the number of the request for the next two orders.
+    Ask { name: Arc<str>, message: Bytes, within: Duration, number: Arc<AtomicU64>, asking: Asking },
+    /// The request is one-way.
+    Detach(Arc<AtomicU64>),
+    /// The program has stopped waiting for the request.
+    Abandon(Arc<AtomicU64>),
     /// A consumer is done with a request.
     Answer(Asker, End),
+    /// The consumers of a name have taken all requests of this caller.
+    Ready(u64, Arc<str>),
+}
+
+/// A request of the program that has not ended.
+#[derive(Debug)]
+pub(super) struct Asking {
+    pub(super) room: Room,
+    pub(super) answer: oneshot::Sender<Result<Bytes, BusError>>,
+}
+
+impl Asking {
+    fn end(self, result: Result<Bytes, BusError>) {
+        // The program may use the room as soon as it has the result.
+        drop(self.room);
+        let _ = self.answer.send(result);
+    }
 }
 
 pub(super) struct Driver {
@@ -36,12 +62,12 @@ pub(super) struct Driver {
     pub(super) core: Core,
     pub(super) view: View<Bus>,
     pub(super) consumers: Arc<Consumers>,
-    /// Weak: consumers that are gone keep no bus open.
-    pub(super) orders: mpsc::WeakUnboundedSender<Order>,
     pub(super) begin: Instant,
     /// The places that the core knows.
     pub(super) places: OrdMap<PlaceId, Place>,
-    pub(super) answers: BTreeMap<u64, oneshot::Sender<Result<Bytes, BusError>>>,
+    pub(super) answers: BTreeMap<u64, Asking>,
+    /// When all consumers are woken for requests that are still queued.
+    pub(super) end_of_turn: Option<Duration>,
 }
 
 enum Event {
@@ -56,7 +82,8 @@ impl Driver {
         let mut alarm = pin!(sleep_until(self.begin));
         let mut events = Vec::new();
         loop {
-            let limit = self.core.next_limit().map(|at| self.begin + at);
+            let limit = self.core.next_limit().into_iter().chain(self.end_of_turn).min();
+            let limit = limit.map(|at| self.begin + at);
             // Most limits end before their time, so an alarm that is too early costs less than a new one for each.
             if let Some(limit) = limit
                 && (alarm.is_elapsed() || alarm.deadline() > limit)
@@ -85,18 +112,30 @@ impl Driver {
             events.drain(..).for_each(|event| self.take(now, event));
             self.core.tick(now);
             self.carry_out();
+            self.watch_turns(now);
         }
-        self.consumers.end();
+        self.close(orders).await;
+    }
+
+    async fn close(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
         orders.close();
+        self.consumers.with(Inbox::end);
+        let now = self.begin.elapsed();
+        // A one-way request may have been sent just before the client was closed.
         while let Ok(order) = orders.try_recv() {
-            match order {
-                Order::Ask(.., answer) => drop(answer.send(Err(BusError::NotOpen))),
-                Order::Answer(asker, end) => self.core.answer(self.begin.elapsed(), asker, end),
-            }
+            self.take(now, Event::Order(order));
         }
-        self.core.end_all();
+        self.core.end_all(now);
         self.carry_out();
         self.links.close_all().await;
+    }
+
+    fn watch_turns(&mut self, now: Duration) {
+        if self.end_of_turn.take_if(|end| *end <= now).is_some() {
+            self.consumers.with(Inbox::wake_others);
+        } else if self.end_of_turn.is_none() && self.consumers.with(|inbox| inbox.has_woken_one()) {
+            self.end_of_turn = Some(now + TURN);
+        }
     }
 
     /// A client learns that its place is known after the views have it. So the driver finds the place for each later request, if it looks
@@ -120,10 +159,14 @@ impl Driver {
             }
             Event::Link(LinkEvent::Closed(link, _)) => self.core.closed(now, link),
             Event::Link(LinkEvent::Dialed(_)) => {}
-            Event::Order(Order::Ask(name, message, within, answer)) => {
-                let number = self.core.ask(now, name, message, within);
-                self.answers.insert(number, answer);
+            Event::Order(Order::Ask { name, message, within, number, asking }) => {
+                let asked = self.core.ask(now, name, message, within);
+                number.store(asked, Ordering::Relaxed);
+                self.answers.insert(asked, asking);
             }
+            Event::Order(Order::Detach(number)) => self.core.detach(number.load(Ordering::Relaxed)),
+            Event::Order(Order::Abandon(number)) => self.core.abandon(now, number.load(Ordering::Relaxed)),
+            Event::Order(Order::Ready(caller, name)) => self.core.ready(caller, &name),
             Event::Order(Order::Answer(asker, end)) => self.core.answer(now, asker, end),
         }
     }
@@ -135,14 +178,12 @@ impl Driver {
                 Output::Send(link, frame) => self.links.send(link, frame),
                 Output::Close(link) => self.links.close(link),
                 Output::Handle { asker, name, message } => {
-                    if let Some(orders) = self.orders.upgrade() {
-                        let answering = Answering { orders, asker: Some(asker) };
-                        self.consumers.deliver(&name, Incoming { message, answering });
-                    }
+                    self.consumers.with(|inbox| inbox.deliver(name, asker, message));
                 }
+                Output::Notify(notice) => self.consumers.with(|inbox| inbox.notice(notice)),
                 Output::Ended(number, result) => {
-                    if let Some(answer) = self.answers.remove(&number) {
-                        let _ = answer.send(result);
+                    if let Some(asking) = self.answers.remove(&number) {
+                        asking.end(result);
                     }
                 }
             }

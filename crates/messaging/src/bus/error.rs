@@ -11,7 +11,7 @@ pub enum BusError {
     /// The program has not [opened](super::DistributedMessageBus::open) the bus, or its client has ended.
     #[error("not done: the bus is not open")]
     NotOpen,
-    /// The program has opened the bus already.
+    /// The program has opened the bus already, with this handle or a clone of it.
     #[error("not done: the bus is open already, at {0}")]
     IsOpen(String),
     /// The bus can't listen at the address. Another process may use it.
@@ -23,8 +23,9 @@ pub enum BusError {
     /// No client that serves this name could be reached in time.
     #[error("not done: no consumer with the name {0:?} could be reached")]
     Unreachable(String),
-    /// The consumer has more requests than it takes.
-    #[error("not done: the consumer is busy")]
+    /// No consumer had room for the request within its time limit, or this client has too many bytes of requests that have not
+    /// ended. See [the limits](super#limits).
+    #[error("not done: the consumer is busy, and too many bytes of requests wait for it")]
     Busy,
     /// The message is above 2 MiB. Its encoding has stopped at this length.
     #[error("not done: the message has at least {0} bytes; the limit is 2 MiB")]

@@ -1,5 +1,8 @@
 //! The frames between two clients. Wire format: a released frame never changes, and a new one comes at the
 //! end.
+//!
+//! A *legacy* client knows only the first four frames, and closes the connection at any other. So the client that accepts a
+//! connection sends [`Frame::OFFER`], which a legacy client ignores. The other frames follow only after it.
 
 use atomix_resource::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
@@ -24,6 +27,18 @@ pub(super) enum Frame<'a> {
         #[serde(borrow)]
         end: End<Body<'a>>,
     },
+    /// The caller has read this many further bytes of replies. The first of these frames accepts [`Frame::OFFER`].
+    Read { bytes: usize },
+    /// The caller wants no answer to this request. It is to be handled even if the caller goes.
+    OneWay { number: u64 },
+    /// The caller has stopped waiting for this request. It needs no reply.
+    Abandon { number: u64 },
+    /// The caller asks for `Alive` now, and for `Ready` later. Up to `recall` of its queued requests are to end as busy.
+    Probe { name: &'a str, recall: usize },
+    /// The connection works.
+    Alive,
+    /// A consumer of this name waits for requests, and none of this caller is queued.
+    Ready { name: &'a str },
 }
 
 /// The bytes of a message or an answer.
@@ -45,7 +60,7 @@ pub enum End<B = Bytes> {
     Unanswered,
     /// No consumer has this name here any more.
     NoConsumer,
-    /// The queues of all consumers with this name are full.
+    /// The queue of this name is full, or the caller has recalled the request. No consumer has seen it.
     Busy,
     /// The message does not decode as the type that the consumer takes.
     Unreadable(String),
@@ -64,6 +79,9 @@ impl<B> End<B> {
 }
 
 impl<'a> Frame<'a> {
+    /// Follows `Welcome`, and offers the frames that a legacy client does not know. No request has this number.
+    pub(super) const OFFER: Self = Frame::Reply { number: 0, end: End::NoConsumer };
+
     pub(super) fn encode(&self) -> Bytes {
         let body = match self {
             Frame::Request { name, message, .. } => name.len() + message.0.len(),
@@ -96,6 +114,13 @@ mod tests {
             (Frame::Reply { number: 7, end: End::NoConsumer }, b"\x03\x07\x02"),
             (Frame::Reply { number: 7, end: End::Busy }, b"\x03\x07\x03"),
             (Frame::Reply { number: 7, end: End::Unreadable("u".into()) }, b"\x03\x07\x04\x01u"),
+            (Frame::OFFER, b"\x03\0\x02"),
+            (Frame::Read { bytes: 300 }, b"\x04\xac\x02"),
+            (Frame::OneWay { number: 7 }, b"\x05\x07"),
+            (Frame::Abandon { number: 7 }, b"\x06\x07"),
+            (Frame::Probe { name: "n", recall: 3 }, b"\x07\x01n\x03"),
+            (Frame::Alive, b"\x08"),
+            (Frame::Ready { name: "n" }, b"\x09\x01n"),
         ] {
             let encoded = frame.encode();
             assert_eq!(&*encoded, bytes, "{frame:?}");

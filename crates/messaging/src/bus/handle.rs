@@ -3,36 +3,31 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Weak};
 
 use atomix_host::{Host, System};
-use atomix_resource::encoding::decode_value;
 use atomix_resource::{Handle, ResourceError, Session, Sharing, View};
 use atomix_transport::{LinkLimits, Links, Transport};
 use imbl::OrdMap;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::consumer::{Consumer, Consumers};
 use super::core::Core;
-use super::driver::{Driver, Order};
+use super::driver::Driver;
 use super::error::BusError;
-use super::message::encode;
+use super::limits::LINK_BYTES;
 use super::opened::Opened;
+use super::producer::Producer;
 use super::state::Bus;
-
-/// Default time limit of a request.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// A client that leaves more bytes unread is disconnected.
-const QUEUED_BYTES: usize = 256 << 20;
 
 /// A message bus. See [the module](crate::bus) for what it promises.
 ///
-/// Clones are cheap and share the bus. It closes when all clones, producers and consumers are dropped.
+/// Clones are cheap and share the bus. So do the other handles of this bus in this client: once one has opened it, all can use it.
+/// It closes when all these handles, their producers and their consumers are dropped.
 #[derive(Clone)]
 pub struct DistributedMessageBus(Arc<Shared>);
 
@@ -40,8 +35,53 @@ struct Shared {
     handle: Handle<Bus>,
     transport: Arc<dyn Transport>,
     host: Arc<dyn Host>,
-    opened: Mutex<Option<Arc<Opened>>>,
+    place: Mutex<Option<Place>>,
+    siblings: Arc<Siblings>,
+}
+
+/// The open bus that a handle uses.
+#[derive(Clone, Debug)]
+struct Place {
+    opened: Arc<Opened>,
+    /// Whether the program has called `open` on this handle.
+    is_own: bool,
+}
+
+/// The handles of one path in one client.
+#[derive(Default)]
+struct Siblings {
+    handles: Mutex<Vec<Weak<Shared>>>,
     opening: tokio::sync::Mutex<()>,
+}
+
+impl Shared {
+    fn place(&self) -> Option<Place> {
+        self.place.lock().clone().filter(|place| place.opened.is_open())
+    }
+
+    fn set_place(&self, opened: Arc<Opened>, is_own: bool) {
+        let last = self.place.lock().replace(Place { opened, is_own });
+        // It uses the session if it closes the bus.
+        drop(last);
+    }
+}
+
+impl Siblings {
+    /// Adds a handle, if there is a new one. Then each handle without an open bus gets that of another handle.
+    fn share(&self, new: Option<&Arc<Shared>>) {
+        let mut handles = self.handles.lock();
+        handles.retain(|handle| handle.strong_count() > 0);
+        handles.extend(new.map(Arc::downgrade));
+        let live: Vec<Arc<Shared>> = handles.iter().filter_map(Weak::upgrade).collect();
+        let Some(Place { opened, .. }) = live.iter().find_map(|shared| shared.place()) else { return };
+        // A handle of a deleted bus never reaches a later one at its path.
+        let resource = opened.handle.resource();
+        for shared in
+            live.iter().filter(|shared| shared.place().is_none() && shared.handle.resource() == resource)
+        {
+            shared.set_place(opened.clone(), false);
+        }
+    }
 }
 
 impl DistributedMessageBus {
@@ -69,15 +109,15 @@ impl DistributedMessageBus {
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
         let handle = Handle::open(session, path, &(), Sharing::Own);
         async move {
-            let (opened, opening) = (Mutex::default(), tokio::sync::Mutex::default());
+            let handle = handle.await?;
             let transport = transport.between_clients().unwrap_or(transport);
-            Ok(DistributedMessageBus(Arc::new(Shared {
-                handle: handle.await?,
-                transport,
-                host,
-                opened,
-                opening,
-            })))
+            let siblings: Arc<Siblings> = match handle.session().locals() {
+                Some(locals) => locals.get_or_create(&handle.path().into(), |_| true, Arc::default),
+                None => Arc::default(),
+            };
+            let shared = Arc::new(Shared { handle, transport, host, place: Mutex::default(), siblings });
+            shared.siblings.share(Some(&shared));
+            Ok(DistributedMessageBus(shared))
         }
     }
 
@@ -90,23 +130,29 @@ impl DistributedMessageBus {
     /// Listens at an address at which the other clients reach this one. Completes when all of them know. Returns the address; a port of
     /// zero is replaced by the one that was given.
     ///
+    /// If another handle of this client has opened the bus at this address, this returns at once. At another address, this handle
+    /// listens by itself from then on.
+    ///
     /// Must be called within a tokio runtime, which then moves the messages.
     ///
     /// # Errors
     /// [`BusError::CannotListen`]; [`BusError::IsOpen`]; [`BusError::Resource`] if the cluster has not registered this client.
     pub async fn open(&self, address: &str) -> Result<String, BusError> {
-        let _one_at_a_time = self.0.opening.lock().await;
-        if let Some(opened) = &*self.0.opened.lock()
-            && !opened.orders.is_closed()
-        {
-            return Err(BusError::IsOpen(opened.address.clone()));
+        let _one_at_a_time = self.0.siblings.opening.lock().await;
+        match self.0.place() {
+            Some(Place { opened, is_own: true }) => return Err(BusError::IsOpen(opened.address.clone())),
+            Some(Place { opened, .. }) if opened.address == address => {
+                self.0.set_place(opened, true);
+                return Ok(address.into());
+            }
+            _ => {}
         }
         if address.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
             let reason =
                 format!("other clients can't reach this one at {address}: name an address of this machine");
             return Err(BusError::CannotListen(reason));
         }
-        let Shared { handle, transport, host, opened, .. } = &*self.0;
+        let Shared { handle, transport, host, .. } = &*self.0;
         let identity = host.random().map_err(|error| {
             BusError::CannotListen(format!("the operating system provides no random numbers: {error}"))
         })?;
@@ -114,19 +160,20 @@ impl DistributedMessageBus {
         let listener = listener.map_err(|error| BusError::CannotListen(error.to_string()))?;
         let view = View::new(handle.clone()).await?;
         let (orders, received) = mpsc::unbounded_channel();
-        let consumers = Arc::<Consumers>::default();
+        let consumers = Consumers::new(orders.downgrade());
         let place = Arc::new(Opened {
             handle: handle.clone(),
             address: listener.address(),
             identity,
             consumers: consumers.clone(),
             orders,
+            unfinished: Arc::default(),
             showing: Mutex::default(),
         });
         // Until here, giving up frees the address at once. Clients that connect wait for the listener.
         place.renew_always();
         place.show().await?;
-        let limits = LinkLimits { queued_bytes: QUEUED_BYTES, ..LinkLimits::default() };
+        let limits = LinkLimits { queued_bytes: LINK_BYTES, ..LinkLimits::default() };
         let mut links = Links::new(transport.clone(), limits);
         links.serve(listener);
         let driver = Driver {
@@ -134,18 +181,19 @@ impl DistributedMessageBus {
             core: Core::new(identity),
             view,
             consumers,
-            orders: place.orders.downgrade(),
             begin: Instant::now(),
             places: OrdMap::new(),
             answers: BTreeMap::new(),
+            end_of_turn: None,
         };
         tokio::spawn(driver.run(received));
         let address = place.address.clone();
-        *opened.lock() = Some(place);
+        self.0.set_place(place, true);
+        self.0.siblings.share(None);
         Ok(address)
     }
 
-    /// Serves a name. When the future completes, all clients know. Several consumers of a name take turns.
+    /// Serves a name. When the future completes, all clients know. Several consumers of a name share its requests.
     ///
     /// # Errors
     /// [`BusError::NotOpen`]; [`BusError::Resource`] if the cluster has not registered the name.
@@ -157,68 +205,22 @@ impl DistributedMessageBus {
         Q: DeserializeOwned,
         A: Serialize,
     {
-        let consumer = self.opened().map(|opened| Consumer::new(opened, name));
-        let shown = self.opened().map(|opened| opened.show());
+        let registering = self.opened().map(|opened| (Consumer::new(opened.clone(), name), opened.show()));
         async move {
-            shown?.await?;
-            consumer
+            let (consumer, shown) = registering?;
+            shown.await?;
+            Ok(consumer)
         }
     }
 
     /// Sends requests to the consumers of a name.
     #[must_use]
     pub fn producer(&self, name: &str) -> Producer {
-        Producer { bus: self.clone(), name: name.into(), patience: PATIENCE }
+        Producer::new(self.clone(), name)
     }
 
-    fn opened(&self) -> Result<Arc<Opened>, BusError> {
-        let opened = self.0.opened.lock().clone();
-        opened.filter(|opened| !opened.orders.is_closed()).ok_or(BusError::NotOpen)
-    }
-}
-
-/// Sends requests to the consumers of a name.
-#[derive(Clone, Debug)]
-pub struct Producer {
-    bus: DistributedMessageBus,
-    name: Arc<str>,
-    patience: Duration,
-}
-
-/// The channel on which the driver returns the answer to a message.
-type Answer = oneshot::Receiver<Result<atomix_resource::Bytes, BusError>>;
-
-impl Producer {
-    /// Sets how long a request may take. The default is 10 seconds.
-    #[must_use]
-    pub fn within(mut self, limit: Duration) -> Self {
-        self.patience = limit;
-        self
-    }
-
-    /// Sends a message to one consumer, and waits for its answer. The message is on its way when this returns. Dropping the future does
-    /// not take it back.
-    ///
-    /// # Errors
-    /// See [`BusError`]. [`BusError::is_not_done`] returns whether the request was certainly not handled.
-    pub fn send<Q, A>(&self, message: &Q) -> impl Future<Output = Result<A, BusError>> + Send + use<Q, A>
-    where
-        Q: Serialize + ?Sized,
-        A: DeserializeOwned,
-    {
-        let answer = self.ask(message);
-        async move {
-            let answer = answer?.await.unwrap_or(Err(BusError::Disconnected))?;
-            decode_value(&answer).map_err(BusError::UnreadableAnswer)
-        }
-    }
-
-    fn ask(&self, message: &(impl Serialize + ?Sized)) -> Result<Answer, BusError> {
-        let message = encode(message)?;
-        let (sender, answer) = oneshot::channel();
-        let order = Order::Ask(self.name.clone(), message, self.patience, sender);
-        self.bus.opened()?.orders.send(order).map_err(|_| BusError::NotOpen)?;
-        Ok(answer)
+    pub(super) fn opened(&self) -> Result<Arc<Opened>, BusError> {
+        self.0.place().map(|place| place.opened).ok_or(BusError::NotOpen)
     }
 }
 
@@ -226,7 +228,7 @@ impl fmt::Debug for DistributedMessageBus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DistributedMessageBus")
             .field("path", &self.path())
-            .field("opened", &*self.0.opened.lock())
+            .field("opened", &self.0.place().map(|place| place.opened.address.clone()))
             .finish_non_exhaustive()
     }
 }

@@ -5,9 +5,7 @@ use atomix_resource::encoding::Encoder;
 use serde::Serialize;
 
 use super::error::BusError;
-
-/// Longest request or answer in bytes.
-const MESSAGE_BYTES: usize = 2 << 20;
+use super::limits::MESSAGE_BYTES;
 
 /// Encodes a request or an answer, and stops at the limit.
 pub(super) fn encode(message: &(impl Serialize + ?Sized)) -> Result<Bytes, BusError> {

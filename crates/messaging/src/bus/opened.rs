@@ -1,5 +1,6 @@
 //! The place of this client on a bus, also through recoveries.
 
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
 
 use atomix_resource::{Handle, Renewal, Renewing, ResourceError, Session, keep_trying};
@@ -20,14 +21,25 @@ pub(super) struct Opened {
     pub(super) identity: u64,
     pub(super) consumers: Arc<Consumers>,
     pub(super) orders: mpsc::UnboundedSender<Order>,
+    /// Bytes of the requests that have not ended.
+    pub(super) unfinished: Arc<AtomicUsize>,
     /// Held from reading the names until they are submitted: the last command has the latest names.
     pub(super) showing: Mutex<()>,
 }
 
 impl Opened {
+    /// Returns whether the driver runs.
+    pub(super) fn is_open(&self) -> bool {
+        !self.orders.is_closed()
+    }
+
     /// Tells all clients where this one listens, and which names it serves. Completes when they know.
-    pub(super) fn show(&self) -> impl Future<Output = Result<(), BusError>> + Send + use<> {
-        let shown = self.with_place(|show| self.handle.command_delivered(show));
+    pub(super) fn show(self: &Arc<Self>) -> impl Future<Output = Result<(), BusError>> + Send + use<> {
+        let opened = self.clone();
+        // An attempt in a later session names the consumers of that time.
+        let shown = self
+            .handle
+            .in_open_session(move |present| opened.with_place(|show| present.command_delivered(show)));
         async move {
             let too_long = || BusError::Unreadable("the names of a client have more than 64 KiB".into());
             shown.await?.1.then_some(()).ok_or_else(too_long)
@@ -42,7 +54,7 @@ impl Opened {
     /// Calls `submit` with the command that names the present consumers.
     fn with_place<T>(&self, submit: impl FnOnce(&Show) -> T) -> T {
         let _in_order = self.showing.lock();
-        let names = self.consumers.names();
+        let names = self.consumers.with(|inbox| inbox.names());
         submit(&Show { place: Place { address: self.address.clone(), identity: self.identity, names } })
     }
 
@@ -63,7 +75,7 @@ impl Renewal for Opened {
                 return false;
             }
             // Not `show`: a silent client would hold up the recovery of this one.
-            let shown = opened.with_place(|show| opened.handle.command(show)).await;
+            let shown = opened.with_place(|show| opened.handle.reserved().command(show)).await;
             shown.err().is_none_or(|error| error == ResourceError::Deleted || error.is_denied())
         })
     }

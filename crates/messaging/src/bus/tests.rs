@@ -1,5 +1,7 @@
 //! Clients of a bus over an in-process network, and the bytes of its operations.
 
+mod legacy;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -151,9 +153,9 @@ async fn a_request_without_an_answer_ends_with_the_reason() {
     assert!(matches!(unreadable, Err(BusError::UnreadableAnswer(_))));
     assert!(matches!(producer.send::<_, String>(&"x".repeat(3 << 20)).await, Err(BusError::TooLarge(_))));
 
-    // Nobody takes these requests: the queue is full at some time.
-    let quick = producer.clone().within(Duration::from_secs(1));
-    let mut ends: Vec<_> = (0..1_100).map(|_| tokio::spawn(quick.send::<_, String>("hello"))).collect();
+    // The consumer takes no requests, so the last one never leaves its producer.
+    let (quick, large) = (producer.clone().within(Duration::from_secs(1)), "x".repeat(1 << 20));
+    let mut ends: Vec<_> = (0..6).map(|_| tokio::spawn(quick.send::<_, String>(&large))).collect();
     let last = ends.pop().unwrap().await.unwrap();
     assert_eq!(last, Err(BusError::Busy));
     assert_eq!(ends.remove(0).await.unwrap(), Err(BusError::TimedOut));

@@ -8,7 +8,7 @@ use atomix::messaging::bus::Consumer;
 use atomix::{Atomix, BusError, DistributedMessageBus, Session};
 use atomix_programs::simulate;
 use atomix_sim::{Result, mark, now};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::{Client, exercise, expect, lasts_until, within};
 use crate::ledger::{Ledger, Message};
@@ -16,6 +16,7 @@ use crate::ledger::{Ledger, Message};
 #[rustfmt::skip]
 const MARKS: &[&str] = &[
     "bus.open", "bus.consumer", "bus.send", "bus.reply", "bus.unanswered", "bus.not_done", "bus.timed_out",
+    "bus.abandoned", "bus.one_way",
 ];
 /// The name that all programs serve.
 const SHARED: &str = "shared";
@@ -50,7 +51,8 @@ async fn program(client: &Client, model: &Model) -> Result {
     let activities = async {
         tokio::join!(
             consume(client, model, &mut own),
-            consume(client, model, &mut shared),
+            consume_with_breaks(client, model, &mut shared),
+            client.repeat("give up", async || give_up(client, model, &bus).await),
             client.repeat("offer", async || if offers { offer(client, model, &bus).await } else { Ok(()) }),
             client.repeat("ask an offer", async || ask_offer(client, model, &bus, &*session).await),
             client.repeat("ask any", async || ask(client, model, &bus, SHARED)
@@ -96,6 +98,25 @@ async fn consume(client: &Client, model: &Model, consumer: &mut Consumer<Message
         }
     }
     assert!(!client.recovers, "a consumer of a client that recovers has ended");
+}
+
+/// Is stuck now and then, so that callers recall their requests.
+async fn consume_with_breaks(client: &Client, model: &Model, consumer: &mut Consumer<Message, Message>) {
+    while timeout(client.millis(0..3_000), consume(client, model, consumer)).await.is_err() {
+        sleep(client.millis(0..1_500)).await;
+    }
+}
+
+/// Sends a one-way request, and one for which it waits only briefly.
+async fn give_up(client: &Client, model: &Model, bus: &DistributedMessageBus) -> Result {
+    let (producer, message) = (bus.producer(SHARED), model.ledger.draw(client));
+    drop(producer.send::<_, Message>(&model.ledger.draw(client)));
+    mark("bus.one_way");
+    match timeout(client.millis(0..20), producer.send(&message)).await {
+        Ok(answer) => model.ledger.answered(message.number, answer)?,
+        Err(_) => mark("bus.abandoned"),
+    }
+    Ok(())
 }
 
 /// Serves a new name for a short time.

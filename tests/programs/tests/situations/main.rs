@@ -2,4 +2,5 @@
 //!
 //! The suite in `../contract` runs every method against every line of the contract. These tests go deeper for single resources.
 
+mod bus;
 mod groups;

@@ -170,6 +170,7 @@ impl Peer {
                 check!("I12", is_new, "request {request} was handled twice, or after its end")?;
                 self.taken.push((asker, message));
             }
+            Output::Notify(_) => {}
             Output::Ended(asked, end) => {
                 let Some((request, _)) = self.asked.remove(&asked) else {
                     return fail!("I12", "a request ended twice");
