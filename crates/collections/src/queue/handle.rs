@@ -3,6 +3,7 @@
 use std::borrow::Borrow;
 use std::fmt;
 use std::marker::PhantomData;
+use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,20 +11,17 @@ use atomix_resource::encoding::{Any, EncodingError, decode_value};
 use atomix_resource::fencing::Fencing;
 use atomix_resource::grant::{Denied, Refusal, Requests, Wait};
 use atomix_resource::{
-    Consistency, Effect, Following, Handle, LocalTime, News, ResourceError, ResourceHandle, Session, Sharing,
-    open,
+    Consistency, Effect, Handle, LocalTime, ResourceError, ResourceHandle, Session, Sharing, open,
 };
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::QueueError;
-use super::op::{
-    Clear, Contains, Given, Inspect, Inspection, Item, Peek, Pop, Push, QueueEvent, Remove, Returned, Take,
-    Unwatch, Watch,
-};
+use super::op::{Clear, Contains, Given, Inspect, Inspection, Item, Peek, Pop, Push, Remove, Returned, Take};
 use super::state::Queue;
 use super::taken::{Lease, Taken};
+use super::watch::QueueStream;
 
 /// A queue with items of the type `T`. See [the module](crate::queue) for what it promises.
 ///
@@ -78,6 +76,9 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
 
     /// Removes the first item, and returns it. `None` if there is none.
     ///
+    /// As every write, it takes effect even if its future is dropped. With a timeout or in `select!`, call
+    /// [`DistributedQueue::take_for`], which loses no item.
+    ///
     /// # Errors
     /// [`QueueError::Unreadable`] has what it has removed; *not done*. After *unknown*, an item can be lost:
     /// use [`DistributedQueue::take`] if that matters.
@@ -95,13 +96,15 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         async move { peek.await?.1.map(|value| read(&value)).transpose() }
     }
 
-    /// Waits for an item, and takes it. Clients get items in the order of their calls.
+    /// Waits for an item, and takes it. Clients get items in the order of their calls. If the future is dropped, no item is lost,
+    /// and no attempt is used up.
     ///
     /// # Errors
     /// [`QueueError::Unreadable`] if the item does not decode. It has then returned to its place.
     /// [`QueueError::TooManyWait`]; *not done*; *unknown*. If the call did get an item, the item returns.
+    #[track_caller]
     pub fn take(&self) -> impl Future<Output = Result<Taken<T>, QueueError>> + Send + use<T> {
-        let take = self.request(Wait::Forever, None);
+        let take = self.request(Location::caller(), Wait::Forever, None);
         async move {
             let (lease, item) = take.await?;
             taken(lease, item).await
@@ -112,13 +115,14 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     ///
     /// # Errors
     /// As [`DistributedQueue::take`].
+    #[track_caller]
     pub fn take_for(
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<Taken<T>>, QueueError>> + Send + use<T> {
         let milliseconds = u64::try_from(limit.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
         let until = (milliseconds > 0).then(|| self.queue.handle().session().now() + limit);
-        let take = self.request(Wait::Milliseconds(milliseconds), until);
+        let take = self.request(Location::caller(), Wait::Milliseconds(milliseconds), until);
         async move {
             match take.await {
                 Ok((lease, item)) => taken(lease, item).await.map(Some),
@@ -195,24 +199,18 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// # Errors
     /// *not done*; *unknown*.
     pub fn watch(&self) -> impl Future<Output = Result<QueueStream<T>, QueueError>> + Send + use<T> {
-        let handle = self.queue.handle();
-        let changes = Following::later::<_, _, Unwatch>(handle, &Watch {}, |event| match event {
-            QueueEvent::Added(value) => News::Value(QueueChange::Added(value)),
-            QueueEvent::Removed(value) => News::Value(QueueChange::Removed(value)),
-            QueueEvent::Grant(_) => News::Nothing,
-            QueueEvent::Deleted => News::End,
-        });
-        async move { Ok(QueueStream { changes: changes.await?, types: PhantomData }) }
+        QueueStream::start(self.queue.handle())
     }
 
-    /// Requests an item.
+    /// Requests an item, for the program's call at `location`.
     pub(super) fn request(
         &self,
+        location: &'static Location<'static>,
         wait: Wait,
         until: Option<LocalTime>,
     ) -> impl Future<Output = Result<(Lease, Bytes), Denied>> + Send + use<T> {
         let writer = self.writer.clone();
-        let (queue, taking) = (self.queue.clone(), self.queue.request(&Take { wait }, until));
+        let (queue, taking) = (self.queue.clone(), self.queue.request_from(location, &Take { wait }, until));
         async move {
             match taking.await? {
                 (hold, Given::Item(Item { value, attempts, returned })) => {
@@ -274,39 +272,5 @@ impl<T> Clone for DistributedQueue<T> {
 impl<T> fmt::Debug for DistributedQueue<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("DistributedQueue").field(&self.queue).finish()
-    }
-}
-
-/// A change of a queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum QueueChange<T> {
-    /// An item was added.
-    Added(T),
-    /// An item was removed: taken out and done, or removed without that.
-    Removed(T),
-}
-
-/// The changes of a queue, in their order. Dropping it ends the watch.
-pub struct QueueStream<T> {
-    changes: Following<QueueChange<Bytes>>,
-    types: PhantomData<fn() -> T>,
-}
-
-impl<T: DeserializeOwned> QueueStream<T> {
-    /// Waits for the next change. If the future is dropped, no change is lost.
-    ///
-    /// # Errors
-    /// [`QueueError::Ended`] once the stream has ended, on this call and every later one. After [`QueueError::Unreadable`], it goes on.
-    pub async fn next(&mut self) -> Result<QueueChange<T>, QueueError> {
-        Ok(match self.changes.next().await? {
-            QueueChange::Added(value) => QueueChange::Added(read(&value)?),
-            QueueChange::Removed(value) => QueueChange::Removed(read(&value)?),
-        })
-    }
-}
-
-impl<T> fmt::Debug for QueueStream<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("QueueStream").finish_non_exhaustive()
     }
 }

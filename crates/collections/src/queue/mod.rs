@@ -7,7 +7,7 @@
 //! until [`Taken::done`]. If it is dropped, or the session of its client ends, it returns to its place.
 //!
 //! **[`DistributedTaskQueue`]** runs the program's code for each task. Each task is done at least once. It is
-//! handed out again if its worker has failed, has lost its session, or was too slow ([`Returned`]). After a
+//! handed out again if its worker has failed or panicked, has lost its session, or was too slow ([`Returned`]). After a
 //! configured number of attempts it is put aside as dead. No task is lost. A task returns to its old place: without
 //! [`QueueSettings::attempts`], a task that always fails occupies one worker for ever.
 //!
@@ -49,11 +49,14 @@ mod taken;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod watch;
+mod worker;
 
 pub use self::error::QueueError;
-pub use self::handle::{DistributedQueue, QueueChange, QueueStream};
+pub use self::handle::DistributedQueue;
 pub use self::op::{Inspection, Outcome, Returned};
 pub use self::settings::QueueSettings;
 pub use self::state::Queue;
 pub use self::taken::Taken;
 pub use self::tasks::{DeadTask, DistributedTaskQueue};
+pub use self::watch::{QueueChange, QueueStream};

@@ -5,8 +5,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::Handle;
 use atomix_resource::grant::{Hold, Lost, Requests};
+use atomix_resource::{Apply, Call, Handle, Joinable, Operation, ResourceError};
 
 use super::error::QueueError;
 use super::op::{Done, Leave, Returned};
@@ -32,12 +32,30 @@ pub(super) struct Lease {
 }
 
 impl Lease {
+    /// Submits a command about the item. It waits for room. It goes only to the session that has the item: in a later one, its
+    /// sequence number could name another item.
+    fn report<O: Operation>(
+        &self,
+        handle: &Handle<Queue>,
+        command: &O,
+    ) -> Result<Call<O::Reply>, ResourceError>
+    where
+        Queue: Apply<O>,
+    {
+        let present = handle.pinned();
+        if Arc::ptr_eq(present.session(), self.hold.session()) {
+            Ok(present.reserved().command(command))
+        } else {
+            Err(present.session_ended())
+        }
+    }
+
     /// The item is done.
     pub(super) fn done(self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<> {
-        let done = self.writer.command(&Done { request: self.hold.request() });
+        let done = self.report(&self.writer, &Done { request: self.hold.request() });
         async move {
             // After an error, dropping the hold returns the item, unless it was done.
-            let (_, is_done) = done.await?;
+            let (_, is_done) = done?.await?;
             self.hold.ended();
             Ok(is_done)
         }
@@ -48,9 +66,9 @@ impl Lease {
         self,
         because: Returned,
     ) -> impl Future<Output = Result<(), QueueError>> + Send + use<> {
-        let leave = self.queue.handle().command(&Leave { request: self.hold.request(), because });
+        let leave = self.report(self.queue.handle(), &Leave { request: self.hold.request(), because });
         async move {
-            leave.await?;
+            leave?.await?;
             self.hold.ended();
             Ok(())
         }
@@ -60,6 +78,8 @@ impl Lease {
 impl<T> Taken<T> {
     /// Removes the item from the queue. Returns `false` if it was not in this client's hands any more,
     /// because the patience of the queue was over. Then another client can have it too.
+    ///
+    /// The report waits for room at the client and at the servers. It takes effect even if the future is dropped.
     ///
     /// # Errors
     /// *not done*: the item returns to its place. *unknown*: it was removed, or returns.
@@ -95,8 +115,8 @@ impl<T> Taken<T> {
     }
 
     /// Resolves when the item is lost, because the session has ended or could have.
-    pub async fn lost(&self) {
-        self.lease.hold.lost().await;
+    pub fn lost(&self) -> Joinable<impl Future<Output = ()>> {
+        Joinable::new(self.lease.hold.lost())
     }
 
     /// Runs a future as long as the session of this client lasts. Then it is dropped, because another client gets the item.

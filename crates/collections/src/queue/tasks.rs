@@ -2,10 +2,10 @@
 
 use std::borrow::Borrow;
 use std::convert::Infallible;
+use std::panic::Location;
 use std::sync::Arc;
-use std::time::Duration;
 
-use atomix_resource::grant::{Denied, Refusal, Wait};
+use atomix_resource::grant::{Denied, Refusal};
 use atomix_resource::{
     Consistency, Handle, Index, ResourceError, ResourceHandle, Session, Sharing, open, open_configured,
 };
@@ -17,10 +17,7 @@ use super::handle::{DistributedQueue, encoded, read};
 use super::op::{Dead, Discard, Given, Inspect, Inspection, Outcome, Returned, Revive, Submit};
 use super::settings::QueueSettings;
 use super::state::Queue;
-
-/// When a task has failed this often, its worker pauses after each further attempt. Otherwise one bad task would fill the log.
-const QUICK_ATTEMPTS: u32 = 10;
-const PAUSE: Duration = Duration::from_secs(1);
+use super::worker;
 
 /// A queue of tasks of the type `T`, which workers do. See [the module](crate::queue) for what it promises.
 ///
@@ -104,43 +101,21 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
 
     /// Does tasks, one after the other, until this future is dropped. For more of them side by side, call it several times.
     ///
-    /// A task is done when `worker` has returned `Ok`. After an error it is handed out again, to any client.
-    /// From the tenth failed attempt of a task on, this worker pauses for a second after each.
+    /// A task is done when `worker` has returned `Ok`. After an error or a panic it is handed out again, to any client, and this
+    /// worker goes on. From the tenth failed attempt of a task on, this worker pauses for a second after each.
     /// If the session of this client ends, the worker's future is dropped. A client that recovers goes on
-    /// with the next task.
+    /// with the next task. While the client or the servers have no room, the worker waits.
+    ///
+    /// To spawn this future, write the closure as `async move |task| ..`. The compiler can't prove that one which borrows is `Send`.
     ///
     /// # Errors
-    /// [`ResourceError::Deleted`]; [`ResourceError::NotDone`] if the session has ended and the client does not recover.
-    pub async fn work<E>(
+    /// [`ResourceError::Deleted`]; [`ResourceError::NotDone`] if the session has ended and the client opens no other.
+    #[track_caller]
+    pub fn work<E>(
         &self,
-        mut worker: impl AsyncFnMut(T) -> Result<(), E>,
-    ) -> Result<Infallible, QueueError> {
-        loop {
-            let (lease, task) = match self.0.request(Wait::Forever, None).await {
-                Ok(taken) => taken,
-                Err(denied) if self.0.queue.recover_from(&denied).await => continue,
-                Err(denied) => return Err(denied.into()),
-            };
-            let because = match read(&task) {
-                Ok(task) => match lease.hold.run(worker(task)).await {
-                    Ok(Ok(())) => None,
-                    Ok(Err(_)) => Some(Returned::Failed),
-                    // The session has ended, and its tasks are handed out again.
-                    Err(_) => continue,
-                },
-                Err(_) => Some(Returned::Unreadable),
-            };
-            let pauses = because.is_some() && lease.attempts >= QUICK_ATTEMPTS;
-            // After an error, the next request shows whether the client can go on.
-            let _ = match because {
-                None => lease.done().await.map(drop),
-                Some(because) => lease.give_back(because).await,
-            };
-            if pauses {
-                let session = self.0.queue.handle().session().clone();
-                session.sleep_until(session.now() + PAUSE).await;
-            }
-        }
+        worker: impl AsyncFnMut(T) -> Result<(), E>,
+    ) -> impl Future<Output = Result<Infallible, QueueError>> {
+        worker::work(&self.0, Location::caller(), worker)
     }
 
     /// Returns all dead tasks.

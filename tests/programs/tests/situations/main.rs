@@ -4,3 +4,4 @@
 
 mod bus;
 mod groups;
+mod queues;
