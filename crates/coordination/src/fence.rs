@@ -68,6 +68,20 @@ pub enum FenceError {
     },
 }
 
+impl FenceError {
+    /// Returns whether the operation certainly was not done, and never will be.
+    #[must_use]
+    pub fn is_not_done(&self) -> bool {
+        self.effect() == Effect::NotDone
+    }
+
+    /// Returns whether it is unknown if the operation was done, or may yet be.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        self.effect() == Effect::Unknown
+    }
+}
+
 /// The receiver refuses the request after each of these errors.
 impl HasEffect for FenceError {
     fn effect(&self) -> Effect {

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use atomix_resource::Joinable;
 use atomix_resource::fencing::{Fencing, FencingToken};
-use atomix_resource::grant::Hold;
 
 pub use atomix_resource::grant::Lost;
 
 use crate::error::LockError;
+use crate::held::Held;
 use crate::token::Token;
 
 /// The lock, held. Dropping it gives the lock back, also outside a runtime.
@@ -17,10 +17,13 @@ use crate::token::Token;
 /// A lost lock stays lost: once [`LockGuard::valid_for`] has returned zero, or [`LockGuard::lost`] has resolved, both stay so,
 /// even if the session recovers and no other client had the lock meanwhile.
 ///
+/// If the session has survived, the cluster counts a lost guard until it is dropped. A task may still write
+/// `guard = lock.lock().await?`: see [`DistributedLock::lock`](crate::DistributedLock::lock).
+///
 /// When the lock is deleted by force, the guard is lost at once. The server deletes the lock only after the guard was dropped, or
 /// its session has ended. So the holder has the time to stop.
 #[must_use = "dropping it gives the lock back"]
-pub struct LockGuard(pub(crate) Hold);
+pub struct LockGuard(pub(crate) Held);
 
 impl LockGuard {
     /// The fencing token of this grant. A later holder of the same lock has a greater one.
@@ -32,7 +35,7 @@ assert!(lock.lock().await?.token() > token);
 "#)]
     #[must_use]
     pub fn token(&self) -> Token {
-        self.0.index().into()
+        self.0.hold.index().into()
     }
 
     /// Gives the lock back, and returns when the cluster has it. The guard is no longer valid from this call on. Dropping the future
@@ -61,15 +64,16 @@ assert_eq!(lock.holder().await?, None);
 /// The leadership, held. Dropping it resigns, also outside a runtime.
 ///
 /// A lost leadership stays lost. After an eviction, the next candidate leads only when this was dropped, or the session has ended.
+/// Asking for the [next](crate::Elections::next) leadership after the loss counts as dropping this one.
 #[must_use = "dropping it resigns"]
-pub struct Leadership(pub(crate) Hold);
+pub struct Leadership(pub(crate) Held);
 
 impl Leadership {
     /// The epoch of this leadership. A later leader has a greater one. Pass it along with each effect, so that the receiver can refuse
     /// an earlier leader: see [`Fence`](crate::Fence).
     #[must_use]
     pub fn epoch(&self) -> Token {
-        self.0.index().into()
+        self.0.hold.index().into()
     }
 
     /// Resigns, and returns when the cluster knows it.
@@ -86,7 +90,7 @@ impl Leadership {
 ///
 /// It has no fencing token. Several clients hold shares at once, so a fence would refuse all but the last of them.
 #[must_use = "dropping it gives the share back"]
-pub struct ReadGuard(pub(crate) Hold);
+pub struct ReadGuard(pub(crate) Held);
 
 impl ReadGuard {
     /// Gives the share back, and returns when the cluster has it.
@@ -103,7 +107,7 @@ impl ReadGuard {
 ///
 /// It has no fencing token, for the reason given at [`ReadGuard`].
 #[must_use = "dropping it gives the permits back"]
-pub struct Permit(pub(crate) Hold);
+pub struct Permit(pub(crate) Held);
 
 impl Permit {
     /// Gives the permits back, and returns when the cluster has them.
@@ -142,7 +146,7 @@ loopback.expire(session.id());
 guard.lost().await;
 "#)]
             pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
-                self.0.lost()
+                Joinable::new(self.0.lost())
             }
 
             /// Runs a future as long as this is held. When it is lost, the future is dropped before this resolves.
@@ -165,8 +169,8 @@ assert_eq!(guard.run(std::future::pending::<()>()).await, Err(Lost));
         impl fmt::Debug for $guard {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.debug_struct(stringify!($guard))
-                    .field("index", &self.0.index())
-                    .field("session", &self.0.session().id())
+                    .field("index", &self.0.hold.index())
+                    .field("session", &self.0.hold.session().id())
                     .finish_non_exhaustive()
             }
         }
@@ -180,12 +184,12 @@ guard!(Permit);
 
 impl Fencing for LockGuard {
     fn fencing_token(&self) -> FencingToken {
-        self.0.fencing_token()
+        self.0.hold.fencing_token()
     }
 }
 
 impl Fencing for Leadership {
     fn fencing_token(&self) -> FencingToken {
-        self.0.fencing_token()
+        self.0.hold.fencing_token()
     }
 }

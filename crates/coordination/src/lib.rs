@@ -16,6 +16,8 @@
 //! | [`election`] | [`DistributedLeaderElection`]: one leader among the candidates |
 //! | [`group`] | [`DistributedMembershipGroup`]: clients that know of each other, and run tasks for each other |
 //! | `guard` | [`LockGuard`], [`ReadGuard`], [`Permit`], [`Leadership`]: what this process holds |
+//! | `held` | the inside of a guard, and the lost guards that a program keeps |
+//! | `contender` | what the handles of one resource share in a client |
 //! | `patience` | how long a request waits |
 //! | `token` | [`Token`], [`Holder`] |
 //! | `fence` | [`Fence`]: refuses tokens of earlier holders |
@@ -28,6 +30,7 @@
 #[macro_use]
 mod example;
 pub mod barrier;
+mod contender;
 pub mod election;
 mod error;
 mod fence;
@@ -35,6 +38,7 @@ mod fence;
 pub mod fence_file;
 pub mod group;
 mod guard;
+mod held;
 pub mod latch;
 pub mod lock;
 #[cfg(test)]
@@ -50,7 +54,7 @@ mod token;
 pub use atomix_resource::{Effect, HasEffect, NotDone, ResourceError};
 
 pub use crate::barrier::DistributedBarrier;
-pub use crate::election::DistributedLeaderElection;
+pub use crate::election::{DistributedLeaderElection, Elections};
 pub use crate::error::LockError;
 pub use crate::fence::{Fence, FenceError};
 pub use crate::group::{DistributedMembershipGroup, GroupError, GroupMember};

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::grant::{Denied, Requests};
+use atomix_resource::grant::Denied;
 use atomix_resource::{
     Consistency, Handle, Index, ResourceError, ResourceHandle, Session, Sharing, open, open_configured,
 };
 
 use super::op::{Arrive, Inspect, Inspection};
 use super::state::{Barrier, MOST_PARTIES};
+use crate::contender::Contender;
 use crate::error::LockError;
 use crate::patience::{Patience, attempt};
 
@@ -17,7 +18,7 @@ use crate::patience::{Patience, attempt};
 ///
 /// Clones are cheap and share the open barrier. A party arrives when it calls a method, not when the future is polled.
 #[derive(Clone, Debug)]
-pub struct DistributedBarrier(Arc<Requests<Barrier>>);
+pub struct DistributedBarrier(Arc<Contender<Barrier>>);
 
 /// All parties have arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +85,7 @@ impl DistributedBarrier {
         &self,
         Patience { wait, until }: Patience,
     ) -> impl Future<Output = Result<Passage, Denied>> + Send + use<> {
-        let passed = self.0.pass(&Arrive { wait }, until);
+        let passed = self.0.requests.pass(&Arrive { wait }, until);
         async move { passed.await.map(|(round, is_last)| Passage { round, is_last }) }
     }
 }
@@ -93,7 +94,7 @@ impl ResourceHandle for DistributedBarrier {
     type State = Barrier;
 
     fn from_handle(handle: Handle<Barrier>) -> Self {
-        DistributedBarrier(Requests::new(handle))
+        DistributedBarrier(Contender::of(&handle))
     }
 
     fn open_at(
@@ -106,11 +107,12 @@ impl ResourceHandle for DistributedBarrier {
         // Otherwise nothing is opened.
         let opening = is_possible
             .then(|| open_configured(session, path, parties, sharing, Inspect {}, |found| found.parties));
+        let parties = parties.map(u64::from);
         let path: Arc<str> = path.into();
         async move {
             let range = || format!("{path} (a barrier has 1 to {MOST_PARTIES} parties)");
             let opening = opening.ok_or_else(|| ResourceError::BadConfiguration(range()))?;
-            opening.await.map(Self::from_handle)
+            Ok(Self(Contender::configured(&opening.await?, parties)))
         }
     }
 }

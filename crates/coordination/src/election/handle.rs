@@ -2,24 +2,22 @@
 
 use std::sync::Arc;
 
-use atomix_resource::grant::{Pending, Requests};
 use atomix_resource::{
     Consistency, Following, Handle, News, ResourceError, ResourceHandle, Session, SessionId, Sharing, open,
 };
 
-use super::op::{
-    ElectionEvent, Evict, Inspect, Inspection, IsLeader, Leader, Promote, Stand, Unwatch, Watch,
-};
+use super::candidacy::Elections;
+use super::op::{ElectionEvent, Evict, Inspect, Inspection, IsLeader, Leader, Promote, Unwatch, Watch};
 use super::state::Election;
+use crate::contender::Contender;
 use crate::error::LockError;
-use crate::guard::Leadership;
 use crate::token::Token;
 
 /// A leader election. See [the module](crate::election) for what it promises.
 ///
 /// Clones are cheap and share the open election. Each method submits its command when it is called.
 #[derive(Clone, Debug)]
-pub struct DistributedLeaderElection(Arc<Requests<Election>>);
+pub struct DistributedLeaderElection(Arc<Contender<Election>>);
 
 impl DistributedLeaderElection {
     /// Opens the election at a path, and creates it if there is none.
@@ -45,11 +43,13 @@ let mut elections = election.on_election().await?;
 let leadership = elections.next().await?; // waits until this client leads
 assert!(election.is_leader(leadership.epoch()).await?);
 "#)]
+    /// The call gives up a lost leadership of its own task, as [`Elections::next`] does.
+    ///
     /// # Errors
     /// [`LockError::QueueFull`]; [`LockError::Deleted`]; *not done*; *unknown*: the candidacy is withdrawn.
+    #[track_caller]
     pub fn on_election(&self) -> impl Future<Output = Result<Elections, LockError>> + Send + use<> {
-        let (election, candidate) = (self.0.clone(), self.0.enqueue(&Stand {}));
-        async move { Ok(Elections { election, candidacy: Some(candidate.await?.granted()) }) }
+        Elections::register(self.0.clone())
     }
 
     /// Returns whether this client leads with this epoch. Linearizable. Ask before a critical step: a client that was replaced may not
@@ -98,7 +98,7 @@ assert_eq!(leaders.next().await?.map(|leader| leader.epoch), Some(leadership.epo
     }
 
     /// Takes the leadership from the present leader. Returns false if another epoch has begun. The next candidate leads after the present
-    /// leader has dropped its [`Leadership`], or has lost its session.
+    /// leader has dropped its [`Leadership`](crate::Leadership), has asked for the next one, or has lost its session.
     ///
     /// # Errors
     /// [`LockError::Deleted`]; *not done* or *unknown*.
@@ -119,37 +119,6 @@ impl ResourceHandle for DistributedLeaderElection {
     type State = Election;
 
     fn from_handle(handle: Handle<Election>) -> Self {
-        DistributedLeaderElection(Requests::new(handle))
-    }
-}
-
-/// The candidacy of a client. Dropping it withdraws the candidacy, but does not end a leadership.
-#[derive(Debug)]
-pub struct Elections {
-    election: Arc<Requests<Election>>,
-    /// `None` after the client was elected.
-    candidacy: Option<Pending<()>>,
-}
-
-impl Elections {
-    /// Waits until this client is elected. After an earlier leadership it registers again, as the last candidate. Dropping the future does
-    /// not withdraw the candidacy.
-    ///
-    /// If the client recovers, this goes on in its next session, again as the last candidate. That session
-    /// opens after the program has dropped all guards of the last one, also an earlier [`Leadership`].
-    ///
-    /// # Errors
-    /// As [`DistributedLeaderElection::on_election`].
-    pub async fn next(&mut self) -> Result<Leadership, LockError> {
-        loop {
-            let candidacy = self.candidacy.get_or_insert_with(|| self.election.request(&Stand {}, None));
-            let elected = candidacy.await;
-            self.candidacy = None;
-            match elected {
-                Ok((hold, ())) => return Ok(Leadership(hold)),
-                Err(denied) if self.election.recover_from(&denied).await => {}
-                Err(denied) => return Err(denied.into()),
-            }
-        }
+        DistributedLeaderElection(Contender::of(&handle))
     }
 }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::grant::Requests;
 use atomix_resource::{
     Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, open, open_configured,
 };
 
 use super::op::{Await, CountDown, Inspect, Inspection};
 use super::state::Latch;
+use crate::contender::Contender;
 use crate::error::LockError;
 use crate::patience::{Patience, attempt};
 
@@ -17,7 +17,7 @@ use crate::patience::{Patience, attempt};
 ///
 /// Clones are cheap and share the open latch.
 #[derive(Clone, Debug)]
-pub struct DistributedCountDownLatch(Arc<Requests<Latch>>);
+pub struct DistributedCountDownLatch(Arc<Contender<Latch>>);
 
 impl DistributedCountDownLatch {
     /// Opens the latch at a path, and creates it with this count if there is none.
@@ -57,7 +57,7 @@ impl DistributedCountDownLatch {
             // An open latch costs no entry of the log.
             if left.await? > 0 {
                 let Patience { wait, until } = Patience::FOREVER;
-                latch.pass(&Await { wait }, until).await?;
+                latch.requests.pass(&Await { wait }, until).await?;
             }
             Ok(())
         }
@@ -70,7 +70,7 @@ impl DistributedCountDownLatch {
     /// As [`DistributedCountDownLatch::wait`].
     pub fn wait_for(&self, limit: Duration) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
         let Patience { wait, until } = Patience::of(limit, &**self.0.handle().session());
-        let passed = attempt(self.0.pass(&Await { wait }, until));
+        let passed = attempt(self.0.requests.pass(&Await { wait }, until));
         async move { Ok(passed.await?.is_some()) }
     }
 
@@ -96,7 +96,7 @@ impl ResourceHandle for DistributedCountDownLatch {
     type State = Latch;
 
     fn from_handle(handle: Handle<Latch>) -> Self {
-        DistributedCountDownLatch(Requests::new(handle))
+        DistributedCountDownLatch(Contender::of(&handle))
     }
 
     fn open_at(
@@ -106,6 +106,7 @@ impl ResourceHandle for DistributedCountDownLatch {
         sharing: Sharing,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
         let opening = open_configured(session, path, count, sharing, Inspect {}, |found| found.count);
-        async move { opening.await.map(Self::from_handle) }
+        let count = *count;
+        async move { Ok(Self(Contender::configured(&opening.await?, count))) }
     }
 }

@@ -45,12 +45,17 @@ let guard = lock.lock().await?;
 guard.run(async { /* work that only one client may do at a time, with guard.token() */ }).await?;
 guard.unlock().await?;
 "#)]
+    /// A task may ask again while it keeps a lost guard, as in `guard = lock.lock().await?`. The call then gives the old grant back, if
+    /// this task has learned of the loss from the guard, and no other task has used the guard. Otherwise the call waits until the guard is
+    /// dropped, and the log names it. After the end of a session, every guard holds up the client's recovery until it is dropped.
+    ///
     /// # Errors
     /// [`LockError::QueueFull`]; [`LockError::Deleted`]; *not done*, also if the session ends meanwhile; *unknown*: if the lock was
     /// granted, it is given back.
+    #[track_caller]
     pub fn lock(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
         let request = self.0.request(Patience::FOREVER);
-        async move { Ok(LockGuard(request.await?.0)) }
+        async move { Ok(LockGuard(request.await?)) }
     }
 
     /// Takes the lock if it is free. Returns `None` if another request has it.
@@ -60,6 +65,7 @@ assert!(lock.try_lock().await?.is_none());
 "#)]
     /// # Errors
     /// As [`DistributedLock::lock`].
+    #[track_caller]
     pub fn try_lock(&self) -> impl Future<Output = Attempt> + Send + use<> {
         self.request(Patience::NONE)
     }
@@ -75,6 +81,7 @@ assert!(waiting.await?.is_none());
 "#)]
     /// # Errors
     /// As [`DistributedLock::lock`].
+    #[track_caller]
     pub fn try_lock_for(&self, limit: Duration) -> impl Future<Output = Attempt> + Send + use<> {
         self.request(Patience::of(limit, &**self.0.session()))
     }
@@ -109,8 +116,9 @@ assert_eq!(lock.queue_len().await?, 2);
     }
 
     /// Submits a request immediately.
+    #[track_caller]
     fn request(&self, patience: Patience) -> impl Future<Output = Attempt> + Send + use<> {
         let request = attempt(self.0.request(patience));
-        async move { Ok(request.await?.map(|(hold, ())| LockGuard(hold))) }
+        async move { Ok(request.await?.map(LockGuard)) }
     }
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::grant::{Pending, Requests};
 use atomix_resource::{Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, open};
 
+use crate::contender::{Contender, Requested};
 use crate::error::LockError;
 use crate::guard::{LockGuard, ReadGuard};
 use crate::lock::Lock;
@@ -16,9 +16,10 @@ use crate::patience::{Patience, attempt};
 ///
 /// Clones are cheap and share the open lock. Each method submits its request when it is called. Dropping a
 /// future ends its request, or gives back what it got. The lock is not reentrant: a reader that also wants to
-/// write waits for itself.
+/// write waits for itself. A request gives back the lost guards of its own task, as
+/// [`DistributedLock::lock`](crate::DistributedLock::lock) does.
 #[derive(Clone, Debug)]
-pub struct DistributedReadWriteLock(Arc<Requests<Lock>>);
+pub struct DistributedReadWriteLock(Arc<Contender<Lock>>);
 
 impl DistributedReadWriteLock {
     /// Opens the lock at a path, and creates it if there is none.
@@ -43,60 +44,68 @@ impl DistributedReadWriteLock {
     ///
     /// # Errors
     /// As [`DistributedLock::lock`](crate::DistributedLock::lock).
+    #[track_caller]
     pub fn read(&self) -> impl Future<Output = Result<ReadGuard, LockError>> + Send + use<> {
         let request = self.share(Patience::FOREVER);
-        async move { Ok(ReadGuard(request.await?.0)) }
+        async move { Ok(ReadGuard(request.await?)) }
     }
 
     /// Returns `None` if another client writes, or waits to write.
     ///
     /// # Errors
     /// As [`DistributedReadWriteLock::read`].
+    #[track_caller]
     pub fn try_read(&self) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
         let request = attempt(self.share(Patience::NONE));
-        async move { Ok(request.await?.map(|(hold, ())| ReadGuard(hold))) }
+        async move { Ok(request.await?.map(ReadGuard)) }
     }
 
-    /// Waits at most this long, from this call on. Returns `None` if the time was up.
+    /// Waits at most this long, from this call on. Returns `None` if the time was up. A limit of zero is
+    /// [`DistributedReadWriteLock::try_read`].
     ///
     /// # Errors
     /// As [`DistributedReadWriteLock::read`].
+    #[track_caller]
     pub fn try_read_for(
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
         let request = attempt(self.share(self.patience(limit)));
-        async move { Ok(request.await?.map(|(hold, ())| ReadGuard(hold))) }
+        async move { Ok(request.await?.map(ReadGuard)) }
     }
 
     /// Waits until this client can write, behind earlier requests.
     ///
     /// # Errors
     /// As [`DistributedReadWriteLock::read`].
+    #[track_caller]
     pub fn write(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
         let request = self.acquire(Patience::FOREVER);
-        async move { Ok(LockGuard(request.await?.0)) }
+        async move { Ok(LockGuard(request.await?)) }
     }
 
     /// Returns `None` if another client reads or writes.
     ///
     /// # Errors
     /// As [`DistributedReadWriteLock::read`].
+    #[track_caller]
     pub fn try_write(&self) -> impl Future<Output = Result<Option<LockGuard>, LockError>> + Send + use<> {
         let request = attempt(self.acquire(Patience::NONE));
-        async move { Ok(request.await?.map(|(hold, ())| LockGuard(hold))) }
+        async move { Ok(request.await?.map(LockGuard)) }
     }
 
-    /// Waits at most this long, from this call on. Returns `None` if the time was up.
+    /// Waits at most this long, from this call on. Returns `None` if the time was up. A limit of zero is
+    /// [`DistributedReadWriteLock::try_write`].
     ///
     /// # Errors
     /// As [`DistributedReadWriteLock::read`].
+    #[track_caller]
     pub fn try_write_for(
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<LockGuard>, LockError>> + Send + use<> {
         let request = attempt(self.acquire(self.patience(limit)));
-        async move { Ok(request.await?.map(|(hold, ())| LockGuard(hold))) }
+        async move { Ok(request.await?.map(LockGuard)) }
     }
 
     /// Returns the number of readers. Linearizable, but it can change before the program sees the answer.
@@ -111,11 +120,13 @@ impl DistributedReadWriteLock {
         Patience::of(limit, &**self.0.handle().session())
     }
 
-    fn share(&self, Patience { wait, until }: Patience) -> Pending<()> {
+    #[track_caller]
+    fn share(&self, Patience { wait, until }: Patience) -> Requested {
         self.0.request(&Share { wait }, until)
     }
 
-    fn acquire(&self, Patience { wait, until }: Patience) -> Pending<()> {
+    #[track_caller]
+    fn acquire(&self, Patience { wait, until }: Patience) -> Requested {
         self.0.request(&Acquire { wait }, until)
     }
 }
@@ -124,6 +135,6 @@ impl ResourceHandle for DistributedReadWriteLock {
     type State = Lock;
 
     fn from_handle(handle: Handle<Lock>) -> Self {
-        DistributedReadWriteLock(Requests::new(handle))
+        DistributedReadWriteLock(Contender::of(&handle))
     }
 }

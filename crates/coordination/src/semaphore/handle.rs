@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::grant::{Pending, Requests};
 use atomix_resource::{
     Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, open, open_configured,
 };
 
 use super::op::{Acquire, Inspect, Inspection};
 use super::state::Semaphore;
+use crate::contender::{Contender, Requested};
 use crate::error::LockError;
 use crate::guard::Permit;
 use crate::patience::{Patience, attempt};
@@ -19,7 +19,7 @@ use crate::patience::{Patience, attempt};
 /// Clones are cheap and share the open semaphore. Each method submits its request when it is called. Dropping a future ends its request, or
 /// gives the permits back.
 #[derive(Clone, Debug)]
-pub struct DistributedSemaphore(Arc<Requests<Semaphore>>);
+pub struct DistributedSemaphore(Arc<Contender<Semaphore>>);
 
 impl DistributedSemaphore {
     /// Opens the semaphore at a path, and creates it with this number of permits if there is none.
@@ -43,30 +43,36 @@ impl DistributedSemaphore {
 
     /// Waits for a number of permits, behind earlier requests. No permits are granted as soon as it is their turn, and protect nothing.
     ///
+    /// The call gives back lost permits of its own task, as [`DistributedLock::lock`](crate::DistributedLock::lock) does.
+    ///
     /// # Errors
     /// [`LockError::TooMany`]; [`LockError::QueueFull`]; [`LockError::Deleted`]; *not done*, also if the
     /// session ends meanwhile; *unknown*: if permits were granted, they are given back.
+    #[track_caller]
     pub fn acquire(&self, permits: u32) -> impl Future<Output = Result<Permit, LockError>> + Send + use<> {
         let request = self.request(permits, Patience::FOREVER);
-        async move { Ok(Permit(request.await?.0)) }
+        async move { Ok(Permit(request.await?)) }
     }
 
     /// Takes permits that are free. Returns `None` if there are not enough, or if another request waits.
     ///
     /// # Errors
     /// As [`DistributedSemaphore::acquire`].
+    #[track_caller]
     pub fn try_acquire(
         &self,
         permits: u32,
     ) -> impl Future<Output = Result<Option<Permit>, LockError>> + Send + use<> {
         let request = attempt(self.request(permits, Patience::NONE));
-        async move { Ok(request.await?.map(|(hold, ())| Permit(hold))) }
+        async move { Ok(request.await?.map(Permit)) }
     }
 
-    /// Waits at most this long, from this call on. Returns `None` if the time was up.
+    /// Waits at most this long, from this call on. Returns `None` if the time was up. A limit of zero is
+    /// [`DistributedSemaphore::try_acquire`].
     ///
     /// # Errors
     /// As [`DistributedSemaphore::acquire`].
+    #[track_caller]
     pub fn try_acquire_for(
         &self,
         permits: u32,
@@ -74,7 +80,7 @@ impl DistributedSemaphore {
     ) -> impl Future<Output = Result<Option<Permit>, LockError>> + Send + use<> {
         let patience = Patience::of(limit, &**self.0.handle().session());
         let request = attempt(self.request(permits, patience));
-        async move { Ok(request.await?.map(|(hold, ())| Permit(hold))) }
+        async move { Ok(request.await?.map(Permit)) }
     }
 
     /// Returns the number of free permits. Linearizable, but it can change before the program sees the answer.
@@ -94,7 +100,8 @@ impl DistributedSemaphore {
         self.0.handle().query(&Inspect {}, Consistency::Linearizable).reply()
     }
 
-    fn request(&self, permits: u32, Patience { wait, until }: Patience) -> Pending<()> {
+    #[track_caller]
+    fn request(&self, permits: u32, Patience { wait, until }: Patience) -> Requested {
         self.0.request(&Acquire { permits, wait }, until)
     }
 }
@@ -103,7 +110,7 @@ impl ResourceHandle for DistributedSemaphore {
     type State = Semaphore;
 
     fn from_handle(handle: Handle<Semaphore>) -> Self {
-        DistributedSemaphore(Requests::new(handle))
+        DistributedSemaphore(Contender::of(&handle))
     }
 
     fn open_at(
@@ -113,6 +120,7 @@ impl ResourceHandle for DistributedSemaphore {
         sharing: Sharing,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
         let opening = open_configured(session, path, permits, sharing, Inspect {}, |found| found.permits);
-        async move { opening.await.map(Self::from_handle) }
+        let permits = permits.map(u64::from);
+        async move { Ok(Self(Contender::configured(&opening.await?, permits))) }
     }
 }

@@ -7,6 +7,7 @@
 //! | [`Verdict`], [`GrantEvent`] | what the resource answers |
 //! | [`Requests`] | an open resource, and the requests of this process that wait |
 //! | [`Hold`] | a grant that this process holds: how long it is valid, how its loss is noticed, how it is given back |
+//! | [`WeakHold`] | a reference to a hold, through which a later request ends a lost grant |
 //!
 //! A call that requests something leaves nothing behind when it is dropped. If its grant is already on the way, the grant is
 //! given back.
@@ -21,6 +22,6 @@ mod waiting;
 
 pub use self::capacity::{Capacity, Exclusive, Permits};
 pub use self::grants::Grants;
-pub use self::hold::{Hold, Lost};
+pub use self::hold::{Hold, Lost, WeakHold};
 pub use self::protocol::{GrantEvent, Refusal, Verdict, Wait};
 pub use self::requests::{Denied, Granting, Pending, Queued, Requests};

@@ -4,4 +4,5 @@
 
 mod bus;
 mod groups;
+mod locks;
 mod queues;

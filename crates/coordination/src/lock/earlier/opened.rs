@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::grant::{Pending, Requests};
 use atomix_resource::{Call, Consistency, Handle, Replaced, ResourceError, ResourceHandle, Session, Sharing};
 
 use super::{LockState, op};
+use crate::contender::{Contender, Requested};
 use crate::error::LockError;
 use crate::guard::LockGuard;
 use crate::lock::handle::{Attempt, DistributedLock};
@@ -17,9 +17,9 @@ use crate::patience::Patience;
 /// The open resource behind a lock.
 #[derive(Clone, Debug)]
 pub(crate) enum Opened {
-    Current(Arc<Requests<Lock>>),
+    Current(Arc<Contender<Lock>>),
     /// A lock that the first release created.
-    Earlier(Arc<Requests<LockState>>),
+    Earlier(Arc<Contender<LockState>>),
 }
 
 impl Opened {
@@ -45,7 +45,8 @@ impl Opened {
     }
 
     /// Submits a request immediately.
-    pub(crate) fn request(&self, Patience { wait, until }: Patience) -> Pending<()> {
+    #[track_caller]
+    pub(crate) fn request(&self, Patience { wait, until }: Patience) -> Requested {
         match self {
             Opened::Current(lock) => lock.request(&Acquire { wait }, until),
             Opened::Earlier(lock) => lock.request(&op::Acquire { wait }, until),
@@ -57,7 +58,7 @@ impl ResourceHandle for DistributedLock {
     type State = LockState;
 
     fn from_handle(handle: Handle<LockState>) -> Self {
-        DistributedLock(Opened::Earlier(Requests::new(handle)))
+        DistributedLock(Opened::Earlier(Contender::of(&handle)))
     }
 
     fn open_at(
@@ -69,8 +70,8 @@ impl ResourceHandle for DistributedLock {
         let opening = Replaced::open(session, path, sharing);
         async move {
             Ok(DistributedLock(match opening.await? {
-                Replaced::Current(lock) => Opened::Current(Requests::new(lock)),
-                Replaced::Earlier(lock) => Opened::Earlier(Requests::new(lock)),
+                Replaced::Current(lock) => Opened::Current(Contender::of(&lock)),
+                Replaced::Earlier(lock) => Opened::Earlier(Contender::of(&lock)),
             }))
         }
     }
@@ -82,6 +83,7 @@ impl DistributedLock {
     /// # Errors
     /// As [`DistributedLock::lock`].
     #[deprecated(note = "use `lock`")]
+    #[track_caller]
     pub fn acquire(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
         self.lock()
     }
@@ -91,6 +93,7 @@ impl DistributedLock {
     /// # Errors
     /// As [`DistributedLock::lock`].
     #[deprecated(note = "use `try_lock`")]
+    #[track_caller]
     pub fn try_acquire(&self) -> impl Future<Output = Attempt> + Send + use<> {
         self.try_lock()
     }
@@ -100,6 +103,7 @@ impl DistributedLock {
     /// # Errors
     /// As [`DistributedLock::lock`].
     #[deprecated(note = "use `try_lock_for`")]
+    #[track_caller]
     pub fn try_acquire_for(&self, limit: Duration) -> impl Future<Output = Attempt> + Send + use<> {
         self.try_lock_for(limit)
     }

@@ -1,0 +1,4 @@
+//! Locks, semaphores, elections, barriers and latches.
+
+mod kept_guards;
+mod waits;
