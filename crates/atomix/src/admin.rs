@@ -4,10 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_protocol::Address;
 use atomix_transport::Transport;
 
-use crate::Error;
+use crate::{Error, IntoAddresses};
 
 pub use atomix_protocol::change::{Change, ChangeRefused, NewMember, Plan, Tolerance, TransferRefused};
 pub use atomix_protocol::client::{ManageAction, ManageOutcome};
@@ -23,8 +22,8 @@ pub use atomix_protocol::member::Configuration;
 /// # Errors
 /// [`Error::Unreachable`] if no server that leads was reached in time: nothing was changed. [`Error::Settings`] if no address is given.
 #[cfg(feature = "tcp")]
-pub async fn manage<A: Into<Address>>(
-    servers: impl IntoIterator<Item = A>,
+pub async fn manage<A>(
+    servers: impl IntoAddresses<A>,
     action: ManageAction,
     patience: Duration,
 ) -> Result<ManageOutcome, Error> {
@@ -35,12 +34,12 @@ pub async fn manage<A: Into<Address>>(
 ///
 /// # Errors
 /// [`Error::Unreachable`] if no server that leads was reached in time: nothing was changed. [`Error::Settings`] if no address is given.
-pub async fn manage_over<A: Into<Address>>(
+pub async fn manage_over<A>(
     transport: Arc<dyn Transport>,
-    servers: impl IntoIterator<Item = A>,
+    servers: impl IntoAddresses<A>,
     action: ManageAction,
     patience: Duration,
 ) -> Result<ManageOutcome, Error> {
-    let servers: Vec<Address> = servers.into_iter().map(Into::into).collect();
+    let servers = servers.into_addresses();
     Ok(atomix_client::manage(transport, &servers, action, patience).await?)
 }

@@ -323,6 +323,13 @@ mod tests {
         check(LockError::from(Denied::Refused(Refusal::Held)), Effect::NotDone);
         check(GroupError::from(Denied::Refused(Refusal::TimedOut)), Effect::NotDone);
         check(Lost, Effect::Unknown);
+        check(reason(), Effect::NotDone);
+        check(reason().with_effect(Effect::Done), Effect::Done);
+        check(Denied::Resource(ResourceError::Unknown("r".into())), Effect::Unknown);
+        check(Denial::Forbidden, Effect::NotDone);
+        check(crate::NotDone::Busy, Effect::NotDone);
+        check(crate::FenceRefusal::NoSuchLock, Effect::NotDone);
+        check(crate::admin::TransferRefused::TimedOut, Effect::Unknown);
         check(ClientError::SessionEnded, Effect::Unknown);
         check(ClientError::Denied(Denial::Forbidden), Effect::NotDone);
         for end in [WatchEnd::Lagged, WatchEnd::SessionEnded, WatchEnd::Deleted, WatchEnd::Undecodable] {

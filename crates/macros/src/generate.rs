@@ -122,7 +122,13 @@ impl Writer<'_> {
             (&self.atomix, self.state_type(), self.list_type(), &arguments.kind);
         let event =
             arguments.event.as_ref().map_or_else(|| quote!(#atomix::NoEvent), ToTokens::to_token_stream);
-        let configuration = self.configuration().map_or_else(|| quote!(()), ToTokens::to_token_stream);
+        let configuration = self.configuration().map_or_else(
+            || quote!(()),
+            |written| {
+                let form = self.form(written);
+                quote!(#form::Configuration)
+            },
+        );
         let right = arguments
             .right
             .as_ref()
@@ -133,7 +139,10 @@ impl Writer<'_> {
         let new = match create {
             None => quote_spanned!(at(state)=> Ok(<#state as ::core::default::Default>::default())),
             Some(Create { name, configuration, can_fail }) => {
-                let argument = configuration.as_ref().map(|_| quote!(configuration));
+                let argument = configuration.as_ref().map(|written| {
+                    let form = self.form(written);
+                    quote!(#form::received(configuration)?)
+                });
                 let call = quote!(Self::#name(#argument));
                 if *can_fail { call } else { quote!(Ok(#call)) }
             }
@@ -181,6 +190,17 @@ impl Writer<'_> {
 
     fn configuration(&self) -> Option<&Type> {
         self.definition.create.as_ref().and_then(|create| create.configuration.as_ref())
+    }
+
+    /// The implementation of `Form` that fits a configuration: with or without `Default`.
+    fn form(&self, written: &Type) -> TokenStream {
+        let atomix = &self.atomix;
+        let has_default = quote!({
+            #[allow(unused_imports, reason = "only a type without `Default` needs it")]
+            use #atomix::generated::LacksDefault as _;
+            #atomix::generated::Probe::<#written>::HAS_DEFAULT
+        });
+        quote!(<#atomix::generated::HasDefault<#has_default> as #atomix::generated::Form<#written>>)
     }
 
     /// The client's type.
@@ -258,9 +278,17 @@ impl Writer<'_> {
 
     fn open(&self) -> TokenStream {
         let atomix = &self.atomix;
-        let (argument, value) = match self.configuration() {
-            Some(written) => (Some(quote!(configuration: &#written)), quote!(configuration)),
-            None => (None, quote!(&())),
+        let open = |value| quote!(#atomix::open::<Self>(session, path, #value, #atomix::Sharing::Shared));
+        let argument = self.configuration().map(|written| quote!(configuration: &#written));
+        let body = match self.configuration() {
+            Some(written) => {
+                let (form, open) = (self.form(written), open(quote!(sent)));
+                quote! {
+                    let opening = #form::send(configuration, |sent| #open);
+                    async move { opening?.await }
+                }
+            }
+            None => open(quote!(&())),
         };
         quote! {
             /// Opens the resource at a path, and creates it if there is none.
@@ -273,7 +301,7 @@ impl Writer<'_> {
                 #argument
             ) -> impl ::core::future::Future<Output = ::core::result::Result<Self, #atomix::ResourceError>> + Send + use<>
             {
-                #atomix::open::<Self>(session, path, #value, #atomix::Sharing::Shared)
+                #body
             }
         }
     }

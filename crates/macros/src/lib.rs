@@ -47,6 +47,10 @@ use crate::definition::Definition;
 ///
 /// Commands and queries share one sequence of numbers, from 1 without gaps. All other methods stay what they are.
 ///
+/// If `#[create]` takes a configuration, the handle's `open` takes it as its third argument. `Atomix::get` creates the resource with the
+/// configuration's `Default`. If it has none, `Atomix::get` opens only a resource that exists, and `Atomix::open` takes
+/// `&configuration.into()`.
+///
 /// The guide `docs/writing-a-resource.md` explains the rest.
 #[proc_macro_attribute]
 pub fn resource(arguments: TokenStream, block: TokenStream) -> TokenStream {

@@ -34,6 +34,16 @@ pub enum Effect {
 pub trait HasEffect {
     /// Returns what the call has changed.
     fn effect(&self) -> Effect;
+
+    /// Returns whether the call certainly was not done, and never will be.
+    fn is_not_done(&self) -> bool {
+        self.effect() == Effect::NotDone
+    }
+
+    /// Returns whether it is unknown if the call was done, or may yet be.
+    fn is_unknown(&self) -> bool {
+        self.effect() == Effect::Unknown
+    }
 }
 
 impl HasEffect for Denial {

@@ -1,7 +1,8 @@
 //! A newtype for each kind of identifier, so that the compiler keeps them apart.
 
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use core::fmt;
+use core::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -189,6 +190,37 @@ impl fmt::Display for Address {
 impl From<&str> for Address {
     fn from(text: &str) -> Self {
         Address(text.into())
+    }
+}
+
+/// The item of a borrowed list of literals.
+impl From<&&str> for Address {
+    fn from(text: &&str) -> Self {
+        Address::new(*text)
+    }
+}
+
+impl From<&String> for Address {
+    fn from(text: &String) -> Self {
+        Address(text.clone())
+    }
+}
+
+impl From<&Address> for Address {
+    fn from(address: &Address) -> Self {
+        address.clone()
+    }
+}
+
+impl From<SocketAddr> for Address {
+    fn from(address: SocketAddr) -> Self {
+        Address(address.to_string())
+    }
+}
+
+impl From<&SocketAddr> for Address {
+    fn from(address: &SocketAddr) -> Self {
+        Address(address.to_string())
     }
 }
 

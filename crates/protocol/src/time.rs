@@ -64,6 +64,44 @@ impl ClusterTime {
         let millis = duration.as_micros().div_ceil(1_000);
         ClusterTime(self.0.saturating_add(u64::try_from(millis).unwrap_or(u64::MAX)))
     }
+
+    /// Returns the time since `earlier`; zero if `earlier` is later. `now - earlier` is the same.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use atomix_protocol::ClusterTime;
+    ///
+    /// let (earlier, now) = (ClusterTime(500), ClusterTime(500) + Duration::from_secs(2));
+    /// assert_eq!((now - earlier, earlier.since(now)), (Duration::from_secs(2), Duration::ZERO));
+    /// ```
+    #[must_use]
+    pub const fn since(self, earlier: ClusterTime) -> Duration {
+        Duration::from_millis(self.0.saturating_sub(earlier.0))
+    }
+}
+
+/// As [`ClusterTime::plus`].
+impl Add<Duration> for ClusterTime {
+    type Output = ClusterTime;
+    fn add(self, rhs: Duration) -> ClusterTime {
+        self.plus(rhs)
+    }
+}
+
+/// As [`ClusterTime::since`].
+impl Sub<ClusterTime> for ClusterTime {
+    type Output = Duration;
+    fn sub(self, rhs: ClusterTime) -> Duration {
+        self.since(rhs)
+    }
+}
+
+/// Subtracts whole milliseconds, and stops at [`ClusterTime::ZERO`].
+impl Sub<Duration> for ClusterTime {
+    type Output = ClusterTime;
+    fn sub(self, rhs: Duration) -> ClusterTime {
+        ClusterTime(self.0.saturating_sub(u64::try_from(rhs.as_millis()).unwrap_or(u64::MAX)))
+    }
 }
 
 impl fmt::Debug for ClusterTime {

@@ -379,6 +379,27 @@ impl HasEffect for BadConfiguration {
     }
 }
 
+/// Gives errors the two questions of [`HasEffect`] as their own methods, which need no import.
+macro_rules! effect_methods {
+    ($($error:ty),*) => {$(
+        impl $error {
+            /// Returns whether the operation certainly was not done, and never will be.
+            #[must_use]
+            pub fn is_not_done(&self) -> bool {
+                self.effect() == Effect::NotDone
+            }
+
+            /// Returns whether it is unknown if the operation was done, or may yet be.
+            #[must_use]
+            pub fn is_unknown(&self) -> bool {
+                self.effect() == Effect::Unknown
+            }
+        }
+    )*};
+}
+
+effect_methods!(EncodingError, FenceRefusal, Lost);
+
 /// A kind with its article.
 fn one(kind: &str) -> String {
     let article = if kind.starts_with(['a', 'e', 'i', 'o']) { "an" } else { "a" };

@@ -7,6 +7,7 @@ pub use serde;
 use crate::call::Call;
 use crate::error::{CallError, ResourceError};
 pub use crate::outline::Outline;
+pub use crate::required::{Form, HasDefault, LacksDefault, Probe, Required};
 
 /// Waits for a reply.
 pub async fn reply<T: DeserializeOwned>(call: Result<Call<T>, ResourceError>) -> Result<T, ResourceError> {

@@ -90,6 +90,7 @@
 //! | `opening` | [`Opening`]: a resource that is being opened |
 //! | `place`, `renewed` | where a resource is open; [`Renewed`]: what its handle attaches to it there, again in each session |
 //! | `configured` | [`open_configured`]: opening a resource that needs a configuration |
+//! | `required` | configurations of `#[create]` that have no `Default` |
 //! | `following` | [`Following`]: the present value of a resource, and then each later one |
 //! | [`View`] | a local copy of what a resource holds |
 //! | [`encoding`] | encoding of users' keys and values |
@@ -141,6 +142,7 @@ pub mod prelude;
 mod registry;
 mod renewed;
 mod replaced;
+mod required;
 mod resource;
 mod snapshot;
 mod stack;

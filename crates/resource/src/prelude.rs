@@ -62,4 +62,4 @@ pub use crate::opaque::Opaque;
 pub use crate::parts::{Deadlines, WaitQueue, Watchers};
 pub use crate::registry::Registry;
 pub use crate::resource::BadConfiguration;
-pub use crate::{SessionId, Slice, TimerId};
+pub use crate::{ClusterTime, SessionId, Slice, TimerId};

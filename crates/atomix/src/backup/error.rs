@@ -29,6 +29,18 @@ pub enum BackupError {
 }
 
 impl BackupError {
+    /// Returns whether the operation certainly was not done, and never will be.
+    #[must_use]
+    pub fn is_not_done(&self) -> bool {
+        self.effect() == Effect::NotDone
+    }
+
+    /// Returns whether it is unknown if the operation was done, or may yet be.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        self.effect() == Effect::Unknown
+    }
+
     /// Converts the error for a source that may be a file or a data directory.
     pub(super) fn at(self, source: &Path) -> Error {
         let problem = match self {

@@ -1,0 +1,102 @@
+//! Conversions to [`Error`] from the errors that no handle returns directly, so that `?` fits them too.
+
+use atomix_protocol::change::{ChangeRefused, TransferRefused};
+use atomix_resource::encoding::EncodingError;
+use atomix_resource::fencing::FenceRefusal;
+use atomix_resource::grant::{Denied, Refusal};
+use atomix_resource::permissions::PermissionRefusal;
+use atomix_resource::{BadConfiguration, ResourceError};
+use atomix_session::{NotDone, SessionEnd, SessionError};
+use atomix_storage::StorageError;
+use atomix_transport::TransportError;
+
+use crate::{Denial, Error};
+
+/// Converts errors for which [`Error`] has no variant. They keep their effect and their text.
+macro_rules! by_effect {
+    ($($error:ty),* $(,)?) => {$(
+        impl From<$error> for Error {
+            fn from(error: $error) -> Self {
+                Error::with_effect_of(&error)
+            }
+        }
+    )*};
+}
+
+by_effect!(BadConfiguration, ChangeRefused, EncodingError, PermissionRefusal, Refusal, TransferRefused);
+#[cfg(feature = "collections")]
+by_effect!(
+    atomix_collections::MapRefusal,
+    atomix_collections::Unreadable,
+    atomix_collections::queue::op::Full
+);
+#[cfg(feature = "coordination")]
+by_effect!(atomix_coordination::group::JoinRefusal, atomix_coordination::group::TaskRefusal);
+#[cfg(feature = "variables")]
+by_effect!(atomix_variables::Overflow);
+
+impl From<Denial> for Error {
+    fn from(denial: Denial) -> Self {
+        Error::Denied(denial)
+    }
+}
+
+impl From<Denied> for Error {
+    fn from(denied: Denied) -> Self {
+        match denied {
+            Denied::Refused(refusal) => refusal.into(),
+            Denied::Resource(error) => Error::Resource(error),
+        }
+    }
+}
+
+impl From<FenceRefusal> for Error {
+    fn from(refusal: FenceRefusal) -> Self {
+        Error::Resource(ResourceError::Fenced(refusal))
+    }
+}
+
+impl From<NotDone> for Error {
+    fn from(reason: NotDone) -> Self {
+        Error::Resource(ResourceError::NotDone(reason))
+    }
+}
+
+impl From<SessionError> for Error {
+    fn from(error: SessionError) -> Self {
+        Error::Resource(error.into())
+    }
+}
+
+impl From<SessionEnd> for Error {
+    fn from(_: SessionEnd) -> Self {
+        Error::SessionEnded
+    }
+}
+
+impl From<StorageError> for Error {
+    fn from(error: StorageError) -> Self {
+        Error::Storage(error.to_string())
+    }
+}
+
+impl From<TransportError> for Error {
+    fn from(error: TransportError) -> Self {
+        match error {
+            TransportError::Unreachable { address, reason } => {
+                Error::Unreachable { tried: vec![address], reason }
+            }
+            TransportError::CannotListen { address, reason } => Error::CannotListen { address, reason },
+            TransportError::BadAddress(reason) => Error::Settings(reason),
+            // A frame may have arrived before the connection broke.
+            broken => Error::Resource(ResourceError::Unknown(broken.to_string())),
+        }
+    }
+}
+
+#[cfg(feature = "tls")]
+impl From<atomix_transport_tls::TlsError> for Error {
+    fn from(error: atomix_transport_tls::TlsError) -> Self {
+        Error::Settings(error.to_string())
+    }
+}
