@@ -398,7 +398,7 @@ macro_rules! effect_methods {
     )*};
 }
 
-effect_methods!(EncodingError, FenceRefusal, Lost);
+effect_methods!(EncodingError, FenceRefusal, Lost, StreamEnd);
 
 /// A kind with its article.
 fn one(kind: &str) -> String {

@@ -8,7 +8,7 @@ use atomix_client::ClientOptions;
 use atomix_protocol::{Address, ClientId};
 use atomix_transport::Transport;
 
-use crate::{AccessToken, Atomix, Credentials, Error, Host};
+use crate::{AccessToken, Atomix, Credentials, Error, Host, IntoAddresses};
 
 /// Settings of an [`Atomix`] client.
 #[must_use]
@@ -158,11 +158,8 @@ impl AtomixBuilder {
     /// # Errors
     /// If the client reaches no server with a leader in time, an address is malformed, or the listed servers
     /// belong to different clusters.
-    pub async fn connect<A: Into<Address>>(
-        mut self,
-        servers: impl IntoIterator<Item = A>,
-    ) -> Result<Atomix, Error> {
-        self.options.servers = servers.into_iter().map(Into::into).collect();
+    pub async fn connect<A>(mut self, servers: impl IntoAddresses<A>) -> Result<Atomix, Error> {
+        self.options.servers = servers.into_addresses();
         let transport = self.credentials.transport()?;
         let atomix = Atomix::lazy(self.options, transport);
         atomix.client().await?;

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use super::Replica;
 use crate::families::families;
-use crate::{AccessToken, Atomix, Credentials, Error, Host, Limit};
+use crate::{AccessToken, Atomix, Credentials, Error, Host, IntoAddresses, Limit};
 
 /// Settings of a [`Replica`].
 #[must_use]
@@ -259,11 +259,8 @@ impl ReplicaBuilder {
     /// # Errors
     /// If the settings don't fit together, the data directory can't be used, or the server can't listen at
     /// the address.
-    pub async fn bootstrap<A: Into<Address>>(
-        mut self,
-        servers: impl IntoIterator<Item = A>,
-    ) -> Result<Replica, Error> {
-        self.server.bootstrap = servers.into_iter().map(Into::into).collect();
+    pub async fn bootstrap<A>(mut self, servers: impl IntoAddresses<A>) -> Result<Replica, Error> {
+        self.server.bootstrap = servers.into_addresses();
         self.start().await
     }
 
@@ -295,11 +292,8 @@ impl ReplicaBuilder {
     /// # Errors
     /// If the settings don't fit together, the data directory can't be used, or the server can't listen at
     /// the address.
-    pub async fn join<A: Into<Address>>(
-        mut self,
-        servers: impl IntoIterator<Item = A>,
-    ) -> Result<Replica, Error> {
-        self.server.join = servers.into_iter().map(Into::into).collect();
+    pub async fn join<A>(mut self, servers: impl IntoAddresses<A>) -> Result<Replica, Error> {
+        self.server.join = servers.into_addresses();
         if self.server.join.is_empty() {
             return Err(no_servers_to_join());
         }

@@ -46,9 +46,19 @@ impl Elections {
         election: Arc<Contender<Election>>,
     ) -> impl Future<Output = Result<Self, LockError>> + Send + use<> {
         election.lost.end_own(WeakHold::give_up_if_lost);
-        let (candidate, location) = (election.requests.enqueue(&Stand {}), Location::caller());
+        let (requests, location) = (election.requests.clone(), Location::caller());
+        let mut first = Some(requests.enqueue(&Stand {}));
+        let candidate = election.handle().in_open_session(move |_| {
+            let queued = first.take().unwrap_or_else(|| requests.enqueue(&Stand {}));
+            async move {
+                match queued.await {
+                    Err(Denied::Resource(error)) => Err(error),
+                    queued => Ok(queued),
+                }
+            }
+        });
         async move {
-            let step = Step::Standing(election.guarded(candidate.await?.granted(), location));
+            let step = Step::Standing(election.guarded(candidate.await??.granted(), location));
             Ok(Elections { election, step, last: None, location, is_over: false })
         }
     }
@@ -99,7 +109,7 @@ assert!(leadership.epoch() > first);
         loop {
             match &mut self.step {
                 Step::Idle => {
-                    let request = self.election.requests.request(&Stand {}, None);
+                    let request = self.election.requests.request_from(self.location, &Stand {}, None);
                     self.step = Step::Standing(self.election.guarded(request, self.location));
                 }
                 Step::Standing(request) => match ready!(Pin::new(request).poll(cx)) {

@@ -6,3 +6,4 @@ mod bus;
 mod groups;
 mod locks;
 mod queues;
+mod vocabulary;

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use atomix::{Atomix, Cluster, DistributedLeaderElection, Lost};
+use atomix::{Atomix, ClientState, Cluster, DistributedLeaderElection, Lost, StreamItem};
 use atomix_sim::{Result, Simulation};
 use futures_core::Stream;
 use tokio::sync::oneshot;
@@ -168,4 +168,63 @@ async fn a_revoked_lock_stays_until_its_guard_is_dropped() -> Result {
     sleep(Duration::from_secs(1)).await;
     assert!(atomix.exists("/job").await?.is_some());
     Ok(())
+}
+
+#[test]
+fn a_watch_of_the_leader_and_a_new_candidacy_wait_for_the_next_session() {
+    Simulation::seeds(0..1).check(|world| {
+        let steps = Rc::new(Cell::new(0));
+        let counted = steps.clone();
+        world.cluster(1);
+        world.processes(["alice"], async move |process| {
+            let atomix = process.client().wait_for_recovery().connect(process.servers()).await?;
+            let election = atomix.election("/scheduler").await?;
+            let mut leaders = election.watch().await?.resubscribing();
+            assert_eq!(leaders.next().await?, StreamItem::Value(None));
+            let kept = election.on_election().await?.next().await?;
+            counted.set(1);
+            kept.lost().await;
+            atomix.states().wait_for(|state| matches!(state, ClientState::Recovering { .. })).await?;
+            let epoch = election.on_election().await.expect("it waits").next().await?.epoch();
+            while leaders.next().await? != StreamItem::Gap {}
+            assert!(epoch > kept.epoch());
+            counted.set(2);
+            std::future::pending().await
+        });
+        world.run_until(PATIENCE, || steps.get() == 1);
+        world.end_session("alice");
+        world.run_until(3 * PATIENCE, || steps.get() == 2);
+    });
+}
+
+#[test]
+fn errors_name_the_line_that_took_a_kept_guard() {
+    Simulation::seeds(0..1).check(|world| {
+        let steps = Rc::new(Cell::new(0));
+        let counted = steps.clone();
+        world.cluster(1);
+        world.processes(["alice"], async move |process| {
+            let atomix = process.client().recover().connect(process.servers()).await?;
+            let (lock, slots) = (atomix.lock("/job").await?, atomix.semaphore("/slots", 1).await?);
+            let mut elections = atomix.election("/scheduler").await?.on_election().await?;
+            drop(elections.next().await?);
+            let (guard, first) = (lock.try_lock_for(PATIENCE).await?, line!());
+            let (permit, second) = (slots.acquire(1).await?, line!());
+            let (leadership, third) = (elections.next().await?, line!());
+            counted.set(1);
+            atomix.states().wait_for(|state| matches!(state, ClientState::Recovering { .. })).await?;
+            sleep(Duration::from_secs(2)).await;
+            let kept: [(Box<dyn Send>, _); 3] =
+                [(Box::new(guard), first), (Box::new(permit), second), (Box::new(leadership), third)];
+            for (_guard, line) in kept {
+                let refused = lock.lock().await.expect_err("a guard is kept").to_string();
+                assert!(refused.contains(&format!("kept_guards.rs:{line}")), "{refused}");
+            }
+            counted.set(2);
+            std::future::pending().await
+        });
+        world.run_until(PATIENCE, || steps.get() == 1);
+        world.end_session("alice");
+        world.run_until(PATIENCE, || steps.get() == 2);
+    });
 }

@@ -1,4 +1,5 @@
 //! Locks, semaphores, elections, barriers and latches.
 
+mod bursts;
 mod kept_guards;
 mod waits;
