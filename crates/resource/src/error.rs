@@ -398,7 +398,7 @@ macro_rules! effect_methods {
     )*};
 }
 
-effect_methods!(EncodingError, FenceRefusal, Lost, StreamEnd);
+effect_methods!(EncodingError, FenceRefusal, Lost);
 
 /// A kind with its article.
 fn one(kind: &str) -> String {

@@ -51,6 +51,7 @@ fn a_program_without_async_code() -> Result<(), Error> {
     leadership.lost().join();
     atomix.semaphore("/slots", 1).join()?.acquire(1).join()?.lost().join();
     election.watch().join()?.next().join()?;
+    atomix.topic::<u32>("/news").join()?.on_message().join()?.next().join()?;
     atomix.set::<u32>("/set").join()?.watch().join()?.next().join()?;
     atomix.group::<()>("/web").join()?.on_leave().join()?.next().join()?;
     atomix.bus("/bus").join()?.consumer::<u32, u32>("name").join()?.next().join()?;
@@ -62,6 +63,7 @@ fn all_that_has_next_is_a_stream() {
     fn stream<S: Stream + Send + Unpin>() {}
     stream::<Elections>();
     stream::<Following<u32>>();
+    stream::<MemberStream<GroupMember<()>>>();
 }
 
 /// It has no sensible default, and is not `Clone`.
