@@ -49,7 +49,7 @@ pub trait Session: Send + Sync + 'static {
     /// sinks have returned.
     ///
     /// The session calls the sink with its own lock held. So the sink may only update local state and wake tasks. It
-    /// must not block, panic, call the session, or drop a [`Subscription`] of it.
+    /// must not block, call the session, or drop a [`Subscription`] of it. If it panics, the session drops it.
     fn events(&self, instance: InstanceId, sink: EventSink) -> Subscription;
 
     /// Returns the state of the session.

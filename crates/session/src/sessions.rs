@@ -200,7 +200,13 @@ impl Sessions {
     }
 
     fn is_worth_waiting(&self) -> bool {
-        self.is_patient() && !self.is_overdue.load(Ordering::Acquire) && *self.goes_on.borrow()
+        self.is_patient() && !self.is_overdue() && *self.goes_on.borrow()
+    }
+
+    /// Returns whether guards have held up the recovery for too long, and still do: see [`Sessions::set_overdue`].
+    #[must_use]
+    pub fn is_overdue(&self) -> bool {
+        self.is_overdue.load(Ordering::Acquire) && *self.guards.count.borrow() > 0
     }
 
     /// Notes whether the recovery waits for guards. Meanwhile the errors of calls name them.

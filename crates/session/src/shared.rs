@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -119,6 +120,8 @@ impl SharedCore {
     /// All of it happens under one lock. Tasks that wake up meanwhile submit their next commands together once the lock
     /// is free. Otherwise the driver and the tasks would alternate, with a thread switch for each command.
     pub fn complete(&self, outputs: Vec<Output>) -> Vec<Output> {
+        // Declared before the lock is taken, so that it is dropped after the lock is free. Dropping a sink may call the session.
+        let mut panicked = Vec::new();
         let (mut inner, mut rest) = (self.lock(), Vec::new());
         for output in outputs {
             match output {
@@ -134,9 +137,12 @@ impl SharedCore {
                 }
                 Output::Event { instance, index, body } => {
                     // An instance has no sink after its handle was dropped.
-                    for (_, sink) in inner.sinks.get_mut(&instance).into_iter().flatten() {
-                        sink(index, &body);
-                    }
+                    let Some(sinks) = inner.sinks.get_mut(&instance) else { continue };
+                    // A sink may run the program's `Deserialize`. A panic there ends that sink's stream, and not the session.
+                    let panics = |(_, sink): &mut (u64, EventSink)| {
+                        catch_unwind(AssertUnwindSafe(|| sink(index, &body))).is_err()
+                    };
+                    panicked.extend(sinks.extract_if(.., panics));
                 }
                 // Reported without the lock, because a task that waits for a state may call the session while it holds
                 // the lock of that state.

@@ -23,7 +23,8 @@ pub fn simulate(marks: &[&str], seeds: u64, scenario: impl FnOnce(&mut World) + 
 
 /// Starts a cluster, and the program on three machines.
 ///
-/// The seed chooses the number of servers, whether the programs embed them, whether clients recover, and whether leaders use a lease.
+/// The seed chooses the number of servers, whether the programs embed them, whether clients recover, whether their calls wait for that,
+/// and whether leaders use a lease.
 pub fn deploy(world: &mut World, program: impl AsyncFn(Process, Atomix) -> Result + 'static) {
     deploy_with(world, |registry| registry, program);
 }
@@ -45,9 +46,14 @@ pub fn deploy_with(
         _ => 5,
     };
     mark(&format!("deployment: {servers} servers"));
+    let waits = world.seed() % 2 == 1;
     world.cluster_with(servers, settings);
     world.processes(PROGRAMS, async move |process| {
-        let client = if recovers { process.client().recover() } else { process.client() };
+        let client = match (recovers, waits) {
+            (true, true) => process.client().wait_for_recovery(),
+            (true, false) => process.client().recover(),
+            (false, _) => process.client(),
+        };
         program(process, client.connect(process.servers()).await?).await
     });
 }

@@ -226,7 +226,8 @@ impl<S: Granting> Requests<S> {
             let (request, reply) = requests.submit(command, Location::caller());
             request.pass(reply, deadline)
         };
-        self.across_sessions(command, deadline, |_| false, attempt)
+        // The future is large, and programs join several of them.
+        Box::pin(self.across_sessions(command, deadline, |_| false, attempt))
     }
 
     /// Immediately submits a command that requests a grant. The future completes as soon as the request is in

@@ -189,7 +189,7 @@ impl Client {
             cluster: None,
         };
         self.shown.set(now);
-        let core = Core::new(options, self.random.next(), now);
+        let core = Core::new(options, self.random.next(), now).with_waiting_bytes(settings.waiting_bytes);
         let patience = settings.patience.map(Duration::from_micros);
         self.core = Some(SharedCore::new(core, self.shown.clone(), patience));
     }

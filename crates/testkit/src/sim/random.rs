@@ -32,6 +32,7 @@ pub(super) enum Component {
     Application,
     Grant,
     Fence,
+    Waiting,
 }
 
 /// Mixes two numbers with the finaliser of SplitMix64.

@@ -43,6 +43,9 @@ pub(super) struct Settings {
     /// Limit of servers for the size of commands. Clients may send larger ones.
     pub(super) command_bytes: usize,
     pub(super) client_window: u64,
+    /// Bytes of calls that may wait beyond the window.
+    #[serde(default)]
+    pub(super) waiting_bytes: usize,
     pub(super) session_timeout: (Time, Time),
     /// Longest session timeout that servers grant. Clients may ask for more. Has its own random stream.
     pub(super) longest_granted: Time,
@@ -195,6 +198,7 @@ impl Settings {
             server_window: 64 + client_window,
             command_bytes: r.pick(&[1 << 20, 1 << 20, 600]).unwrap_or(1 << 20) as usize,
             client_window,
+            waiting_bytes: Random::stream(seed, Component::Waiting, 0).pick(&[0, 1_000, 8_000]).unwrap_or(0),
             session_timeout: (shortest_session, shortest_session * r.range(1, 3)),
             longest_granted: limit.unwrap_or(MOST_GRANTED),
             read_wait: Duration::from_micros(r.scale(100, 3_000) * MILLISECOND),

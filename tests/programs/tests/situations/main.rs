@@ -3,6 +3,7 @@
 //! The suite in `../contract` runs every method against every line of the contract. These tests go deeper for single resources.
 
 mod bus;
+mod clients;
 mod groups;
 mod locks;
 mod queues;

@@ -1,0 +1,272 @@
+//! One client under load, between two sessions, and with guards that hold up its recovery.
+
+use std::cell::RefCell;
+use std::future::pending;
+use std::rc::Rc;
+use std::time::Duration;
+
+use atomix::{Atomix, AtomixBuilder, ClientState, Limit, MapError, NotDone, ResourceError};
+use atomix_programs::simulate;
+use atomix_sim::{Fault, Process, Result, World};
+use tokio::time::{Instant, sleep, timeout};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Runs a program against one server, without faults.
+#[track_caller]
+fn calm(program: impl AsyncFnOnce(Process) -> Result + Send + 'static) {
+    simulate(&[], 1, |world| {
+        world.cluster(1);
+        world.complete("alice", MINUTE, program);
+    });
+}
+
+/// Runs a program whose machine is cut off after two seconds, for `outage`. Its session expires meanwhile.
+#[track_caller]
+fn with_outage(
+    outage: Duration,
+    set: fn(AtomixBuilder) -> AtomixBuilder,
+    program: impl AsyncFn(Atomix) -> Result + Send + 'static,
+) {
+    simulate(&[], 2, |world: &mut World| {
+        world.cluster(1);
+        let result = Rc::new(RefCell::new(None));
+        let shared = result.clone();
+        world.processes(["alice"], async move |process| {
+            let atomix = set(process.client().session_timeout(2 * SECOND)).connect(process.servers()).await?;
+            shared.replace(Some(program(atomix).await));
+            pending().await
+        });
+        world.run_for(2 * SECOND);
+        world.inject("alice", Fault::Isolate, outage);
+        world.run_until(2 * MINUTE, || result.borrow().is_some());
+        result.take().expect("the program has ended").expect("the program has no error");
+    });
+}
+
+/// Waits until the client has left its link, so that it sends no further call in this session.
+async fn cut_off(atomix: &Atomix) -> Result {
+    let mut states = atomix.states();
+    states.wait_for(|state| matches!(state, ClientState::Connected { .. })).await?;
+    states.wait_for(|state| *state == ClientState::Suspended).await?;
+    sleep(SECOND).await;
+    Ok(())
+}
+
+async fn recovering(atomix: &Atomix) -> Result {
+    atomix.states().wait_for(|state| matches!(state, ClientState::Recovering { .. })).await?;
+    Ok(())
+}
+
+fn not_done(reason: NotDone) -> MapError {
+    ResourceError::NotDone(reason).into()
+}
+
+#[test]
+fn a_burst_of_writes_and_reads_keeps_its_order() {
+    calm(async |process| {
+        let map = process.atomix().await?.map::<u8, u32>("/map").await?;
+        let calls: Vec<_> = (0..5_000).map(|number| (map.put(&0, &number), map.get(&0))).collect();
+        for (number, (write, read)) in (0_u32..).zip(calls) {
+            assert_eq!(write.await?, number.checked_sub(1));
+            assert!(read.await? >= Some(number), "a read misses an earlier write");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_burst_waits_for_the_limits_of_the_server() {
+    simulate(&[], 1, |world| {
+        world.cluster_with(1, |server| {
+            server.limit(Limit::BytesInFlight, 50_000).limit(Limit::LogRate, 200_000)
+        });
+        world.complete("alice", MINUTE, async |process| {
+            let (map, text) = (process.atomix().await?.map::<u8, String>("/map").await?, "x".repeat(20_000));
+            for write in Vec::from_iter((0..30).map(|key| map.put(&key, &text))) {
+                write.await?;
+            }
+            Ok(())
+        });
+    });
+}
+
+#[test]
+fn beyond_the_limit_a_call_is_not_done_but_a_release_waits() {
+    calm(async |process| {
+        let atomix = process.client().waiting_bytes(10_000).connect(process.servers()).await?;
+        let (count, lock) = (atomix.long("/count").await?, atomix.lock("/lock").await?);
+        let guard = lock.lock().await?;
+        let calls = Vec::from_iter((0..1_200).map(|_| count.increment_and_get()));
+        guard.unlock().await?;
+        let mut done = 0;
+        for call in calls {
+            match call.await {
+                Ok(_) => done += 1,
+                Err(error) => {
+                    assert!(error.is_not_done() && error.to_string().contains("waiting_bytes"), "{error}")
+                }
+            }
+        }
+        assert!((1_025..1_100).contains(&done), "{done} calls were done");
+        assert_eq!(count.get().await?, done);
+        Ok(())
+    });
+}
+
+#[test]
+fn reads_that_their_callers_gave_up_make_room() {
+    calm(async |process| {
+        let atomix = process.client().waiting_bytes(10_000).connect(process.servers()).await?;
+        let count = atomix.long("/count").await?;
+        for _ in 0..5_000 {
+            drop(count.get());
+        }
+        count.get().await?;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_batch_of_large_results_closes_no_connection() {
+    calm(async |process| {
+        let atomix = process.atomix().await?;
+        let (map, text) = (atomix.map::<u8, String>("/map").await?, "x".repeat(900_000));
+        for write in Vec::from_iter((0..90).map(|key| map.put(&key, &text))) {
+            write.await?;
+        }
+        let states = atomix.states();
+        for read in Vec::from_iter((0..90).map(|key| map.get(&key))) {
+            assert_eq!(read.await?.map(|text| text.len()), Some(900_000));
+        }
+        for removal in Vec::from_iter((0..90).map(|key| map.remove(&key))) {
+            assert_eq!(removal.await?.map(|text| text.len()), Some(900_000));
+        }
+        assert!(!states.has_changed()?, "the client has lost its connection");
+        Ok(())
+    });
+}
+
+#[test]
+fn calls_wait_for_the_next_session_in_their_order() {
+    with_outage(6 * SECOND, AtomixBuilder::wait_for_recovery, async |atomix| {
+        let (one, other) = (atomix.map::<u8, u32>("/map").await?, atomix.map::<u8, u32>("/map").await?);
+        let lock = atomix.lock("/lock").await?;
+        one.put(&0, &0).await?;
+        cut_off(&atomix).await?;
+        let (first, locking) = (other.put(&0, &1), lock.lock());
+        drop(one.put(&0, &2));
+        recovering(&atomix).await?;
+        drop(other.put(&0, &3));
+        let (last, read) = (one.put(&0, &4), other.get(&0));
+        assert_eq!((last.await?, read.await?, first.await?), (Some(3), Some(4), Some(0)));
+        Ok(locking.await?.unlock().await?)
+    });
+}
+
+#[test]
+fn a_call_waits_for_the_next_session_only_within_its_time_limit() {
+    simulate(&[], 2, |world| {
+        world.cluster(1);
+        world.complete("alice", MINUTE, async move |process| {
+            let builder = process.client().wait_for_recovery().operation_timeout(3 * SECOND);
+            let atomix = builder.connect(process.servers()).await?;
+            let map = atomix.map::<u8, u32>("/map").await?;
+            // A recovery that never completes.
+            let client = atomix.session().await?.client().expect("it recovers");
+            let _recovery = client.follow(client.present());
+            let (begun, write) = (Instant::now(), map.put(&0, &1));
+            assert_eq!(write.await, Err(not_done(NotDone::Recovering)));
+            assert_eq!(begun.elapsed().as_secs(), 3, "in simulated time");
+            Ok(())
+        });
+    });
+}
+
+#[test]
+fn a_write_under_a_lost_lock_does_not_wait_for_the_next_session() {
+    with_outage(6 * SECOND, AtomixBuilder::wait_for_recovery, async |atomix| {
+        let map = atomix.map::<u8, u32>("/map").await?;
+        map.put(&0, &0).await?;
+        let guard = atomix.lock("/lock").await?.lock().await?;
+        cut_off(&atomix).await?;
+        let protected = map.put(&0, &1);
+        drop(guard);
+        assert!(protected.await.is_err_and(|error| error.is_not_done()));
+        assert_eq!(map.get(&0).await?, Some(0));
+        Ok(())
+    });
+}
+
+#[test]
+fn errors_name_the_guard_that_holds_up_a_recovery() {
+    with_outage(4 * SECOND, AtomixBuilder::recover, names_its_guard);
+}
+
+#[test]
+fn calls_do_not_wait_long_for_a_guard() {
+    with_outage(4 * SECOND, AtomixBuilder::wait_for_recovery, names_its_guard);
+}
+
+async fn names_its_guard(atomix: Atomix) -> Result {
+    let (map, downloads) = (atomix.map::<u8, u32>("/map").await?, atomix.semaphore("/downloads", 9).await?);
+    let (permit, line) = (downloads.acquire(1).await?, line!());
+    recovering(&atomix).await?;
+    let name = format!("\"/downloads\", taken at {}:{line}", file!());
+    let read = timeout(2 * SECOND, map.get(&0)).await?.expect_err("a guard is held");
+    assert_eq!(read, not_done(NotDone::SessionEnded));
+    assert!(read.to_string().contains(&name), "{read}");
+    let opening = atomix.lock("/lock").await.expect_err("a guard is held");
+    assert!(opening.to_string().contains(&name), "{opening}");
+    drop(permit);
+    atomix.lock("/lock").await?;
+    assert!(!read.to_string().contains("guard"), "{read}");
+    Ok(())
+}
+
+#[test]
+fn a_client_can_recover_despite_guards_and_fencing_still_holds() {
+    let set = |builder: AtomixBuilder| builder.recover_despite_guards().wait_for_recovery();
+    with_outage(4 * SECOND, set, async |atomix| {
+        let map = atomix.map::<u8, u32>("/map").await?;
+        let guard = atomix.lock("/lock").await?.lock().await?;
+        let fenced = map.fenced(&guard);
+        recovering(&atomix).await?;
+        assert_eq!(map.put(&0, &1).await?, None);
+        assert!(guard.valid_for().is_zero());
+        assert!(fenced.put(&0, &2).await.is_err_and(|error| error.is_not_done()));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_cancelled_opening_leaves_nothing_at_the_server() {
+    calm(async |process| {
+        let atomix = process.atomix().await?;
+        for number in 0..20 {
+            let path = format!("/locks/{number}");
+            tokio::select! {
+                biased;
+                _ = atomix.lock(&path) => panic!("an opening takes time"),
+                () = async {} => {}
+            }
+        }
+        sleep(SECOND).await;
+        assert_eq!(atomix.keys("/locks").await?, []);
+        Ok(())
+    });
+}
+
+#[test]
+fn each_time_limit_of_a_client_may_be_the_longest() {
+    calm(async |process| {
+        let builder = process.client().wait_for_recovery().connect_timeout(Duration::MAX);
+        let builder = builder.operation_timeout(Duration::MAX).session_timeout(Duration::MAX);
+        let atomix = builder.waiting_bytes(usize::MAX).connect(process.servers()).await?;
+        atomix.lock("/lock").await?.lock().await?.unlock().await?;
+        atomix.close().await?;
+        assert_eq!(*atomix.states().borrow(), ClientState::Ended);
+        Ok(())
+    });
+}
