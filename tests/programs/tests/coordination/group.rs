@@ -20,7 +20,7 @@ const MARKS: &[&str] = &[
     "group.join", "group.join_with", "group.join_as", "group.set_data", "group.leave", "group.left",
     "group.remove", "group.members", "group.view", "group.on_change", "group.on_join", "group.on_leave",
     "group.on_status", "group.serve", "member.execute", "member.schedule", "scheduled.result",
-    "scheduled.cancel",
+    "scheduled.cancel", "group: a member is flooded",
 ];
 const FORGET_AFTER: Duration = Duration::from_secs(1);
 
@@ -45,6 +45,17 @@ struct Echo {
 impl Task for Echo {
     const NAME: &'static str = "echo";
     type Output = Message;
+}
+
+/// A task that hangs if it says so.
+#[derive(Serialize, Deserialize)]
+struct Fetch {
+    hangs: bool,
+}
+
+impl Task for Fetch {
+    const NAME: &'static str = "fetch";
+    type Output = ();
 }
 
 #[derive(Default)]
@@ -116,6 +127,7 @@ async fn program(client: &Client, model: &Model) -> Result {
             client.repeat("follow", async || follow(client, model, &group).await),
             client.repeat("list", async || list_and_remove(client, model, &group).await),
             client.repeat("visit", async || visit(client, model).await),
+            client.repeat("flood", async || flood(client, &group).await),
             client.repeat("ask", async || ask(client, model, &group).await),
         )
     };
@@ -143,6 +155,7 @@ async fn audit(atomix: &Atomix, model: &Model) -> Result {
     for member in members {
         let task = Echo { message: model.ledger.message(0), earliest: now() };
         model.ledger.answered(task.message.number, member.execute(&task).await)?;
+        member.execute(&Fetch { hangs: false }).await?;
     }
     Ok(())
 }
@@ -314,6 +327,11 @@ async fn serve(client: &Client, model: &Model, group: &Group) {
             message
         }
     });
+    let tasks = tasks.on(async |Fetch { hangs }| {
+        if hangs {
+            std::future::pending::<()>().await;
+        }
+    });
     let end = group.serve(tasks).await;
     assert!(!client.recovers, "a client that recovers has stopped serving: {end:?}");
 }
@@ -333,6 +351,17 @@ async fn ask(client: &Client, model: &Model, group: &Group) -> Result {
         }
     }
     Ok(outcome?)
+}
+
+/// Sometimes fills a drawn member with tasks that hang, and gives them up. They must give way to those of the auditor.
+async fn flood(client: &Client, group: &Group) -> Result {
+    if client.one_in(120) {
+        let member = client.choose(group.members().await?).ok_or("the group has no member")?;
+        let _calls: Vec<_> = (0..70).map(|_| member.execute(&Fetch { hangs: true })).collect();
+        sleep(client.millis(0..2_000)).await;
+        mark("group: a member is flooded");
+    }
+    Ok(())
 }
 
 async fn schedule(client: &Client, ledger: &Ledger, member: &Member) -> Result {
