@@ -308,11 +308,47 @@ impl Writer<'_> {
 
     fn events(&self, event: &Type) -> TokenStream {
         let atomix = &self.atomix;
+        // Released programs may have an operation of this name.
+        let is_taken =
+            self.definition.operations.iter().any(|operation| operation.name == "resubscribing_events");
+        let resubscribing = (!is_taken).then(|| self.resubscribing_events(event));
         quote! {
+            #resubscribing
+
             /// Returns the events that the resource publishes to this client from now on.
             #[must_use]
             pub fn events(&self) -> #atomix::stream::Events<#event> {
                 self.handle.event_stream()
+            }
+        }
+    }
+
+    fn resubscribing_events(&self, event: &Type) -> TokenStream {
+        let atomix = &self.atomix;
+        let (future, result) = (quote!(::core::future::Future), quote!(::core::result::Result));
+        let stream = quote!(#atomix::Resubscribing<#event, #atomix::stream::StreamEnd>);
+        quote! {
+            /// Returns the events as a stream that outlasts a recovery and an overflow, and tells of each gap.
+            ///
+            /// `subscribe` submits the command that asks the resource for its events, as in `|handle| handle.watch()`. It is called
+            /// immediately, and again after each gap.
+            ///
+            /// # Errors
+            /// Those of the first call of `subscribe`.
+            pub fn resubscribing_events<__Subscribe, __Call, __Reply>(
+                &self,
+                mut subscribe: __Subscribe,
+            ) -> impl #future<Output = #result<#stream, #atomix::ResourceError>> + Send + use<__Subscribe, __Call, __Reply>
+            where
+                __Subscribe: ::core::ops::FnMut(Self) -> __Call + Send + 'static,
+                __Call: #future<Output = #result<__Reply, #atomix::ResourceError>> + Send + 'static,
+                __Reply: 'static,
+            {
+                let consistency = self.consistency;
+                self.handle.resubscribing_events(move |handle| {
+                    let call = subscribe(Self { handle, consistency });
+                    async move { call.await.map(|_| ()) }
+                })
             }
         }
     }

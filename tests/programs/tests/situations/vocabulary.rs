@@ -63,6 +63,8 @@ fn all_that_has_next_is_a_stream() {
     fn stream<S: Stream + Send + Unpin>() {}
     stream::<Elections>();
     stream::<Following<u32>>();
+    stream::<QueueStream<u32>>();
+    stream::<Consumer<u32, u32>>();
     stream::<MemberStream<GroupMember<()>>>();
 }
 
@@ -78,7 +80,7 @@ struct Limiter {
     last: ClusterTime,
 }
 
-#[resource(kind = "test/limiter", handle = pub(self) DistributedLimiter)]
+#[resource(kind = "test/limiter", handle = pub(self) DistributedLimiter, event = ClusterTime)]
 impl Limiter {
     #[create]
     fn new(rate: Rate) -> Self {
@@ -88,6 +90,8 @@ impl Limiter {
     #[command(1)]
     fn pass(&mut self, cx: &mut CommandContext<'_>) {
         self.last = cx.time();
+        let caller = cx.caller();
+        cx.publish([caller], &self.last);
     }
 
     #[query(2)]
@@ -105,6 +109,9 @@ async fn a_configuration_needs_no_default() -> atomix_sim::Result {
     let rate = Rate { pause: Duration::from_secs(3_600) };
     DistributedLimiter::open(&atomix.session().await?, "/api", &rate).await?.pass().await?;
     assert!(!atomix.get::<DistributedLimiter>("/api").await?.is_open().await?);
+    let limiter = atomix.get::<DistributedLimiter>("/api").await?;
+    let mut passes = limiter.resubscribing_events(|limiter| limiter.pass()).await?;
+    assert!(matches!(passes.next().await?, StreamItem::Value(_)));
     let rate = Rate { pause: Duration::ZERO };
     assert!(
         atomix.open::<DistributedLimiter>("/free", &rate.into(), Sharing::Shared).await?.is_open().await?
