@@ -35,6 +35,9 @@ pub trait Join<T, E>: Future<Output = Result<T, E>> + Sized {
     /// The errors of the call. [`ResourceError::Unknown`] in async code, because blocking would stop other tasks. The
     /// operation may then have been submitted, but its outcome is lost. Use `.await` there. A job of
     /// [`spawn_blocking`](tokio::task::spawn_blocking) is no async code.
+    ///
+    /// # Panics
+    /// In async code within [`unconstrained`](tokio::task::coop::unconstrained), as [`Handle::block_on`] does.
     fn join(self) -> Result<T, E>;
 }
 

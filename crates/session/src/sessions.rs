@@ -206,7 +206,13 @@ impl Sessions {
     /// Returns whether guards have held up the recovery for too long, and still do: see [`Sessions::set_overdue`].
     #[must_use]
     pub fn is_overdue(&self) -> bool {
-        self.is_overdue.load(Ordering::Acquire) && *self.guards.count.borrow() > 0
+        self.is_overdue.load(Ordering::Acquire) && self.holds_guards()
+    }
+
+    /// Returns whether the program holds a guard that a recovery would wait for.
+    #[must_use]
+    pub fn holds_guards(&self) -> bool {
+        *self.guards.count.borrow() > 0
     }
 
     /// Notes whether the recovery waits for guards. Meanwhile the errors of calls name them.
@@ -290,7 +296,7 @@ impl Sessions {
     #[must_use]
     pub fn refusal(&self) -> NotDone {
         // Guards matter only after the current session has ended.
-        let is_held_up = *self.guards.count.borrow() > 0 && self.state().is_final();
+        let is_held_up = self.holds_guards() && self.state().is_final();
         let goes_on = *self.goes_on.borrow();
         if is_held_up && goes_on {
             // A caller can learn of the end before the client's supervisor does.

@@ -124,7 +124,8 @@ impl AtomixBuilder {
     }
 
     /// As [`AtomixBuilder::recover`], and calls between two sessions wait for the next one, within the
-    /// [time limit of an operation](AtomixBuilder::operation_timeout). They keep their order.
+    /// [time limit of an operation](AtomixBuilder::operation_timeout). Reads and writes keep their order. Calls that begin
+    /// something in the session, such as a watch or the wait for a lock, follow them.
     ///
     /// A call also goes on if the last session has ended before it was sent. A command that was sent still ends as *unknown*.
     ///

@@ -46,7 +46,7 @@ impl Engine {
             (_, Frame::Ping(token)) => node.send(id, &Frame::Pong(token)),
             (Stage::Client(_), Frame::Pong(count)) => {
                 node.confirm_results(id, count);
-                self.reads.serve_all(node, self.leader.as_mut());
+                self.reads.serve_link(node, self.leader.as_mut(), id);
             }
             (_, Frame::Pong(token)) => self.connections.on_pong(node, id, token),
             (Stage::Peer(peer), Frame::Kinds(kinds)) if accepted => {

@@ -155,6 +155,12 @@ impl Reads {
         }
     }
 
+    /// Answers the reads that have waited until the client at a link had taken earlier results.
+    pub(crate) fn serve_link(&mut self, node: &mut Node, leader: Option<&mut Leader>, link: LinkId) {
+        self.waiting.take_up(link);
+        self.serve_all(node, leader);
+    }
+
     /// Answers a query whose index is applied, unless it has to wait for something else.
     pub(crate) fn serve_read(&mut self, node: &mut Node, leader: Option<&mut Leader>, read: u64) {
         let Some(waiting) = self.waiting.get_mut(read) else { return };
@@ -167,8 +173,8 @@ impl Reads {
             node.stats.reads_waited += u64::from(!core::mem::replace(&mut waiting.waits_for_sequence, true));
             return;
         }
-        if node.is_congested(link) && Delivered::decode(&waiting.read.query).is_none() {
-            return;
+        if node.is_congested(link) {
+            return self.waiting.set_aside(link, read);
         }
         let leased =
             node.raft.as_ref().and_then(atomix_raft::Raft::lease_until).filter(|until| node.now <= *until);

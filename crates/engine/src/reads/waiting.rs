@@ -41,8 +41,10 @@ pub(crate) struct WaitingReads {
     pub(crate) bytes: usize,
     /// Reads whose index is not applied yet. Invariant: all are in `waiting`.
     by_index: BTreeSet<(Index, u64)>,
-    /// Reads whose index is applied, and that wait for a command of their session, or for their client to take earlier results.
+    /// Reads whose index is applied, and that wait for a command of their session.
     pub(crate) by_sequence: BTreeSet<u64>,
+    /// Reads that wait until their client has taken earlier results.
+    by_link: BTreeSet<(LinkId, u64)>,
 }
 
 impl Waiting {
@@ -84,10 +86,23 @@ impl WaitingReads {
         }
     }
 
+    /// Sets a read aside until [`WaitingReads::take_up`] of its link.
+    pub(crate) fn set_aside(&mut self, link: LinkId, read: u64) {
+        self.by_sequence.remove(&read);
+        self.by_link.insert((link, read));
+    }
+
+    /// Moves the reads that were set aside for a link back to `by_sequence`.
+    pub(crate) fn take_up(&mut self, link: LinkId) {
+        let reads = self.by_link.extract_if((link, 0)..=(link, u64::MAX), |_| true);
+        self.by_sequence.extend(reads.map(|(_, read)| read));
+    }
+
     /// Withdraws the confirmation of a read. It has to be confirmed again.
     pub(crate) fn unconfirm(&mut self, read: u64) {
         self.by_sequence.remove(&read);
         let Some(waiting) = self.waiting.get_mut(&read) else { return };
+        self.by_link.remove(&(waiting.read.link, read));
         if let Some(index) = waiting.index.take() {
             self.by_index.remove(&(index, read));
         }

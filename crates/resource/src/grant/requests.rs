@@ -159,17 +159,15 @@ impl<S: Granting> Requests<S> {
             let (request, reply) = requests.submit(command, location);
             request.grant(reply, deadline)
         };
-        // A grant ends with its session, so even an unknown request may be made again.
-        Pending(Box::pin(self.across_sessions(command, deadline, Denied::is_unknown, attempt)))
+        Pending(Box::pin(self.across_sessions(command, deadline, Repeated::Always, attempt)))
     }
 
-    /// Immediately makes an attempt. If calls wait for a recovery, makes it again in the next session after one has ended without
-    /// doing the request, or with an error that `is_repeatable` accepts.
+    /// Immediately makes an attempt. If calls wait for a recovery, makes it again in the next session, as far as `repeated` allows.
     fn across_sessions<O, T, F, A>(
         self: &Arc<Self>,
         command: &O,
         deadline: Option<LocalTime>,
-        is_repeatable: fn(&Denied) -> bool,
+        repeated: Repeated,
         attempt: A,
     ) -> impl Future<Output = Result<T, Denied>> + Send + use<S, O, T, F, A>
     where
@@ -179,7 +177,8 @@ impl<S: Granting> Requests<S> {
         A: Fn(&Self, &O) -> F + Send,
     {
         // An operation need not be `Clone`, but it can be encoded.
-        let patient = self.handle.patient_client().and_then(|client| {
+        let may_repeat = |_: &_| repeated == Repeated::Always || !self.handle.is_guarded();
+        let patient = self.handle.patient_client().filter(may_repeat).and_then(|client| {
             let encoded = encoding_of::<S>().encode_request(&[], command, usize::MAX).ok()?;
             Some((self.clone(), client.clone(), self.handle.present(), encoded))
         });
@@ -189,7 +188,11 @@ impl<S: Granting> Requests<S> {
             let Some((requests, client, mut present, encoded)) = patient else { return result };
             while let Err(denied) = &result {
                 let was_not_done = matches!(denied, Denied::Resource(error) if is_between_sessions(error));
-                if !was_not_done && !(is_repeatable(denied) && present.session().state().is_final()) {
+                if !was_not_done
+                    && !(repeated == Repeated::Always
+                        && denied.is_unknown()
+                        && present.session().state().is_final())
+                {
                     break;
                 }
                 match before(client.reopened(client.now()), sleep_until(client.clone(), deadline)).await {
@@ -227,7 +230,7 @@ impl<S: Granting> Requests<S> {
             request.pass(reply, deadline)
         };
         // The future is large, and programs join several of them.
-        Box::pin(self.across_sessions(command, deadline, |_| false, attempt))
+        Box::pin(self.across_sessions(command, deadline, Repeated::AsWrite, attempt))
     }
 
     /// Immediately submits a command that requests a grant. The future completes as soon as the request is in
@@ -280,6 +283,15 @@ impl<S: Granting> Requests<S> {
         };
         (Request { requests: present, request, event, location }, reply)
     }
+}
+
+/// Which requests go on in the next session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repeated {
+    /// Each one that the end of its session has ended. Its grant would have ended too.
+    Always,
+    /// Only one that was certainly not done, and that no guard may have protected.
+    AsWrite,
 }
 
 /// A request until its grant. Dropping it ends the request, or gives the grant back.

@@ -46,6 +46,17 @@ impl<R: Resource> Handle<R> {
         }
     }
 
+    /// Returns this handle for a write that goes through [`Handle::in_open_session`]. If the client holds a guard, the guard may
+    /// protect the write. Then the returned handle ends with the present session, so that no later one repeats the write.
+    #[must_use]
+    pub fn for_write(&self) -> Self {
+        if self.is_guarded() { self.present() } else { self.clone() }
+    }
+
+    pub(crate) fn is_guarded(&self) -> bool {
+        self.client.as_ref().is_some_and(|client| client.holds_guards())
+    }
+
     /// Returns the client, if the calls of this handle wait for its next session.
     pub(crate) fn patient_client(&self) -> Option<&Arc<Sessions>> {
         self.client.as_ref().filter(|client| client.is_patient() && matches!(self.opened, Opened::Again(_)))

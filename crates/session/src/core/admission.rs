@@ -89,7 +89,12 @@ impl Core {
         if last > before {
             self.send_commands(now, before.next(), last);
         }
-        while self.has_room_for_query() && self.queries.admit_next(now, last) {}
+        while self.has_room_for_query() && self.queries.admit_next(now, last) {
+            // The cluster makes progress, so a pending close waits longer.
+            if let Some(closing) = &mut self.closing {
+                closing.give_up = now + self.timeout;
+            }
+        }
     }
 
     /// Returns whether a caller's command waits after this refusal, and is sent again.

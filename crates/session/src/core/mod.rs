@@ -240,7 +240,7 @@ impl Core {
         self.advance(now);
     }
 
-    /// Closes the session after all commands are answered. If the cluster makes no progress for a session timeout, the
+    /// Closes the session after all commands are answered, and all queries have had their turn. If the cluster makes no progress for a session timeout, the
     /// client stops waiting, and the leader will expire the session.
     pub fn close(&mut self, now: LocalTime) {
         if self.state.is_final() || self.closing.is_some() {
@@ -433,10 +433,10 @@ impl Core {
         let Some(closing) = &mut self.closing else {
             return;
         };
+        let is_idle = self.window.is_empty() && self.queries.queued_bytes() == 0;
         if closing.give_up <= now {
             self.finish(SessionEnd::Closed);
-        } else if let (false, true, Some(link)) =
-            (closing.asked, closing.at_once || self.window.is_empty(), &mut self.link)
+        } else if let (false, true, Some(link)) = (closing.asked, closing.at_once || is_idle, &mut self.link)
             && link.is_bound()
         {
             closing.asked = true;

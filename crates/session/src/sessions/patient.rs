@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -98,7 +99,7 @@ impl Calls {
         submit: Submit,
     ) -> PatientCall {
         let deadline = client.patience.calls.map(|limit| client.now() + limit);
-        let is_guarded = kind == CallKind::Command && *client.guards.count.borrow() > 0;
+        let is_guarded = kind == CallKind::Command && client.holds_guards();
         let mut table = locked(&self.table);
         table.last += 1;
         let state = Mutex::new(State { stage: Stage::Taken, waker: None, wait: None });
@@ -112,7 +113,7 @@ impl Calls {
             call.settle(&mut state, client);
         }
         drop(state);
-        PatientCall { call, client: client.clone() }
+        PatientCall { call, client: client.clone(), has_caller: true }
     }
 
     /// Makes new calls wait, until [`Calls::resume`].
@@ -128,15 +129,12 @@ impl Calls {
     pub(super) fn resume(&self, client: &Arc<Sessions>) {
         let mut table = locked(&self.table);
         table.is_reopening = false;
-        let left = table.decide(client, |call| Stage::Submitted((call.submit)()));
-        drop(table);
-        drop(left);
+        table.decide(client, |call| Stage::Submitted((call.submit)()));
     }
 
     /// Ends the waiting calls, because no session will open soon.
     pub(super) fn refuse(&self, client: &Arc<Sessions>) {
-        let left = locked(&self.table).decide(client, |_| not_done(NotDone::SessionEnded));
-        drop(left);
+        locked(&self.table).decide(client, |_| not_done(NotDone::SessionEnded));
     }
 
     fn remove(&self, call: &Call) {
@@ -146,8 +144,8 @@ impl Calls {
 }
 
 impl Table {
-    /// Gives each waiting call its next stage. Returns the calls whose futures were dropped, which need no record any more.
-    fn decide(&mut self, client: &Arc<Sessions>, next: impl Fn(&Call) -> Stage) -> Vec<Arc<Call>> {
+    /// Gives each waiting call its next stage.
+    fn decide(&self, client: &Arc<Sessions>, next: impl Fn(&Call) -> Stage) {
         for call in self.calls.values() {
             let mut state = locked(&call.state);
             call.settle(&mut state, client);
@@ -158,7 +156,6 @@ impl Table {
                 waker.wake();
             }
         }
-        self.calls.extract_if(.., |_, call| Arc::strong_count(call) == 1).map(|(_, call)| call).collect()
     }
 }
 
@@ -232,8 +229,6 @@ impl Call {
         if let Some(waker) = state.waker.take() {
             waker.wake();
         }
-        drop(state);
-        client.calls.remove(self);
     }
 }
 
@@ -241,6 +236,8 @@ impl Call {
 pub(crate) struct PatientCall {
     call: Arc<Call>,
     client: Arc<Sessions>,
+    /// False if a background task stands in for a caller that has dropped its future.
+    has_caller: bool,
 }
 
 impl PatientCall {
@@ -263,21 +260,21 @@ impl PatientCall {
 }
 
 impl Drop for PatientCall {
-    /// A command that waits for a session, or may have to, stays in the table. It must still take effect.
+    /// A command that waits for a session, or may have to, must still take effect. So a background task awaits it.
     fn drop(&mut self) {
         let mut state = locked(&self.call.state);
         self.call.settle(&mut state, &self.client);
-        let stays = self.call.kind == CallKind::Command
-            && !self.call.is_guarded
-            && match state.stage {
-                Stage::Waiting => true,
-                Stage::Submitted(_) if self.client.state() != SessionState::Connected => {
-                    self.call.begin_wait(&mut state, &self.client)
-                }
-                _ => false,
-            };
+        let may_wait = match state.stage {
+            Stage::Waiting => true,
+            Stage::Submitted(_) => self.client.state() != SessionState::Connected,
+            Stage::Ended(_) | Stage::Taken => false,
+        };
         drop(state);
-        if !stays {
+        if may_wait && self.has_caller && self.call.kind == CallKind::Command {
+            let mut call =
+                PatientCall { call: self.call.clone(), client: self.client.clone(), has_caller: false };
+            self.client.spawn(Box::pin(async move { drop(poll_fn(|cx| call.poll(cx)).await) })).detach();
+        } else {
             self.client.calls.remove(&self.call);
         }
     }

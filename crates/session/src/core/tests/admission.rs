@@ -85,6 +85,19 @@ fn s2_queries_beyond_the_window_wait_up_to_the_limit() {
 }
 
 #[test]
+fn s2_a_close_waits_for_the_queries_that_wait() {
+    let mut rig = waiting(1);
+    for _ in 0..17 {
+        rig.read().unwrap();
+    }
+    let tickets = rig.tickets();
+    rig.core.close(rig.now);
+    assert_eq!(rig.requests(), []);
+    rig.answer(MAIN, tickets[0], 100, 0);
+    assert!(matches!(rig.requests()[..], [ClientRequest::Query(..), ClientRequest::Close]));
+}
+
+#[test]
 fn s2_the_bytes_in_flight_are_bounded() {
     let mut rig = waiting(1 << 20);
     rig.core.options.command_bytes = usize::MAX;
