@@ -68,8 +68,12 @@ impl Leader {
     fn log_time(&mut self, node: &mut Node) -> Result<(), Refused> {
         let is_due = self.next_time_entry(node).is_some_and(|at| at <= node.now) || node.table.is_cleaning();
         if is_due && self.duties.time_entry.is_none() && node.is_established() {
-            self.duties.time_entry = Some(self.propose_in_term(node, &SessionEntry::Time)?);
-            node.stats.time_entries += 1;
+            let is_behind =
+                node.table.next_deadline().is_some_and(|deadline| deadline <= node.table.applied().1);
+            for _ in 0..self.duties.pace.next_round(is_behind) {
+                self.duties.time_entry = Some(self.propose_in_term(node, &SessionEntry::Time)?);
+                node.stats.time_entries += 1;
+            }
         }
         Ok(())
     }

@@ -133,6 +133,10 @@ impl Leader {
             self.await_readers(node);
         }
         self.push_events(node, session, Index::ZERO);
+        if self.duties.time_entry.is_some() {
+            let unacknowledged = node.table.backlog(session, self.deliveries.last_acknowledged(session));
+            self.duties.pace.note_outbox(unacknowledged.bytes);
+        }
         if node.is_established()
             && !self.duties.giving_up.contains(&session)
             && self.deliveries.overflowing(&node.table, session)

@@ -8,6 +8,7 @@ mod duties;
 mod events;
 mod held;
 mod levels;
+mod pace;
 mod readers;
 
 use core::time::Duration;
@@ -68,8 +69,9 @@ struct Duties {
     stops: BTreeSet<(ResourceId, Option<Index>)>,
     /// The unapplied `Acknowledge` entry, at most one at a time.
     fold: Option<Index>,
-    /// The unapplied `Time` entry, at most one at a time.
+    /// The last of the unapplied `Time` entries. Further ones follow only after it is applied.
     time_entry: Option<Index>,
+    pace: pace::Pace,
     /// When an entry was last applied.
     last_entry: LocalTime,
     /// Value of `Levels::changes` when the levels of resource kinds were last compared.
