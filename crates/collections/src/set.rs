@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use atomix_resource::fencing::Fencing;
 use atomix_resource::{
-    Consistency, Handle, Lifetime, ResourceError, ResourceHandle, Session, Sharing, Ttl, open,
+    Consistency, Handle, Lifetime, ResourceError, ResourceHandle, Resubscribing, Session, Sharing, Ttl, open,
 };
 use futures_core::Stream;
 use serde::Serialize;
@@ -280,6 +280,28 @@ impl<T: DeserializeOwned> SetStream<T> {
     /// Makes the stream begin with the values that are there: see [`MapStream::current_first`].
     pub fn current_first(self) -> Self {
         SetStream(self.0.current_first())
+    }
+
+    /// Makes the stream watch again after its client has recovered, or after it has lagged: see [`MapStream::resubscribing`].
+    ///
+    /// ```
+    /// # use atomix_collections::{DistributedSet, SetChange, register};
+    /// # use atomix_resource::StreamItem;
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let session = atomix_testkit::loopback::Loopback::new(register(Default::default())).session();
+    /// # let online: DistributedSet<u8> = DistributedSet::open(&session, "/online").await?;
+    /// let mut changes = online.watch().await?.current_first().resubscribing();
+    /// online.add(&7).await?;
+    /// assert_eq!(changes.next().await?, StreamItem::Value(SetChange::Added(7)));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn resubscribing(self) -> Resubscribing<SetChange<T>, WatchEnd>
+    where
+        T: 'static,
+    {
+        self.0.resubscribing().convert(|change| Ok(changed(change)), |end| end)
     }
 
     /// Waits for the next change. If the future is dropped, no change is lost.

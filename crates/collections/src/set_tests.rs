@@ -1,9 +1,10 @@
 //! Sets and multimaps against those of the standard library.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::{Registry, ResourceError};
+use atomix_resource::{Registry, ResourceError, Session, StreamItem};
 use atomix_testkit::loopback::{Loopback, ready};
 use proptest::prelude::*;
 
@@ -97,6 +98,24 @@ fn what_has_a_time_to_live_goes() {
     assert_eq!(ready(set.add(&1)), Ok(false), "it stays as it is");
     loopback.advance(ttl);
     assert_eq!((ready(set.len()), ready(map.contains_key(&1))), (Ok(0), Ok(false)));
+}
+
+#[test]
+fn a_stream_of_pairs_goes_on_after_a_recovery_and_skips_heartbeats() {
+    let loopback = loopback();
+    let client = loopback.recovering();
+    let session: Arc<dyn Session> = client.clone();
+    let map: DistributedMultiMap<u8, u8> = ready(DistributedMultiMap::open(&session, "/map")).unwrap();
+    let mut changes = ready(map.watch_key(&1)).unwrap().resubscribing();
+    loopback.expire(client.id());
+    loopback.recover(&client);
+    assert_eq!(ready(changes.next()), Ok(StreamItem::Gap));
+    for value in [2, 2, 3] {
+        ready(map.put_for(&1, &value, Duration::from_secs(1))).unwrap();
+    }
+    for value in [2, 3] {
+        assert_eq!(ready(changes.next()), Ok(StreamItem::Value(SetChange::Added((1, value)))));
+    }
 }
 
 #[test]

@@ -32,7 +32,8 @@ impl Registry {
     fn existing(&self, open: &OpenResource) -> Option<ResourceId> {
         let resource = *self.state.paths.get(open.path.as_str())?;
         let kind = self.kinds.get(self.state.resources.get(&resource)?.kind)?;
-        (kind.name == open.kind || !kind.is_removed_unused).then_some(resource)
+        let may_go = kind.is_removed_unused || self.state.unwritten.contains(resource);
+        (kind.name == open.kind || !may_go).then_some(resource)
     }
 
     /// Returns the right that creates a resource.

@@ -104,6 +104,7 @@
 //! | `path` | valid paths of resources |
 //! | [`prelude`] | the names that the author of a resource needs |
 //! | `ttl`, `version` | [`Ttl`] and [`Version`]: the time to live and the version of an entry |
+//! | `unwritten` | removing maps and variables that were never written |
 //! | `turns` | queues for the updates of a contended key |
 //! | `opaque` | [`Opaque`]: a value that a state only keeps |
 //! | `error` | [`ResourceError`] |
@@ -153,6 +154,7 @@ mod trace;
 mod ttl;
 #[doc(hidden)]
 pub mod turns;
+mod unwritten;
 mod version;
 mod view;
 

@@ -59,6 +59,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn notify(&mut self, cx: &mut Context<'_>, notification: Notification) -> Slice;
     fn delete(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion;
     fn is_idle(&self) -> bool;
+    fn has_written(&self, command: u16) -> bool;
     fn held_tokens(&self) -> Option<Vec<crate::Index>>;
     fn version(&self) -> u16;
     fn encoding(&self) -> Encoding;
@@ -92,6 +93,10 @@ impl<R: Resource> Machine for R {
 
     fn is_idle(&self) -> bool {
         run::<R, _>(|| Resource::is_idle(self))
+    }
+
+    fn has_written(&self, command: u16) -> bool {
+        Resource::has_written(self, command)
     }
 
     fn held_tokens(&self) -> Option<Vec<crate::Index>> {
@@ -139,6 +144,7 @@ pub(crate) struct Kind {
     pub(crate) right: Right,
     for_readers: &'static [u16],
     pub(crate) is_removed_unused: bool,
+    pub(crate) is_removed_unwritten: bool,
     /// Whether the client that creates a resource has a configuration to choose.
     pub(crate) has_settings: bool,
     pub(crate) confirms_delivery: bool,
@@ -169,6 +175,7 @@ impl Kind {
             right,
             for_readers,
             is_removed_unused,
+            is_removed_unwritten: R::IS_REMOVED_UNWRITTEN,
             has_settings: size_of::<R::Configuration>() > 0,
             confirms_delivery: R::CONFIRMS_DELIVERY,
             admits: admits::<R>,

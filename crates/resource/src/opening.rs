@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
-use atomix_protocol::{InstanceId, ResourceId, codec};
+use atomix_protocol::{InstanceId, ResourceId};
 use atomix_session::{NotDone, Session, SessionError};
 
 use crate::encoding::EncodingError;
@@ -17,6 +17,7 @@ use crate::operation::Operations;
 use crate::path::full_path;
 use crate::place::{Again, Opened, Place, Reopened};
 use crate::resource::{Resource, encoding_of};
+use crate::unwritten;
 
 /// How long a client retries to open a resource whose kind has no level yet. After a cluster has formed
 /// or was upgraded, it takes a moment to commit the levels of its kinds.
@@ -49,7 +50,12 @@ impl<R: Resource> Opening<R> {
         let submitted = encoding_of::<R>().encode_request(&[], configuration, session.command_bytes()).map(
             |configuration| {
                 let (path, kind) = (path.to_string(), R::KIND.into());
-                let open = Envelope::Open(OpenResource { path, kind, configuration, sharing }).encode();
+                let open = OpenResource { path, kind, configuration, sharing };
+                let open = if R::IS_REMOVED_UNWRITTEN {
+                    unwritten::marked(open)
+                } else {
+                    Envelope::Open(open).encode()
+                };
                 (session.submit(open.clone(), &mut |_| ()), open)
             },
         );
@@ -69,7 +75,9 @@ impl<R: Resource> Opening<R> {
                 reply = session.submit(open.clone(), &mut |_| ());
             };
             let (close, is_removed_unused) = (R::Operations::CLOSE, R::IS_REMOVED_UNUSED);
-            let place = Place::new(session, read_reply::<R>(&outcome.body, path.to_string())?, close);
+            let (reply, is_unwritten) =
+                unwritten::read_reply(&*session, &path, &outcome.body).ok_or(ResourceError::Undecodable)?;
+            let place = Place::new(session, opened::<R>(reply, path.to_string())?, close, is_unwritten);
             let Some(client) = client else {
                 return Ok(Handle::new(Opened::Once(place), None, path, sharing));
             };
@@ -99,8 +107,8 @@ impl<R> Drop for Opening<R> {
 }
 
 /// Returns the instance that the servers have opened at `path`, and its resource.
-fn read_reply<R: Resource>(reply: &[u8], path: String) -> Result<(InstanceId, ResourceId), ResourceError> {
-    match codec::from_bytes(reply).map_err(|_| ResourceError::Undecodable)? {
+fn opened<R: Resource>(reply: OpenReply, path: String) -> Result<(InstanceId, ResourceId), ResourceError> {
+    match reply {
         OpenReply::Opened { instance, resource } => Ok((instance, resource)),
         OpenReply::WrongKind(found) => Err(ResourceError::WrongKind { path, wanted: R::KIND, found }),
         OpenReply::UnknownKind => Err(ResourceError::UnknownKind(R::KIND)),

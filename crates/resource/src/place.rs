@@ -5,13 +5,14 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use atomix_protocol::envelope::{self, Envelope, OpenReply};
-use atomix_protocol::{InstanceId, ResourceId, codec};
+use atomix_protocol::{InstanceId, ResourceId};
 use atomix_session::{NotDone, Renewal, Renewing, Session, Sessions};
 use bytes::Bytes;
 
 use crate::error::ResourceError;
 use crate::fencing::Announcement;
 use crate::management::exists;
+use crate::unwritten;
 
 /// The opening of a resource in one session. Dropping it closes the instance, if handles of this kind can be closed.
 pub(crate) struct Place {
@@ -23,6 +24,8 @@ pub(crate) struct Place {
     /// Precedes the fenced commands of this opening.
     pub(crate) announcement: Announcement,
     close: Option<Bytes>,
+    /// Whether the resource was [unwritten] when it was opened. Then servers may remove it between two sessions.
+    is_unwritten: bool,
 }
 
 /// Why a resource is not open in a later session.
@@ -38,6 +41,7 @@ impl Place {
         session: Arc<dyn Session>,
         (instance, resource): (InstanceId, ResourceId),
         close: Option<u16>,
+        is_unwritten: bool,
     ) -> Arc<Self> {
         let close = close
             .and_then(|number| Envelope::encode_operation(&envelope::Operation { instance, number }, &()));
@@ -48,6 +52,7 @@ impl Place {
             missing: None,
             announcement: Announcement::default(),
             close,
+            is_unwritten,
         })
     }
 
@@ -61,6 +66,7 @@ impl Place {
             missing: Some(why),
             announcement: Announcement::default(),
             close: None,
+            is_unwritten: self.is_unwritten && !matches!(why, Missing::Deleted),
         })
     }
 
@@ -98,7 +104,7 @@ impl Opened {
     /// Returns whether this opening reaches the same resource as a later one, now or after the recovery that is under way.
     pub(crate) fn continues_as(&self, later: &Opened) -> bool {
         let (place, later) = (self.place(), later.place());
-        let is_created_again = matches!(self, Opened::Again(reopened) if reopened.again.is_removed_unused)
+        let is_created_again = matches!(self, Opened::Again(reopened) if reopened.again.is_removed_unused || place.is_unwritten)
             && !Arc::ptr_eq(&place.session, &later.session);
         place.missing.is_none() && (place.resource == later.resource || is_created_again)
     }
@@ -133,12 +139,19 @@ pub(crate) type Checking = Pin<Box<dyn Future<Output = Result<bool, ResourceErro
 impl Again {
     /// Opens in `session` what was open at `last`. Never reaches a later resource at the same path, unless servers remove unused ones.
     async fn open(&self, session: &Arc<dyn Session>, last: &Place) -> Result<Arc<Place>, ResourceError> {
-        if self.is_removed_unused || exists(session, &self.path).await?.is_some() {
+        let may_be_removed = self.is_removed_unused || last.is_unwritten;
+        if may_be_removed || exists(session, &self.path).await?.is_some() {
+            let open = if last.is_unwritten {
+                unwritten::reopening(&self.open, last.resource)
+            } else {
+                self.open.clone()
+            };
             // If the resource is deleted in between, this creates an empty one, which the handle does not use.
-            let outcome = session.submit(self.open.clone(), &mut |_| ()).await?;
-            if let Ok(OpenReply::Opened { instance, resource }) = codec::from_bytes(&outcome.body) {
-                let place = Place::new(session.clone(), (instance, resource), self.close);
-                if resource == last.resource || self.is_removed_unused && self.accepts(&place).await? {
+            let outcome = session.submit(open, &mut |_| ()).await?;
+            let reply = unwritten::read_reply(&**session, &self.path, &outcome.body);
+            if let Some((OpenReply::Opened { instance, resource }, is_unwritten)) = reply {
+                let place = Place::new(session.clone(), (instance, resource), self.close, is_unwritten);
+                if resource == last.resource || may_be_removed && self.accepts(&place).await? {
                     return Ok(place);
                 }
             }

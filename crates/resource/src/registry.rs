@@ -28,6 +28,7 @@ use crate::resource::{Deletion, Resource, kind_name};
 use crate::state::{Instance, Slot, State};
 use crate::stopped::{Changed, Notification, guarded, is_guarded};
 use crate::trace::is_traced;
+use crate::unwritten;
 
 /// Most steps in one slice of the clean-up after a session. A step calls one resource, or removes one
 /// instance.
@@ -50,6 +51,8 @@ pub struct Registry {
     pub(crate) state: State,
     /// Set by [`Registry::as_of`]: the registry is that of a binary whose fenced commands do not ask locks.
     is_before_fencing: bool,
+    /// Set by [`Registry::as_of`]: the registry is that of a binary that keeps unwritten resources.
+    keeps_unwritten: bool,
 }
 
 impl Registry {
@@ -79,6 +82,7 @@ impl Registry {
         if level == 0 {
             self.kinds.remove(kind);
             self.is_before_fencing |= kind == wire::LEVEL;
+            self.keeps_unwritten |= kind == unwritten::LEVEL;
         }
         if let Some(kind) = self.kinds.get_mut(kind) {
             kind.level = level.min(kind.level);
@@ -91,7 +95,17 @@ impl Registry {
         !self.is_before_fencing && !self.kinds.is_empty()
     }
 
-    fn open(&mut self, cx: &EntryContext<'_>, session: SessionId, open: &OpenResource) -> OpenReply {
+    /// Returns whether this registry offers the level at which unwritten resources are removed.
+    pub(crate) fn can_remove_unwritten(&self) -> bool {
+        !self.keeps_unwritten && self.kinds.values().any(|kind| kind.is_removed_unwritten)
+    }
+
+    pub(crate) fn open(
+        &mut self,
+        cx: &EntryContext<'_>,
+        session: SessionId,
+        open: &OpenResource,
+    ) -> OpenReply {
         if !is_valid_path(&open.path) {
             return OpenReply::BadPath;
         }
@@ -172,7 +186,13 @@ impl Registry {
             Changed::Stopped(reason) => Reply::stopped(&reason),
             Changed::Missing => return Reply::refused(OperationStatus::Deleted),
         };
-        if self.state.resources.get(&resource).is_some_and(|slot| is_traced(cx, slot.kind)) {
+        let slot = self.state.resources.get(&resource);
+        if self.state.unwritten.contains(resource)
+            && slot.is_some_and(|slot| slot.machine.has_written(number))
+        {
+            self.state.unwritten.forget(resource);
+        }
+        if slot.is_some_and(|slot| is_traced(cx, slot.kind)) {
             self.state.tracer.note_effects(cx.index(), resource, reply.as_bytes());
         }
         reply
@@ -230,6 +250,14 @@ impl Registry {
             Changed::Done(Deletion::InUse) => DeleteReply::InUse,
             Changed::Done(Deletion::Later) if self.state.alive.contains(&resource) => DeleteReply::Revoking,
             _ => {
+                if self
+                    .state
+                    .resources
+                    .get(&resource)
+                    .is_some_and(|slot| self.is_removed_unwritten(slot.kind))
+                {
+                    self.state.unwritten.note_deletion(resource);
+                }
                 self.state.remove(resource);
                 DeleteReply::Deleted
             }
@@ -254,7 +282,7 @@ impl StateMachine for Registry {
         };
         match Envelope::decode(command) {
             Ok(envelope) if let Some(reply) = self.apply_fenced(cx, session, command, &envelope) => reply,
-            Ok(Envelope::Open(open)) => codec::to_bytes(&self.open(cx, session, &open)),
+            Ok(Envelope::Open(open)) => self.apply_open(cx, session, command, open),
             Ok(Envelope::Operation(operation, body)) => {
                 self.command(cx, session, operation, &body, None).into_bytes()
             }
@@ -348,7 +376,9 @@ impl StateMachine for Registry {
         let agreement = (!revisions.is_empty()).then(|| KindLevel { kind: AGREEMENT.into(), level: 1 });
         let fencing = self.can_ask_locks().then(|| KindLevel { kind: wire::LEVEL.into(), level: 1 });
         let oversize = (!revisions.is_empty()).then(|| KindLevel { kind: OVERSIZE.into(), level: 1 });
-        revisions.into_iter().chain(agreement).chain(oversize).chain(fencing).collect()
+        let unwritten =
+            self.can_remove_unwritten().then(|| KindLevel { kind: unwritten::LEVEL.into(), level: 1 });
+        revisions.into_iter().chain(agreement).chain(oversize).chain(fencing).chain(unwritten).collect()
     }
 
     fn access(&self) -> Option<&dyn Access> {

@@ -47,6 +47,11 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// Whether servers remove an unused resource, because [`Resource::is_idle`] can be true. A client that recovers then creates it again.
     const IS_REMOVED_UNUSED: bool = false;
 
+    /// Whether servers remove an unused resource until [`Resource::has_written`] was true once. A client that recovers then creates it
+    /// again. This is for kinds without a configuration that were released without [`Resource::IS_REMOVED_UNUSED`].
+    #[doc(hidden)]
+    const IS_REMOVED_UNWRITTEN: bool = false;
+
     /// The right that creates the resource and sends its commands, in a cluster with [rules](crate::permissions). Queries need
     /// [`Right::Read`].
     const RIGHT: Right = Right::Write;
@@ -110,6 +115,12 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// open any more. A kind that overrides this sets [`Resource::IS_REMOVED_UNUSED`].
     fn is_idle(&self) -> bool {
         false
+    }
+
+    /// Returns whether the command with this number, which was just applied, has written to a resource that was unwritten before.
+    #[doc(hidden)]
+    fn has_written(&self, _command: u16) -> bool {
+        true
     }
 
     /// Returns the fencing tokens of the grants that are held now. `None` if this resource grants nothing, or does not tell.

@@ -27,6 +27,7 @@ use crate::resource::kind_name;
 use crate::snapshot::{read_exact, read_part, write_part, write_value};
 use crate::stopped::{Changed, Notification, Stopped, guarded, is_guarded, reason};
 use crate::trace::{Tracer, is_traced};
+use crate::unwritten::Unwritten;
 
 /// Most resources that one answer lists.
 const MOST_LISTED: usize = 400;
@@ -69,6 +70,8 @@ pub(crate) struct State {
     pub(crate) stopped: OrdMap<ResourceId, Stopped>,
     /// What the registry keeps to check fencing tokens.
     pub(crate) tokens: Tokens,
+    /// What the registry keeps to remove unwritten resources.
+    pub(crate) unwritten: Unwritten,
     /// What servers compare. Not replicated.
     pub(crate) tracer: Tracer,
 }
@@ -126,6 +129,7 @@ impl State {
             self.permissions.take_if(|permissions| *permissions == resource);
             self.stopped.remove(&resource);
             self.tokens.forget(resource);
+            self.unwritten.forget(resource);
             self.tracer.forget(resource);
         }
     }
@@ -155,9 +159,10 @@ impl State {
         }
     }
 
-    /// Removes a resource that no session has open, if it is idle.
+    /// Removes a resource that no session has open, if it is idle or was never written.
     pub(crate) fn remove_idle(&mut self, resource: ResourceId) {
-        if self.resources.get(&resource).is_some_and(|slot| slot.machine.is_idle()) {
+        let is_idle = self.resources.get(&resource).is_some_and(|slot| slot.machine.is_idle());
+        if is_idle || self.unwritten.may_remove(resource) {
             self.remove(resource);
         }
     }
@@ -275,6 +280,7 @@ const RESOURCE: &str = "resource";
 const OPENINGS: &str = "openings";
 const STOPPED: &str = "stopped";
 const TOKENS: &str = "tokens";
+const UNWRITTEN: &str = "unwritten";
 /// Version of all parts but `resource`, which has the version of the resource's state.
 const VERSION: u16 = 1;
 
@@ -315,6 +321,9 @@ impl SnapshotSource for State {
         if self.tokens != Tokens::default() {
             write_one(TOKENS, &self.tokens, out)?;
         }
+        if self.unwritten != Unwritten::default() {
+            write_one(UNWRITTEN, &self.unwritten, out)?;
+        }
         Ok(())
     }
 }
@@ -338,6 +347,9 @@ impl State {
         }
         if has_next(TOKENS, &bytes) {
             state.tokens = read_one(TOKENS, &mut bytes)?;
+        }
+        if has_next(UNWRITTEN, &bytes) {
+            state.unwritten = read_one(UNWRITTEN, &mut bytes)?;
         }
         if !bytes.is_empty() {
             return Err(RestoreError("bytes are left over after the last part".into()));

@@ -778,6 +778,7 @@ impl Registry {
             below: _,
             permissions: _,
             tokens: _,
+            unwritten: _,
         } = &self.state;
         instances.is_empty()
             && openings.is_empty()

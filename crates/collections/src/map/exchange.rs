@@ -169,7 +169,9 @@ assert!(map.remove_value("a", &1).await?);
                 Next::Keep(result) => return Ok(result),
             };
             let when = held.map_or(When::Absent, |held| When::Version(held.version));
-            if self.submit(key.clone(), value, when).reply.await?.1.done {
+            let write = self.submit(key.clone(), value, when);
+            update.end_turn();
+            if write.reply.await?.1.done {
                 return Ok(result);
             }
         }

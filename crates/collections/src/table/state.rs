@@ -78,6 +78,7 @@ pub struct Table<K: TableKind = Maps> {
 
 impl<K: TableKind> Resource for Table<K> {
     const KIND: &'static str = K::KIND;
+    const IS_REMOVED_UNWRITTEN: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, TimeLeft::NUMBER];
     type Operations = TableOperations;
     type Configuration = ();
@@ -100,6 +101,10 @@ impl<K: TableKind> Resource for Table<K> {
             let before = self.entries.remove(&key);
             publishing::changed(&mut self.watchers, cx, key, before, None);
         }
+    }
+
+    fn has_written(&self, _command: u16) -> bool {
+        !self.entries.is_empty() || self.fences != Fences::default()
     }
 
     fn deletion_asked(&mut self, cx: &mut Context<'_>, _force: bool) -> Deletion {

@@ -61,7 +61,8 @@ fn released_operations_never_change() {
 
 #[test]
 fn a_snapshot_never_changes() {
-    let loopback = Loopback::new(register(Registry::new()));
+    // The indexes below are those of a log without the announcement of removals.
+    let loopback = Loopback::new(register(Registry::new()).as_of("(unwritten)", 0));
     let session = loopback.session();
     let map: DistributedMap<String, u64> = ready(DistributedMap::open(&session, "/map")).unwrap();
     ready(map.put("b", &2)).unwrap();

@@ -210,6 +210,11 @@ impl Update<'_> {
         Ok(handle.query(get, Consistency::Linearizable).await?.1)
     }
 
+    /// Ends the turn. Call this right after submitting the write, so that the next turn begins without a further round trip.
+    pub fn end_turn(&mut self) {
+        self.turn = None;
+    }
+
     fn begin_attempt(&mut self) {
         self.attempts = self.attempts.saturating_add(1);
         self.attempted_at = self.session.now();
@@ -243,7 +248,6 @@ impl Update<'_> {
             handle.command_numbered(&R::Take::from(TurnRequest { key: self.key, hold_ms }), |number| {
                 sequence.get_or_init(|| number);
             });
-        // The earlier turn ends only now. In between, other updates would find the key free.
         self.turn = Some(Subscription::new(move || {
             if let Some(sequence) = sequence.get() {
                 handle.command_detached(&R::End::from(*sequence));
@@ -265,7 +269,7 @@ impl Update<'_> {
 impl Drop for Update<'_> {
     fn drop(&mut self) {
         // The next update must not find this turn.
-        self.turn = None;
+        self.end_turn();
         let now = self.session.now();
         self.updates.queues().remove(self.key, self.ticket, now);
     }

@@ -18,6 +18,7 @@ pub struct Long {
 
 impl Resource for Long {
     const KIND: &'static str = "std/long";
+    const IS_REMOVED_UNWRITTEN: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER];
     type Operations = LongOperations;
     type Configuration = ();
@@ -29,6 +30,11 @@ impl Resource for Long {
 
     fn session_ended(&mut self, _: &mut Context<'_>, session: SessionId) -> Slice {
         self.watchers.end_session(session)
+    }
+
+    fn has_written(&self, command: u16) -> bool {
+        // A write of zero counts too.
+        !Self::COMMANDS_OF_READERS.contains(&command)
     }
 
     fn deletion_asked(&mut self, cx: &mut Context<'_>, _force: bool) -> Deletion {

@@ -337,7 +337,9 @@ assert_eq!(seats.try_update(book).await?, Err("sold out"));
             let (write, result) = decide(held.as_ref().map(|held| &held.value))?;
             let Some(value) = write else { return Ok(result) };
             let when = held.map_or(When::Absent, |held| When::Version(held.version));
-            if self.write(Ok(value), when).await?.1.is_done {
+            let write = self.write(Ok(value), when);
+            update.end_turn();
+            if write.await?.1.is_done {
                 return Ok(result);
             }
         }

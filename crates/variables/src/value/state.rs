@@ -32,6 +32,7 @@ pub struct Value {
 
 impl Resource for Value {
     const KIND: &'static str = "std/value";
+    const IS_REMOVED_UNWRITTEN: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, TimeLeft::NUMBER];
     type Operations = ValueOperations;
     type Configuration = ();
@@ -53,6 +54,10 @@ impl Resource for Value {
         while self.expiry.next_due(cx, timer).is_some() {
             self.replace(cx, None);
         }
+    }
+
+    fn has_written(&self, _command: u16) -> bool {
+        self.held.is_some() || self.fences != Fences::default()
     }
 
     fn deletion_asked(&mut self, cx: &mut Context<'_>, _force: bool) -> Deletion {

@@ -1,10 +1,13 @@
 //! A value against a naive model, and the bytes of its operations.
 
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_resource::management::delete;
-use atomix_resource::stream::StreamEnd;
-use atomix_resource::{Bytes, Index, Registry, Resource, Sequence, Ttl};
+use atomix_resource::stream::{Stream, StreamEnd};
+use atomix_resource::{Bytes, Index, Registry, Resource, Sequence, Session, StreamItem, Ttl};
 use atomix_testkit::loopback::{Loopback, ready};
 use proptest::{collection::vec, prelude::*};
 
@@ -131,6 +134,33 @@ fn a_value_of_another_type_is_reported_and_not_replaced() {
     assert_eq!(ready(values.next()), Ok(Some(1)));
     ready(delete(&session, "/v", false)).unwrap();
     assert_eq!(ready(values.next()), Err(ValueError::Ended(StreamEnd::Ended)));
+}
+
+#[test]
+fn the_values_are_a_stream_that_goes_on_behind_an_unreadable_one() {
+    let session = Loopback::new(crate::register(Registry::new())).session();
+    let words: DistributedValue<String> = ready(DistributedValue::open(&session, "/v")).unwrap();
+    ready(words.set("a word")).unwrap();
+    let mut values = ready(ready(DistributedValue::<u8>::open(&session, "/v")).unwrap().watch()).unwrap();
+    ready(words.clear()).unwrap();
+    ready(delete(&session, "/v", false)).unwrap();
+    let mut next = || ready(poll_fn(|cx| Pin::new(&mut values).poll_next(cx)));
+    assert!(matches!(next(), Some(Err(ValueError::Unreadable(_)))));
+    assert_eq!([next(), next(), next()], [Some(Ok(None)), Some(Err(StreamEnd::Ended.into())), None]);
+}
+
+#[test]
+fn a_stream_of_an_unwritten_value_goes_on_after_a_recovery() {
+    let loopback = Loopback::new(crate::register(Registry::new()));
+    let client = loopback.recovering();
+    let session: Arc<dyn Session> = client.clone();
+    let value: DistributedValue<u8> = ready(DistributedValue::open(&session, "/v")).unwrap();
+    let mut values = ready(value.watch()).unwrap().resubscribing();
+    assert_eq!(ready(values.next()), Ok(StreamItem::Value(None)));
+    loopback.expire(client.id());
+    loopback.recover(&client);
+    ready(value.set(&1)).unwrap();
+    assert_eq!([(); 2].map(|()| ready(values.next())), [Ok(StreamItem::Gap), Ok(StreamItem::Value(Some(1)))]);
 }
 
 #[test]

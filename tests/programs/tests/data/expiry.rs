@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use atomix::collections::Ttl;
 use atomix::{Atomix, DistributedMap, DistributedMultiMap, DistributedSet, DistributedValue};
 use atomix_sim::{mark, now};
 
@@ -13,6 +14,7 @@ use crate::program::{PATIENCE, Program, Step, check, run};
 use crate::subjects::own::DistributedShelf;
 
 const MARKS: &str = "map.with_ttl map.put_for set.with_ttl multimap.with_ttl value.set_for own.timer \
+    map.keeping_ttl set.add_for multimap.put_for value.renew \
     expiry.alive expiry.ended";
 
 const LONGEST_MS: i64 = 4_000;
@@ -112,33 +114,50 @@ impl Resources {
 
     /// Writes an entry with a time to live. Returns the name of the method.
     async fn write(&self, key: i64, ttl: Duration) -> Step<&'static str> {
-        Ok(match key % 6 {
+        Ok(match key % 10 {
             0 => self.map.with_ttl(ttl).put_if_absent(&key, &0).await.map(|_| "map.with_ttl")?,
             1 => self.map.put_for(&key, &0, ttl).await.map(|_| "map.put_for")?,
             2 => self.set.with_ttl(ttl).add(&key).await.map(|_| "set.with_ttl")?,
             3 => self.multimap.with_ttl(ttl).put(&0, &key).await.map(|_| "multimap.with_ttl")?,
             4 => self.value(key).await?.set_for(&0, ttl).await.map(|()| "value.set_for")?,
+            5 => {
+                let window = self.map.with_ttl(ttl).keeping_ttl();
+                window.put(&key, &0).await?;
+                window.with_ttl(Duration::MAX).replace(&key, &1).await.map(|_| "map.keeping_ttl")?
+            }
+            6 => self.set.add_for(&key, ttl).await.map(|_| "set.add_for")?,
+            7 => self.multimap.put_for(&0, &key, ttl).await.map(|_| "multimap.put_for")?,
+            8 => {
+                let value = self.value(key).await?;
+                value.with_ttl(ttl).set(&0).await?;
+                value.renew(ttl).await.map(|_| "value.renew")?
+            }
             _ => self.shelf.lend(key, ttl).await.map(|()| "own.timer")?,
         })
     }
 
-    /// Writes an entry again, without a time to live. Returns whether it stays: a set keeps an entry as it is.
+    /// Ends the deadline of an entry, or writes it again without one. Returns whether it stays: `add` keeps an entry as it is.
     async fn keep(&self, key: i64) -> Step<bool> {
-        Ok(match key % 6 {
+        Ok(match key % 10 {
             0 | 1 => self.map.put(&key, &1).await.map(|_| true)?,
             2 => self.set.add(&key).await?,
             3 => self.multimap.put(&0, &key).await?,
             4 => self.value(key).await?.set(&1).await.map(|()| true)?,
+            5 => self.map.persist(&key).await?,
+            6 => self.set.persist(&key).await?,
+            7 => self.multimap.persist(&0, &key).await?,
+            8 => self.value(key).await?.persist().await?,
             _ => self.shelf.swap(key, Item::small(1)).await.map(|_| true)?,
         })
     }
 
     async fn exists(&self, key: i64) -> Step<bool> {
-        Ok(match key % 6 {
+        Ok(match key % 10 {
             0 | 1 => self.map.contains_key(&key).await?,
-            2 => self.set.contains(&key).await?,
-            3 => self.multimap.contains(&0, &key).await?,
-            4 => self.value(key).await?.get().await?.is_some(),
+            5 => self.map.ttl(&key).await? != Ttl::Absent,
+            2 | 6 => self.set.contains(&key).await?,
+            3 | 7 => self.multimap.contains(&0, &key).await?,
+            4 | 8 => self.value(key).await?.get().await?.is_some(),
             _ => self.shelf.slots().await?.iter().any(|(slot, _)| *slot == key),
         })
     }

@@ -6,5 +6,6 @@ mod bus;
 mod clients;
 mod groups;
 mod locks;
+mod maps;
 mod queues;
 mod vocabulary;

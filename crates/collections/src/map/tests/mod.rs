@@ -10,6 +10,7 @@ mod recovery;
 mod slow;
 mod ttl;
 mod turns;
+mod unwritten;
 mod watching;
 
 use std::collections::BTreeMap;

@@ -41,6 +41,7 @@ fn s14_a_handle_never_reaches_a_later_map_at_its_path() {
     let loopback = loopback();
     let (client, map) = opened(&loopback);
     let other = loopback.session();
+    ready(map.put("key", &0)).unwrap();
     loopback.expire(client.id());
     assert!(matches!(ready(management::delete(&other, "/map", false)), Ok(Deleted::Gone)));
     let later: DistributedMap<String, u64> = ready(DistributedMap::open(&other, "/map")).unwrap();

@@ -1,0 +1,85 @@
+//! Maps that were never written, beside clients and servers of earlier versions.
+
+use std::sync::Arc;
+
+use atomix_protocol::envelope::{Envelope, OpenResource};
+use atomix_resource::management::{delete, exists};
+use atomix_resource::{Bytes, Registry, ResourceError, Session, Sharing};
+use atomix_testkit::loopback::{Loopback, ready};
+
+use crate::{DistributedMap, MapError, register};
+
+fn open(session: &Arc<dyn Session>) -> DistributedMap<u8, u8> {
+    ready(DistributedMap::open(session, "/map")).unwrap()
+}
+
+/// Opens the map as a client of an earlier version does.
+fn open_unmarked(session: &Arc<dyn Session>) {
+    let (path, kind) = ("/map".into(), "std/map".into());
+    let open = OpenResource { path, kind, configuration: Bytes::new(), sharing: Sharing::Shared };
+    ready(session.submit(Envelope::Open(open).encode(), &mut |_| ())).unwrap();
+}
+
+fn is_there(loopback: &Loopback) -> bool {
+    loopback.settle();
+    loopback.snapshot_and_restore(register(Registry::new()));
+    ready(exists(&loopback.session(), "/map")).unwrap().is_some()
+}
+
+#[test]
+fn an_unwritten_map_goes_with_its_session_and_its_handles_go_on() {
+    let loopback = Loopback::new(register(Registry::new()));
+    let client = loopback.recovering();
+    let session: Arc<dyn Session> = client.clone();
+    let (map, second) = (open(&session), open(&session));
+    for _ in 0..2 {
+        loopback.expire(client.id());
+        assert!(!is_there(&loopback));
+        loopback.recover(&client);
+        assert_eq!((ready(map.get(&0)), ready(second.get(&0))), (Ok(None), Ok(None)));
+    }
+    loopback.expire(client.id());
+    ready(open(&loopback.session()).put(&0, &1)).unwrap();
+    loopback.recover(&client);
+    assert_eq!(ready(map.get(&0)), Ok(Some(1)), "another client has created it meanwhile");
+}
+
+#[test]
+fn a_handle_does_not_bring_back_an_unwritten_map_that_was_deleted() {
+    let loopback = Loopback::new(register(Registry::new()));
+    let client = loopback.recovering();
+    let map = open(&(client.clone() as Arc<dyn Session>));
+    ready(delete(&loopback.session(), "/map", false)).unwrap();
+    for _ in 0..2 {
+        loopback.expire(client.id());
+        assert!(!is_there(&loopback));
+        loopback.recover(&client);
+        assert_eq!(ready(map.put(&0, &0)), Err(MapError::Resource(ResourceError::Deleted)));
+    }
+}
+
+#[test]
+fn a_map_stays_once_an_earlier_client_has_opened_it() {
+    for is_first in [true, false] {
+        let loopback = Loopback::new(register(Registry::new()));
+        let (earlier, present) = (loopback.session(), loopback.session());
+        let first = (!is_first).then(|| open(&present));
+        open_unmarked(&earlier);
+        loopback.expire(earlier.id());
+        drop((first, open(&present)));
+        assert!(is_there(&loopback));
+    }
+}
+
+#[test]
+fn earlier_servers_keep_a_map_and_its_handles() {
+    let loopback = Loopback::new(register(Registry::new()).as_of("(unwritten)", 0));
+    let client = loopback.recovering();
+    let map = open(&(client.clone() as Arc<dyn Session>));
+    loopback.expire(client.id());
+    assert!(!loopback.snapshot().windows(10).any(|bytes| bytes == b"\x09unwritten"));
+    loopback.recover(&client);
+    assert_eq!(ready(map.get(&0)), Ok(None));
+    drop(map);
+    assert!(is_there(&loopback));
+}
