@@ -23,7 +23,7 @@ use crate::stopped::guarded;
 const NO_CONFIGURATION: Bytes = Bytes::from_static(&[0xff; 61]);
 
 impl Registry {
-    fn permissions(&self) -> Option<&Permissions> {
+    pub(crate) fn permissions(&self) -> Option<&Permissions> {
         let machine: &dyn Any = &*self.state.resources.get(&self.state.permissions?)?.machine;
         machine.downcast_ref()
     }

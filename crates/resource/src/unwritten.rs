@@ -5,6 +5,8 @@
 //! - A client *marks* its openings: it writes their last number with one byte more than needed, which earlier servers ignore.
 //! - From [`LEVEL`] on, a resource that a marked opening creates counts as *unwritten*. That ends with its first write, or with an
 //!   opening that is not marked.
+//! - A client that may only read can create nothing, so another one may open a resource for it in advance. A resource at a path
+//!   with such a client never counts as unwritten.
 //! - The reply to a marked opening of an unwritten resource has one further byte. After a recovery, this client sends the resource's
 //!   id as the configuration. It then gets whichever resource the path has, or a new one, unless its resource was deleted.
 //! - Nothing is removed before an *announcement*, which the first such reply asks for. A server that lacks the level stops at that
@@ -104,11 +106,13 @@ impl Registry {
         }
         let reply = self.open(cx, session, &open);
         let OpenReply::Opened { resource, .. } = reply else { return codec::to_bytes(&reply) };
-        let unwritten = &mut self.state.unwritten;
         let is_new = resource.0 == cx.index().0;
+        let is_for_readers =
+            is_new && is_marked && self.permissions().is_some_and(|rules| rules.has_reader_of(&open.path));
+        let unwritten = &mut self.state.unwritten;
         if !is_marked {
             unwritten.forget(resource);
-        } else if is_new {
+        } else if is_new && !is_for_readers {
             unwritten.resources.insert(resource, ());
         }
         if !unwritten.contains(resource) {

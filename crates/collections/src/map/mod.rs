@@ -46,7 +46,7 @@
 //!
 //! **A map that never had an entry** goes with its last handle, so looking things up leaves nothing on the servers. A client that
 //! recovers creates it again, and its handles go on. A map stays until it is deleted once it has had an entry or a fenced write. It
-//! also stays if a client of an earlier version has opened it, or one that may only read.
+//! also stays if a client of an earlier version has opened it, or if the rules have a client that may read it but not create it.
 //!
 //! **Limits.** An encoded key has at most [`KEY_BYTES`](crate::table::KEY_BYTES). A key and its value
 //! together must fit into a command of [`COMMAND_BYTES`](atomix_resource::limits::COMMAND_BYTES). A map has

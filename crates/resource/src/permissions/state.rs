@@ -76,6 +76,12 @@ impl Permissions {
         self.rules_of(client).iter().find(covers).map(|rule| rule.prefix.as_str())
     }
 
+    /// Returns whether some client may read a path, but not write it.
+    pub(crate) fn has_reader_of(&self, path: &str) -> bool {
+        let mut covering = self.rules.iter().filter(|rule| is_below(path, &rule.prefix));
+        covering.any(|rule| self.prefix_for(&rule.client, Right::Write, path).is_none())
+    }
+
     /// Replaces the rules by a sorted list. Returns whether that has changed them.
     fn replace(&mut self, index: Index, rules: Vec<Rule>) -> Result<bool, PermissionRefusal> {
         if rules == self.rules {

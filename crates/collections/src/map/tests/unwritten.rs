@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use atomix_protocol::envelope::{Envelope, OpenResource};
 use atomix_resource::management::{delete, exists};
+use atomix_resource::permissions::{DistributedPermissions, Permissions, Right};
 use atomix_resource::{Bytes, Registry, ResourceError, Session, Sharing};
 use atomix_testkit::loopback::{Loopback, ready};
 
@@ -68,6 +69,18 @@ fn a_map_stays_once_an_earlier_client_has_opened_it() {
         loopback.expire(earlier.id());
         drop((first, open(&present)));
         assert!(is_there(&loopback));
+    }
+}
+
+#[test]
+fn a_map_stays_for_a_client_that_may_only_read_it() {
+    let session = Loopback::new(register(Registry::new()).with::<Permissions>()).session();
+    let rules = ready(DistributedPermissions::open(&session)).unwrap();
+    ready(rules.add("operator", &Right::ALL, "/")).unwrap();
+    ready(rules.add("dashboard", &[Right::Read], "/public")).unwrap();
+    for (path, stays) in [("/public/map", true), ("/private/map", false)] {
+        drop(ready(DistributedMap::<u8, u8>::open(&session, path)).unwrap());
+        assert_eq!(ready(exists(&session, path)).unwrap().is_some(), stays, "{path}");
     }
 }
 
