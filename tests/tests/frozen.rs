@@ -8,7 +8,7 @@ use atomix::{Atomix, DistributedMap, WatchEnd};
 use atomix_tests::{Cluster, Process};
 
 /// More than a server keeps for one session. `ATOMIX_CHANGES` sets another number.
-const CHANGES: u64 = 20_000;
+const CHANGES: u64 = 25_000;
 /// Set for the process that is frozen: where the servers listen.
 const SERVERS: &str = "ATOMIX_TEST_SERVERS";
 

@@ -53,16 +53,12 @@ async fn each_problem_has_its_error_and_all_other_work_goes_on() {
     let mut others = Others::new(&cluster).await;
     let client = client(&cluster).await;
 
-    let topic: DistributedTopic<u64> = client.topic("/numbers").await.expect("opens");
+    let topic: DistributedTopic<String> = client.topic("/pictures").await.expect("opens");
     let mut slow = topic.on_message().await.expect("subscribed");
-    let mut published = JoinSet::new();
-    for number in 0..20_000 {
-        published.spawn(topic.publish(&number));
-        if published.len() > 500 {
-            published.join_next().await.expect("one is left").expect("no panic").expect("published");
-        }
+    let picture = "x".repeat(1_000_000);
+    for _ in 0..70 {
+        topic.publish(&picture).await.expect("published");
     }
-    published.join_all().await;
     let lagged = loop {
         if let Err(end) = slow.next().await {
             break end;

@@ -67,9 +67,9 @@ pub const WAITING_BYTES: usize = 1 << 30;
 pub const WAITING_CALL_BYTES: usize = 256;
 /// A server holds back answers and large replies while a client has not confirmed this many bytes of them.
 pub const RESULT_BYTES_IN_FLIGHT: u64 = 8 << 20;
-/// Most unacknowledged events of a session. Beyond it, the session ends.
+/// Most unacknowledged events of a session. Beyond it, the session ends. A server adds most of [`ROOM_EVENTS`].
 pub const OUTBOX_EVENTS: u64 = 10_000;
-/// Most bytes of unacknowledged events of a session.
+/// Most bytes of unacknowledged events of a session. A server adds most of [`ROOM_BYTES`].
 pub const OUTBOX_BYTES: u64 = 16 << 20;
 /// Most bytes of events that one entry publishes to one session. They travel in one frame. Equal bodies count once.
 pub const EVENT_BYTES: usize = 3 << 20;
@@ -82,6 +82,16 @@ pub const OPTIONAL_EVENTS_BYTES: u64 = OUTBOX_BYTES / 2;
 /// Most bytes of events that a client may miss in one entry. The other half of the frame is for the events that it must
 /// get.
 pub const OPTIONAL_ENTRY_BYTES: u64 = EVENT_BYTES as u64 / 2;
+/// Takes the place of [`OPTIONAL_EVENTS`] once all servers have the level `(event room)`. Writes in flight count too, because the
+/// acknowledgements follow them in the log. All replicas must decide alike, so the value never changes.
+pub const ROOM_EVENTS: u64 = 16_384;
+/// Takes the place of [`OPTIONAL_EVENTS_BYTES`] at that level.
+pub const ROOM_BYTES: u64 = 32 << 20;
+/// Takes the place of [`OPTIONAL_ENTRY_BYTES`] at that level. It holds the old and the new value of a write, and the values that expire in
+/// the same entry.
+pub const ROOM_ENTRY_BYTES: u64 = 7 << 19;
+/// Takes the place of [`EVENT_BYTES`] at that level.
+pub const ROOM_FRAME_BYTES: usize = FRAME_BYTES - (64 << 10);
 /// Capacity for a short queue between a handle and the program. The streams of handles have [`STREAM_EVENTS`].
 pub const HANDLE_QUEUE: usize = 1_024;
 /// Most events that wait in a stream for the program. The next event ends the stream as lagged.

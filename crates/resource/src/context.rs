@@ -6,7 +6,7 @@ use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use atomix_protocol::{ClusterTime, Index, InstanceId, ResourceId, Sequence, SessionId};
-use atomix_session::{TimerId, Timers};
+use atomix_session::{EVENT_ROOM, TimerId, Timers};
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use rand::rngs::Xoshiro256PlusPlus;
@@ -29,6 +29,8 @@ pub(crate) trait Applying: fmt::Debug {
     fn publish(&mut self, to: Instances, body: Bytes);
     fn publish_optional(&mut self, to: Instances, body: Bytes) -> Instances;
     fn backlog_bytes(&self, session: SessionId) -> u64;
+    /// Returns the bytes of all events of the entry. Zero before the level [`EVENT_ROOM`].
+    fn entry_event_bytes(&mut self) -> u64;
     fn hold_reply(&mut self);
     fn confirm_delivery(&mut self);
     fn random(&mut self) -> &mut Xoshiro256PlusPlus;
@@ -57,6 +59,10 @@ impl Applying for atomix_session::Context<'_> {
 
     fn backlog_bytes(&self, session: SessionId) -> u64 {
         self.backlog(session).bytes
+    }
+
+    fn entry_event_bytes(&mut self) -> u64 {
+        if self.level(EVENT_ROOM) > 0 { self.published_bytes() } else { 0 }
     }
 
     fn hold_reply(&mut self) {
@@ -182,6 +188,13 @@ impl Context<'_> {
     #[must_use]
     pub fn backlog_bytes(&self, session: SessionId) -> u64 {
         self.entry.backlog_bytes(session)
+    }
+
+    /// Returns the size of the events that count against the limit of [`Deadlines`](crate::parts::Deadlines). From the level
+    /// [`EVENT_ROOM`] on, these include the events of other resources in this entry, because a client gets them all in one frame.
+    pub(crate) fn event_bytes(&mut self) -> usize {
+        let of_entry = usize::try_from(self.entry.entry_event_bytes()).unwrap_or(usize::MAX);
+        self.spent.event_bytes.max(of_entry)
     }
 
     fn encode<E: Serialize>(&mut self, event: &E) -> Bytes {

@@ -14,8 +14,8 @@ use atomix_protocol::stop::{Resume, ResumeReply, revision_of};
 use atomix_protocol::trace::AGREEMENT;
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_session::{
-    Access, Context as EntryContext, KindLevel, QueryContext as EntryQueryContext, RestoreError, Slice,
-    SnapshotSource, StateMachine, TimerId, Traced,
+    Access, Context as EntryContext, EVENT_ROOM, KindLevel, QueryContext as EntryQueryContext, RestoreError,
+    Slice, SnapshotSource, StateMachine, TimerId, Traced,
 };
 use bytes::Bytes;
 
@@ -53,6 +53,8 @@ pub struct Registry {
     is_before_fencing: bool,
     /// Set by [`Registry::as_of`]: the registry is that of a binary that keeps unwritten resources.
     keeps_unwritten: bool,
+    /// Whether this registry stands for a version without the level [`EVENT_ROOM`].
+    is_before_event_room: bool,
 }
 
 impl Registry {
@@ -83,6 +85,7 @@ impl Registry {
             self.kinds.remove(kind);
             self.is_before_fencing |= kind == wire::LEVEL;
             self.keeps_unwritten |= kind == unwritten::LEVEL;
+            self.is_before_event_room |= kind == EVENT_ROOM;
         }
         if let Some(kind) = self.kinds.get_mut(kind) {
             kind.level = level.min(kind.level);
@@ -378,7 +381,16 @@ impl StateMachine for Registry {
         let oversize = (!revisions.is_empty()).then(|| KindLevel { kind: OVERSIZE.into(), level: 1 });
         let unwritten =
             self.can_remove_unwritten().then(|| KindLevel { kind: unwritten::LEVEL.into(), level: 1 });
-        revisions.into_iter().chain(agreement).chain(oversize).chain(fencing).chain(unwritten).collect()
+        let has_room = !self.is_before_event_room && !self.kinds.is_empty();
+        let room = has_room.then(|| KindLevel { kind: EVENT_ROOM.into(), level: 1 });
+        revisions
+            .into_iter()
+            .chain(room)
+            .chain(agreement)
+            .chain(oversize)
+            .chain(fencing)
+            .chain(unwritten)
+            .collect()
     }
 
     fn access(&self) -> Option<&dyn Access> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use atomix_protocol::client::EventHeader;
 use atomix_protocol::session::Acknowledged;
-use atomix_protocol::{Index, Sequence, SessionId};
+use atomix_protocol::{Index, Sequence, SessionId, limits};
 use bytes::Bytes;
 
 use crate::table::{Backlog, Event, SessionInfo, Table};
@@ -289,5 +289,7 @@ fn untrimmed(table: &Table, session: SessionId, acknowledged: Index) -> Backlog 
 }
 
 fn is_worth_logging(untrimmed: Backlog, most: Backlog) -> bool {
-    untrimmed.events > most.events / FOLD_PART || untrimmed.bytes > most.bytes / FOLD_PART
+    // The room for events that clients may miss does not grow with the bound, and untrimmed events take from it.
+    untrimmed.events > most.events.min(limits::OUTBOX_EVENTS) / FOLD_PART
+        || untrimmed.bytes > most.bytes.min(limits::OUTBOX_BYTES) / FOLD_PART
 }

@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 /// members can.
 pub const LEADERSHIPS: &str = "(leaderships)";
 
+/// Pseudo kind by which servers announce more room for events: see [`ROOM_EVENTS`](atomix_protocol::limits::ROOM_EVENTS).
+pub const EVENT_ROOM: &str = "(event room)";
+
 /// The highest operation of each kind that may be applied, as committed in the log. At level zero the kind must not be
 /// created yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

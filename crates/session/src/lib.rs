@@ -44,12 +44,13 @@ mod sessions;
 mod shared;
 mod state_machine;
 pub mod table;
+mod tally;
 mod timers;
 mod traced;
 
 pub use access::{Access, Action, Scope, Usage};
 pub use completion::Completion;
-pub use levels::{KindLevel, LEADERSHIPS, Levels};
+pub use levels::{EVENT_ROOM, KindLevel, LEADERSHIPS, Levels};
 pub use locals::Locals;
 pub use outcome::{NotDone, Outcome, SessionError};
 pub use session::{EventSink, Session, SessionEnd, SessionState, Subscription, Task};

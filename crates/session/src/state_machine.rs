@@ -12,7 +12,8 @@ use rand::rngs::Xoshiro256PlusPlus;
 use thiserror::Error;
 
 use crate::access::Access;
-use crate::levels::{KindLevel, Levels};
+use crate::levels::{EVENT_ROOM, KindLevel, Levels};
+use crate::tally::Tally;
 use crate::timers::{TimerId, Timers};
 use crate::traced::Traced;
 
@@ -22,6 +23,9 @@ const EVENT_CHARGE: u64 = 32;
 /// Bytes of a session's events in one entry from which [`Context::empty_oversized_events`] leaves events out. The rest of the frame is
 /// for the empty ones. All replicas must decide alike, so the value never changes.
 const FULL_FRAME: u64 = limits::EVENT_BYTES as u64 - (64 << 10);
+
+/// The receivers of an event.
+type Receivers = Vec<(SessionId, InstanceId)>;
 
 /// A deterministic state machine. Every replica makes the same calls in the same order, and must end in the same state.
 ///
@@ -161,6 +165,7 @@ pub struct Context<'a> {
     published: &'a mut Published,
     outboxes: Option<&'a dyn Outboxes>,
     random: Option<Xoshiro256PlusPlus>,
+    tally: Tally,
 }
 
 /// Timers and events of a state machine at one moment of a call. See [`Context::undo`].
@@ -198,7 +203,18 @@ impl<'a> Context<'a> {
         timers: &'a mut Timers,
         published: &'a mut Published,
     ) -> Self {
-        Context { index, time, session, sequence, levels, timers, published, outboxes: None, random: None }
+        Context {
+            index,
+            time,
+            session,
+            sequence,
+            levels,
+            timers,
+            published,
+            outboxes: None,
+            random: None,
+            tally: Tally::default(),
+        }
     }
 
     /// Adds the outboxes. Without them, every session has room for events.
@@ -222,6 +238,7 @@ impl<'a> Context<'a> {
     pub fn undo(&mut self, savepoint: Savepoint) {
         *self.timers = savepoint.timers;
         self.published.events.truncate(savepoint.events);
+        self.tally = Tally::default();
         self.published.atomic = savepoint.atomic;
         self.published.holds_reply = savepoint.holds_reply;
     }
@@ -234,6 +251,7 @@ impl<'a> Context<'a> {
         if events.iter().map(charge).sum::<u64>() <= FULL_FRAME {
             return;
         }
+        self.tally = Tally::default();
         let mut used: BTreeMap<SessionId, u64> = BTreeMap::new();
         for (place, event) in std::mem::take(events).into_iter().enumerate() {
             let (bytes, may_be_missed) = (charge(&event), place >= savepoint.events);
@@ -315,6 +333,31 @@ impl<'a> Context<'a> {
         to: Vec<(SessionId, InstanceId)>,
         body: Bytes,
     ) -> Vec<(SessionId, InstanceId)> {
+        let event = Publication { to, body };
+        let (told, left_out) = if self.level(EVENT_ROOM) > 0 {
+            self.split_by_room(&event)
+        } else {
+            self.split_by_legacy_room(&event)
+        };
+        if !told.is_empty() {
+            self.publish(told, event.body);
+        }
+        left_out
+    }
+
+    /// Returns the receivers of an optional event whose session has room for it, and the others.
+    fn split_by_room(&mut self, event: &Publication) -> (Receivers, Receivers) {
+        let crowded = self.tally.sessions_above(limits::ROOM_ENTRY_BYTES, &self.published.events, event);
+        event.to.iter().partition(|(session, _)| {
+            let backlog = self.backlog(*session);
+            backlog.events < limits::ROOM_EVENTS
+                && backlog.bytes < limits::ROOM_BYTES
+                && !crowded.contains(session)
+        })
+    }
+
+    /// Decides as servers without the level [`EVENT_ROOM`] do.
+    fn split_by_legacy_room(&self, event: &Publication) -> (Receivers, Receivers) {
         let charge = |body: &Bytes| body.len() as u64 + EVENT_CHARGE;
         let published = &self.published.events;
         let mut in_entry = BTreeMap::new();
@@ -324,17 +367,18 @@ impl<'a> Context<'a> {
                 event.to.iter().for_each(|(to, _)| *in_entry.entry(*to).or_default() += charge(&event.body));
             }
         }
-        let has_room = |session: &SessionId| {
+        event.to.iter().partition(|(session, _)| {
             let backlog = self.backlog(*session);
             backlog.events < limits::OPTIONAL_EVENTS
                 && backlog.bytes < limits::OPTIONAL_EVENTS_BYTES
-                && in_entry.get(session).copied().unwrap_or(0) + charge(&body) <= limits::OPTIONAL_ENTRY_BYTES
-        };
-        let (told, left_out): (Vec<_>, Vec<_>) = to.into_iter().partition(|(session, _)| has_room(session));
-        if !told.is_empty() {
-            self.publish(told, body);
-        }
-        left_out
+                && in_entry.get(session).copied().unwrap_or(0) + charge(&event.body)
+                    <= limits::OPTIONAL_ENTRY_BYTES
+        })
+    }
+
+    /// Returns the bytes of the bodies of all events that the current entry has published so far.
+    pub fn published_bytes(&mut self) -> u64 {
+        self.tally.bodies(&self.published.events)
     }
 
     /// Returns the events of earlier entries that a session has not acknowledged, according to the log. All replicas agree on them.

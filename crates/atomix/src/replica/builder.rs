@@ -125,8 +125,8 @@ impl ReplicaBuilder {
     }
 
     /// Sets how many events, and how many bytes of events, a session may leave unacknowledged. A session
-    /// above the limit expires. The minimum is 5,000 events and 8 MiB. With less, a slow watch would end the
-    /// session instead of its own stream.
+    /// above the limit expires. The minimum is 5,000 events and 8 MiB. The server adds 13,884 events and 28 MiB, so that a
+    /// slow watch ends its own stream and not the session.
     pub fn outbox(mut self, events: u64, bytes: u64) -> Self {
         self.server.outbox = (events, bytes);
         self

@@ -50,10 +50,10 @@
 //!
 //! **Limits.** An encoded key has at most [`KEY_BYTES`](crate::table::KEY_BYTES). A key and its value
 //! together must fit into a command of [`COMMAND_BYTES`](atomix_resource::limits::COMMAND_BYTES). A map has
-//! at most [`MOST_WATCHES`](op::MOST_WATCHES) watches. The queue of a stream holds at most
-//! [`HANDLE_QUEUE`](atomix_resource::limits::HANDLE_QUEUE) changes, unless [`DistributedMap::with_queue`]
-//! sets another limit. If a client leaves thousands of changes unacknowledged, it loses its streams, but not
-//! its session. With a map of the first release, it loses its session. Every server keeps the whole map in
+//! at most [`MOST_WATCHES`](op::MOST_WATCHES) watches. A stream ends as lagged if more than 65,536 changes or 64 MiB of them wait
+//! for the program. [`DistributedMap::with_queue`] sets another number. A client loses its streams, but not its session, if 16,384 writes
+//! or 32 MiB of changes are on their way to it. While a server has an earlier version, that is 5,000 writes or 8 MiB, or one change of 1.5 MiB.
+//! With a map of the first release, it loses its session. Every server keeps the whole map in
 //! memory.
 //!
 //! ```

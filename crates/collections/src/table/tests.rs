@@ -90,14 +90,15 @@ fn a_snapshot_never_changes() {
 
 #[test]
 fn a_slow_watcher_loses_its_streams_and_not_its_session() {
-    let loopback = Loopback::new(register(Registry::new()));
+    // The lower limit of earlier servers keeps the test short.
+    let loopback = Loopback::new(register(Registry::new()).as_of(atomix_session::EVENT_ROOM, 0));
     let [slow, quick] = [(), ()].map(|()| loopback.session());
     let open = |session| ready(DistributedMap::<u64, u64>::open(session, "/map")).unwrap();
     let (watcher, writer) = (open(&slow).with_queue(100_000), open(&quick).with_queue(100_000));
     let mut streams = [&watcher, &watcher, &writer].map(|map| ready(map.watch()).unwrap());
     let mut of_one_key = ready(open(&slow).watch_key(&7)).unwrap();
     loopback.mute(slow.id());
-    let writes = limits::OUTBOX_EVENTS * 2;
+    let writes = limits::OUTBOX_EVENTS + 1;
     for number in 0..writes {
         ready(writer.put(&number, &number)).unwrap();
     }

@@ -8,7 +8,7 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::oversize::OVERSIZE;
 use atomix_protocol::trace::AGREEMENT;
 use atomix_protocol::{LinkId, ServerId, limits};
-use atomix_session::{KindLevel, LEADERSHIPS};
+use atomix_session::{EVENT_ROOM, KindLevel, LEADERSHIPS};
 
 /// The levels of the members' programs.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ impl Levels {
     pub(crate) fn new(kinds: Vec<KindLevel>, further: Vec<KindLevel>) -> Self {
         let all = kinds.into_iter().chain(further);
         let mut own: BTreeMap<_, _> = all.map(|KindLevel { kind, level }| (kind, level)).collect();
-        for optional in [OVERSIZE, AGREEMENT] {
+        for optional in [EVENT_ROOM, OVERSIZE, AGREEMENT] {
             if own.len() >= limits::KINDS {
                 own.remove(optional);
             }

@@ -78,7 +78,7 @@ fn a_slow_subscriber_loses_its_stream_and_nothing_else() {
     let (mut missed, mut messages) =
         (ready(topic.on_message()).unwrap(), ready(publisher.on_message()).unwrap());
     loopback.mute(slow.id());
-    for number in 0..limits::OPTIONAL_EVENTS + 10 {
+    for number in 0..limits::ROOM_EVENTS + 10 {
         ready(publisher.publish(&number)).unwrap();
         assert_eq!(arrived(&mut messages), [number]);
     }
@@ -102,7 +102,7 @@ fn a_new_stream_does_not_end_for_what_an_earlier_one_has_missed() {
     let (topic, publisher) = (open(&slow), open(&quick));
     let _missed = ready(topic.on_message()).unwrap();
     loopback.mute(slow.id());
-    for number in 0..limits::OPTIONAL_EVENTS + 10 {
+    for number in 0..limits::ROOM_EVENTS + 10 {
         ready(publisher.publish(&number)).unwrap();
     }
     let mut subscribing = pin!(topic.on_message());

@@ -122,7 +122,7 @@ impl<K: Ord + Clone> Deadlines<K> {
         if self.fired != Some(timer) {
             return None;
         }
-        let is_full = cx.spent.deadlines >= PER_ENTRY || cx.spent.event_bytes >= EVENT_BYTES_PER_ENTRY;
+        let is_full = cx.spent.deadlines >= PER_ENTRY || cx.event_bytes() >= EVENT_BYTES_PER_ENTRY;
         let due = self.by_time.get_min().filter(|(deadline, _)| !is_full && *deadline <= cx.time()).cloned();
         if let Some((_, key)) = &due {
             cx.spent.deadlines += 1;

@@ -11,6 +11,7 @@ use imbl::OrdMap;
 use super::outbox::Draft;
 use super::record::Record;
 use super::{Backlog, Effect, Event, State, Table};
+use crate::levels::EVENT_ROOM;
 use crate::state_machine::{Outboxes, Publication};
 
 impl Table {
@@ -107,6 +108,7 @@ impl State {
     fn draft(&self, events: Vec<Publication>) -> BTreeMap<SessionId, Draft> {
         let mut drafts: BTreeMap<SessionId, Draft> = BTreeMap::new();
         let mut numbers: BTreeMap<Bytes, u32> = BTreeMap::new();
+        let has_more_room = !events.is_empty() && self.levels.of(EVENT_ROOM) > 0;
         for Publication { to, body } in events {
             let mut shared = None;
             for (session, instance) in to {
@@ -114,7 +116,10 @@ impl State {
                     continue;
                 }
                 let (body, number) = shared.get_or_insert_with(|| number(&mut numbers, &body));
-                drafts.entry(session).or_default().add(instance, *number, body);
+                drafts
+                    .entry(session)
+                    .or_insert_with(|| Draft::new(has_more_room))
+                    .add(instance, *number, body);
             }
         }
         drafts

@@ -52,9 +52,15 @@ pub(super) struct Draft {
     places: BTreeMap<u32, u32>,
     parts: Vec<(InstanceId, u32)>,
     bytes: u64,
+    /// Whether the cluster has the level [`EVENT_ROOM`](crate::EVENT_ROOM).
+    has_more_room: bool,
 }
 
 impl Draft {
+    pub(super) fn new(has_more_room: bool) -> Self {
+        Draft { has_more_room, ..Draft::default() }
+    }
+
     /// Adds an event with the body of this number, and returns the body's position. A draft that is too large already
     /// does not grow.
     pub(super) fn add(&mut self, instance: InstanceId, number: u32, body: &Bytes) -> u32 {
@@ -79,7 +85,8 @@ impl Draft {
 
     /// Returns whether the events fit into one frame.
     pub(super) fn fits(&self) -> bool {
-        self.bytes + EVENT_CHARGE <= limits::EVENT_BYTES as u64
+        let most = if self.has_more_room { limits::ROOM_FRAME_BYTES } else { limits::EVENT_BYTES };
+        self.bytes + EVENT_CHARGE <= most as u64
     }
 }
 

@@ -8,4 +8,5 @@ mod groups;
 mod locks;
 mod maps;
 mod queues;
+mod streams;
 mod vocabulary;

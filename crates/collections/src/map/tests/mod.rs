@@ -8,9 +8,11 @@ mod model;
 mod ranges;
 mod recovery;
 mod slow;
+mod streams;
 mod ttl;
 mod turns;
 mod unwritten;
+mod views;
 mod watching;
 
 use std::collections::BTreeMap;

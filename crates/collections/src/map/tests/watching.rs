@@ -22,7 +22,7 @@ fn index(loopback: &Loopback) -> u64 {
 }
 
 /// Returns what a stream yields, in short form: the kind, the key, and the new value if there is one.
-fn short(stream: &mut MapStream<String, u8>) -> Vec<String> {
+pub(super) fn short(stream: &mut MapStream<String, u8>) -> Vec<String> {
     let short = |change| match change {
         Ok(Change::Current { key, entry }) => format!("={key}{}", entry.value),
         Ok(Change::Added { key, entry }) => format!("+{key}{}", entry.value),
