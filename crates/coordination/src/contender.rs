@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use atomix_resource::grant::{Denied, Granting, Pending, Requests, Verdict, WeakHold};
-use atomix_resource::{Apply, Handle, Index, LocalTime, Operation};
+use atomix_resource::{Apply, Handle, LocalTime, Operation};
 
 use crate::held::{Held, LostGuards};
 
@@ -39,19 +39,6 @@ impl<S: Granting> Contender<S> {
 
     pub(crate) fn handle(&self) -> &Handle<S> {
         self.requests.handle()
-    }
-
-    /// As [`Requests::pass`]. The future is boxed, because each `async` block around it would double its large size.
-    pub(crate) fn pass<O>(
-        &self,
-        command: &O,
-        until: Option<LocalTime>,
-    ) -> impl Future<Output = Result<(Index, S::Grant), Denied>> + Send + use<S, O>
-    where
-        S: Apply<O>,
-        O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
-    {
-        Box::pin(self.requests.pass(command, until))
     }
 }
 

@@ -85,7 +85,7 @@ impl DistributedBarrier {
         &self,
         Patience { wait, until }: Patience,
     ) -> impl Future<Output = Result<Passage, Denied>> + Send + use<> {
-        let passed = self.0.pass(&Arrive { wait }, until);
+        let passed = self.0.requests.pass(&Arrive { wait }, until);
         async move { passed.await.map(|(round, is_last)| Passage { round, is_last }) }
     }
 }

@@ -57,7 +57,7 @@ impl DistributedCountDownLatch {
             // An open latch costs no entry of the log.
             if left.await? > 0 {
                 let Patience { wait, until } = Patience::FOREVER;
-                latch.pass(&Await { wait }, until).await?;
+                latch.requests.pass(&Await { wait }, until).await?;
             }
             Ok(())
         }
@@ -70,7 +70,7 @@ impl DistributedCountDownLatch {
     /// As [`DistributedCountDownLatch::wait`].
     pub fn wait_for(&self, limit: Duration) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
         let Patience { wait, until } = Patience::of(limit, &**self.0.handle().session());
-        let passed = attempt(self.0.pass(&Await { wait }, until));
+        let passed = attempt(self.0.requests.pass(&Await { wait }, until));
         async move { Ok(passed.await?.is_some()) }
     }
 
