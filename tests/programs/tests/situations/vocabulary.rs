@@ -63,6 +63,7 @@ fn all_that_has_next_is_a_stream() {
     fn stream<S: Stream + Send + Unpin>() {}
     stream::<Elections>();
     stream::<Following<u32>>();
+    stream::<Values<u32>>();
     stream::<QueueStream<u32>>();
     stream::<Consumer<u32, u32>>();
     stream::<MemberStream<GroupMember<()>>>();
