@@ -29,6 +29,7 @@ pub(crate) trait Applying: fmt::Debug {
     fn publish(&mut self, to: Instances, body: Bytes);
     fn publish_optional(&mut self, to: Instances, body: Bytes) -> Instances;
     fn backlog_bytes(&self, session: SessionId) -> u64;
+    fn is_congested(&self, session: SessionId) -> bool;
     /// Returns the bytes of all events of the entry. Zero before the level [`EVENT_ROOM`].
     fn entry_event_bytes(&mut self) -> u64;
     fn hold_reply(&mut self);
@@ -59,6 +60,10 @@ impl Applying for atomix_session::Context<'_> {
 
     fn backlog_bytes(&self, session: SessionId) -> u64 {
         self.backlog(session).bytes
+    }
+
+    fn is_congested(&self, session: SessionId) -> bool {
+        self.backlog(session).bytes >= atomix_protocol::limits::ROOM_BYTES / 2 && self.level(EVENT_ROOM) > 0
     }
 
     fn entry_event_bytes(&mut self) -> u64 {
@@ -188,6 +193,13 @@ impl Context<'_> {
     #[must_use]
     pub fn backlog_bytes(&self, session: SessionId) -> u64 {
         self.entry.backlog_bytes(session)
+    }
+
+    /// Returns whether a session's [backlog](Context::backlog_bytes) is so large that further large events should wait. Otherwise
+    /// they could end the session. It is never so while a server has an earlier version.
+    #[must_use]
+    pub fn is_congested(&self, session: SessionId) -> bool {
+        self.entry.is_congested(session)
     }
 
     /// Returns the size of the events that count against the limit of [`Deadlines`](crate::parts::Deadlines). From the level

@@ -16,7 +16,9 @@
 //!
 //! **Limits.** An item must fit into a command of [`COMMAND_BYTES`](atomix_resource::limits::COMMAND_BYTES).
 //! [`DistributedQueue::remove`] and [`DistributedQueue::contains`] compare all items, so their cost grows
-//! with the queue. Every server keeps the whole queue in memory.
+//! with the queue. Every server keeps the whole queue in memory. While 16 MiB of events are on their way to a
+//! client, its requests for items wait, and other clients may pass it. A watch lags at a [`DistributedQueue::clear`]
+//! of more than about 3 MiB.
 //!
 //! ```
 //! # use atomix_collections::{DistributedTaskQueue, register};

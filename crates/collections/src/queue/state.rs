@@ -20,6 +20,8 @@ use super::settings::QueueSettings;
 
 /// Bytes of items after which one log entry hands out no more.
 const BYTES_PER_ENTRY: usize = 256 << 10;
+/// Pause before the queue checks again whether a congested session can get items.
+const CONGESTION_PAUSE: Duration = Duration::from_millis(50);
 /// Most items of an ended session that return with one log entry.
 const PER_SLICE: usize = 128;
 
@@ -37,7 +39,7 @@ pub struct Queue {
     dead: OrdMap<Index, Item>,
     /// Requests for an item. Invariant: none waits while an item is ready, unless `rest` is set.
     takers: WaitQueue<()>,
-    /// Set if more items can be handed out than one entry does: fires at once, to go on.
+    /// Set if more items can be handed out than one entry does, or only to congested sessions. Fires to go on.
     rest: Option<TimerId>,
     /// Deadlines at which items return that clients have kept too long.
     late: Deadlines<Caller>,
@@ -143,11 +145,22 @@ impl Queue {
         Some(item)
     }
 
+    /// Returns the first request that can get an item now. Those of a congested session keep their places.
+    fn next_taker(&mut self, cx: &mut Context<'_>) -> Option<Caller> {
+        self.takers.first(cx)?;
+        self.takers.commands().find(|taker| !cx.is_congested(taker.session) && !cx.has_ended(taker.session))
+    }
+
     /// Hands out items to the requests that wait, in their order.
     fn serve(&mut self, cx: &mut Context<'_>) {
         let mut bytes = 0;
         while !self.ready.is_empty() {
-            let Some((taker, ())) = self.takers.first(cx) else { return };
+            let Some(taker) = self.next_taker(cx) else {
+                if !self.takers.is_empty() {
+                    self.rest = self.rest.or_else(|| Some(cx.set_timer_after(CONGESTION_PAUSE)));
+                }
+                return;
+            };
             if bytes >= BYTES_PER_ENTRY {
                 self.rest = self.rest.or_else(|| Some(cx.set_timer(cx.time())));
                 return;
@@ -236,10 +249,10 @@ impl Apply<Pop> for Queue {
 impl Apply<Take> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Take { wait }: Take) -> Verdict<Given> {
         let taker = cx.caller();
-        // While an item is ready, others wait only if one entry could not serve them all.
-        if self.takers.first(cx).is_none()
-            && let Some(item) = self.hand_out(cx, taker)
-        {
+        // While an item is ready, others wait only if one entry could not serve them all, or if their sessions are congested.
+        let is_first = self.takers.first(cx).is_none()
+            || !self.ready.is_empty() && !cx.is_congested(taker.session) && self.next_taker(cx).is_none();
+        if is_first && let Some(item) = self.hand_out(cx, taker) {
             return Verdict::Granted(Given::Item(item));
         }
         let limit = match wait {

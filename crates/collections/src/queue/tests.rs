@@ -393,6 +393,27 @@ fn a_worker_pauses_over_a_task_that_always_fails() {
 }
 
 #[test]
+fn large_items_wait_for_a_congested_client_and_hold_up_no_other() {
+    let loopback = loopback();
+    let (ada, bob) = (loopback.session(), loopback.session());
+    let open = |session| ready(DistributedQueue::<String>::open(session, "/q")).unwrap();
+    let (slow, quick) = (open(&ada), open(&bob));
+    let takes: Vec<_> = (0..20).map(|_| slow.take()).collect();
+    loopback.mute(ada.id());
+    for number in 0..21 {
+        ready(quick.push(&format!("{number:02}{}", "x".repeat(1_000_000)))).unwrap();
+    }
+    assert_eq!(ready(quick.inspect()).unwrap().in_hand, 17);
+    let passing = ready(quick.take_for(Duration::ZERO)).unwrap().unwrap();
+    assert!(passing.starts_with("17"));
+    loopback.snapshot_and_restore(register(Registry::new()));
+    loopback.unmute(ada.id());
+    loopback.advance(Duration::from_millis(200));
+    let taken: Vec<_> = takes.into_iter().map(|take| ready(take).unwrap()).collect();
+    assert!(taken.iter().map(|item| item[..2].parse::<u8>().unwrap()).eq((0..17).chain(18..21)));
+}
+
+#[test]
 fn another_configuration_is_named() {
     let session = loopback().session();
     let _tasks = ready(Numbers::open(&session, "/q", settings())).unwrap();
