@@ -110,7 +110,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         let group = self.group.clone();
         let joining = encoded(self.handle().encoder(), data).map(|data| {
             let (opened, join) = (group.clone(), Join { how, data: data.clone() });
-            (self.handle().in_open_session(move |present| opened.join(present, &join)), data)
+            (self.handle().for_write().in_open_session(move |present| opened.join(present, &join)), data)
         });
         async move {
             let (joining, data) = joining?;
@@ -125,8 +125,9 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// then stays a member with its earlier data. *Not done* or *unknown*.
     pub fn set_data(&self, data: &M) -> impl Future<Output = Result<(), GroupError>> + Send + use<M> {
         let group = self.group.clone();
-        let changing = encoded(self.handle().encoder(), data)
-            .map(|data| self.handle().in_open_session(move |present| group.client.set_data(present, &data)));
+        let changing = encoded(self.handle().encoder(), data).map(|data| {
+            self.handle().for_write().in_open_session(move |present| group.client.set_data(present, &data))
+        });
         async move { changing?.await? }
     }
 

@@ -85,7 +85,7 @@ impl<M> GroupMember<M> {
         let after_ms = u64::try_from(delay.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX).max(1);
         let requests = self.group.client.requests.clone();
         let queuing = self.request(task, after_ms).map(|execute| {
-            self.group.client.handle().in_open_session(move |present| {
+            self.group.client.handle().for_write().in_open_session(move |present| {
                 let queued = requests.enqueue(&execute);
                 async move {
                     match queued.await {

@@ -390,7 +390,7 @@ fn a_client_that_runs_tasks_stays_a_member_without_its_handle() {
 
 #[test]
 fn a_caller_that_has_missed_changes_still_hears_of_its_task() {
-    let loopback = loopback();
+    let loopback = Loopback::new(crate::register(Registry::new()).as_of(atomix_session::EVENT_ROOM, 0));
     let (ada, group) = (loopback.session(), open(&loopback.session()));
     let (calling, runs) = (open(&ada), Arc::default());
     ready(group.join()).unwrap();

@@ -207,11 +207,13 @@ fn a_stuck_handler_gets_no_further_task_and_stops_no_other() {
 fn large_outputs_wait_for_a_slow_caller() {
     let mut worker = Worker::new();
     let (member, session) = worker.caller();
-    let calls = calls(&member, 24, &Job::Return(1_000_000));
+    let mut calls = calls(&member, 24, &Job::Return(1_000_000));
     worker.loopback.mute(session.id());
     worker.run(1);
     assert!(worker.runs_a_quick_job());
     worker.loopback.unmute(session.id());
+    let last = calls[23].as_mut().poll(&mut Context::from_waker(Waker::noop()));
+    assert!(last.is_pending(), "the output was in the outbox");
     worker.run(10);
     calls.into_iter().for_each(|call| assert_eq!(ready(call).map(|output| output.len()), Ok(1_000_000)));
 }
