@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use atomix_protocol::client::Consistency;
 use atomix_protocol::{Index, LocalTime, Sequence, codec};
-use atomix_session::{Session, Subscription};
+use atomix_session::{Session, SessionState, Subscription};
 use bytes::Bytes;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
@@ -24,6 +24,8 @@ use crate::resource::Resource;
 
 /// Time for which an update keeps others waiting. At the servers, it doubles with each failed write.
 const HOLD_MS: u32 = 500;
+/// Time without a connection after which an update no longer waits for earlier ones. Otherwise their time limits would add up.
+const OUTAGE: Duration = Duration::from_secs(2);
 /// How long the client assumes that servers without turns still lack them.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
 /// Longest pause between two attempts without a turn.
@@ -115,6 +117,7 @@ impl Updates {
         if is_first {
             return update;
         }
+        let mut connected_at = now;
         loop {
             let mut timeout = session.sleep_until(session.now() + hold());
             let is_first = poll_fn(|cx| match Pin::new(&mut first).poll(cx) {
@@ -125,6 +128,11 @@ impl Updates {
                 return update;
             }
             let now = session.now();
+            if session.state() == SessionState::Connected {
+                connected_at = now;
+            } else if connected_at + OUTAGE <= now {
+                return update;
+            }
             self.queues().overtake(key, now);
         }
     }

@@ -114,6 +114,22 @@ async fn cancelled_updates_delay_no_other() -> Result {
     Ok(())
 }
 
+#[tokio::test]
+async fn waiting_updates_end_together_in_an_outage() -> Result {
+    let mut cluster = atomix_sim::cluster(1).await?;
+    let map = cluster.client().await?.map::<u8, u32>("/map").await?;
+    cluster.freeze(0)?;
+    let begin = Instant::now();
+    assert!(map.get(&0).await.is_err());
+    let (limit, mut running) = (begin.elapsed(), JoinSet::new());
+    for map in vec![map; 100] {
+        running.spawn(async move { map.update(&0, raise).await.unwrap_err() });
+    }
+    let errors = timeout(limit + 5 * SECOND, running.join_all()).await?;
+    assert!(errors.iter().all(MapError::is_not_done));
+    Ok(())
+}
+
 /// Lets entries of this size expire at once. Their watch must get every removal.
 async fn expire_at_once(entries: u32, bytes: usize) -> Result<u64> {
     let cluster = atomix_sim::cluster(1).await?;

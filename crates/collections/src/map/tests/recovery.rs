@@ -38,9 +38,17 @@ fn s14_a_map_goes_on_in_each_later_session() {
 
 #[test]
 fn s14_a_handle_never_reaches_a_later_map_at_its_path() {
+    [true, false].into_iter().for_each(never_reaches_a_later_map);
+}
+
+fn never_reaches_a_later_map(is_written_before_the_opening: bool) {
     let loopback = loopback();
-    let (client, map) = opened(&loopback);
     let other = loopback.session();
+    let first: DistributedMap<String, u64> = ready(DistributedMap::open(&other, "/map")).unwrap();
+    if is_written_before_the_opening {
+        ready(first.put("key", &0)).unwrap();
+    }
+    let (client, map) = opened(&loopback);
     ready(map.put("key", &0)).unwrap();
     loopback.expire(client.id());
     assert!(matches!(ready(management::delete(&other, "/map", false)), Ok(Deleted::Gone)));
