@@ -25,12 +25,14 @@ pub(crate) const LEVEL_PATIENCE: Duration = Duration::from_secs(2);
 /// Pause between two attempts.
 const LEVEL_PAUSE: Duration = Duration::from_millis(20);
 
+type PendingHandle<R> = Pin<Box<dyn Future<Output = Result<Handle<R>, ResourceError>> + Send>>;
+
 /// A resource that is being opened. Await it to get the handle. Dropping it closes the instance again.
 #[must_use = "the resource is being opened, but only awaiting this returns the handle"]
 pub struct Opening<R> {
     path: Arc<str>,
     /// `None` after the opening has ended.
-    handle: Option<Pin<Box<dyn Future<Output = Result<Handle<R>, ResourceError>> + Send>>>,
+    handle: Option<PendingHandle<R>>,
     session: Option<Arc<dyn Session>>,
     /// Ends an opening that was dropped. `Drop` can't name the bounds that this needs.
     abandon: fn(&mut Self),

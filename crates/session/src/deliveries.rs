@@ -13,6 +13,10 @@ use crate::table::{Backlog, Event, SessionInfo, Table};
 const EVENTS_IN_FLIGHT: u64 = 256;
 /// Most bytes of unacknowledged events on one link.
 const BYTES_IN_FLIGHT: u64 = 1 << 20;
+/// Large events get room for this many of them instead, up to [`LARGE_BYTES_IN_FLIGHT`]. One at a time, they would fall behind a
+/// writer that has several large values in flight.
+const LARGE_EVENTS_IN_FLIGHT: u64 = 16;
+const LARGE_BYTES_IN_FLIGHT: u64 = 16 << 20;
 /// Acknowledgements are logged when they exceed this part of a session's bound.
 const FOLD_PART: u64 = 4;
 /// Most sessions in one Acknowledge entry.
@@ -169,7 +173,8 @@ impl Deliveries {
         };
         let mut frames = Vec::new();
         for (index, event) in events {
-            let full = in_flight.events >= EVENTS_IN_FLIGHT || in_flight.bytes >= BYTES_IN_FLIGHT;
+            let room = (LARGE_EVENTS_IN_FLIGHT * event.size()).clamp(BYTES_IN_FLIGHT, LARGE_BYTES_IN_FLIGHT);
+            let full = in_flight.events >= EVENTS_IN_FLIGHT || in_flight.bytes >= room;
             if full && index > at_least {
                 break;
             }

@@ -47,9 +47,8 @@ impl Elections {
     ) -> impl Future<Output = Result<Self, LockError>> + Send + use<> {
         election.lost.end_own(WeakHold::give_up_if_lost);
         let (requests, location) = (election.requests.clone(), Location::caller());
-        let mut first = Some(requests.enqueue(&Stand {}));
         let candidate = election.handle().in_open_session(move |_| {
-            let queued = first.take().unwrap_or_else(|| requests.enqueue(&Stand {}));
+            let queued = requests.enqueue_from(location, &Stand {});
             async move {
                 match queued.await {
                     Err(Denied::Resource(error)) => Err(error),

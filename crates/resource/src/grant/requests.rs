@@ -188,11 +188,10 @@ impl<S: Granting> Requests<S> {
             let Some((requests, client, mut present, encoded)) = patient else { return result };
             while let Err(denied) = &result {
                 let was_not_done = matches!(denied, Denied::Resource(error) if is_between_sessions(error));
-                if !was_not_done
-                    && !(repeated == Repeated::Always
-                        && denied.is_unknown()
-                        && present.session().state().is_final())
-                {
+                let is_void = repeated == Repeated::Always
+                    && denied.is_unknown()
+                    && present.session().state().is_final();
+                if !was_not_done && !is_void {
                     break;
                 }
                 match before(client.reopened(client.now()), sleep_until(client.clone(), deadline)).await {
@@ -247,7 +246,23 @@ impl<S: Granting> Requests<S> {
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
-        let (mut request, reply) = self.submit(command, Location::caller());
+        self.enqueue_from(Location::caller(), command)
+    }
+
+    /// As [`Requests::enqueue`], for a request that the library makes later on behalf of the program's call at `location`.
+    ///
+    /// # Errors
+    /// [`Denied`].
+    pub fn enqueue_from<O>(
+        self: &Arc<Self>,
+        location: &'static Location<'static>,
+        command: &O,
+    ) -> impl Future<Output = Result<Queued<S::Grant>, Denied>> + Send + use<S, O>
+    where
+        S: Apply<O>,
+        O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
+    {
+        let (mut request, reply) = self.submit(command, location);
         async move {
             match reply.await {
                 Some(Err(error)) => {

@@ -108,10 +108,10 @@ fn rule_e3_so_much_is_under_way_and_more_with_acknowledgements() {
     assert_eq!(leader.replica.events(1).len(), 600 - 266);
 
     let mut leader = Leader::new();
-    let large: Vec<u64> = (0..4).map(|_| leader.publish("fill 2000000 1")).collect();
-    assert_eq!(leader.send(), large[..1], "one at a time if it is large, but one");
+    let large: Vec<u64> = (0..11).map(|_| leader.publish("fill 2000000 1")).collect();
+    assert_eq!(leader.send(), large[..9], "large events have room for 16 MiB");
     assert!(leader.acknowledge(large[0]));
-    assert_eq!(leader.send(), large[1..2]);
+    assert_eq!(leader.send(), large[9..10]);
 }
 
 #[test]
