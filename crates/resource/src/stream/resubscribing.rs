@@ -69,10 +69,13 @@ enum Step<T, E> {
     End(E),
 }
 
+/// The future of [`subscribe_again`].
+type Attempts<T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send>>;
+
 /// State of the subscription `S`. `A` makes the next one.
 enum Phase<S, A, E> {
     Reading(S, Option<A>),
-    Subscribing(Pin<Box<dyn Future<Output = Result<(S, A), E>> + Send>>),
+    Subscribing(Attempts<(S, A), E>),
     Ended(E),
 }
 

@@ -15,6 +15,8 @@ use super::copy::Batch;
 use super::{Content, View, ViewChange};
 use crate::stream::{EventStream, Interruption, Resubscribing, StreamEnd, stream};
 
+type Change<R> = ViewChange<<R as Content>::Key, <R as Content>::Value>;
+
 /// The changes of a view, one after the other. What this returns is in the view already.
 ///
 /// The stream outlasts a recovery, and then returns the differences. A clearing, or the differences after a recovery, count as one event in
@@ -55,10 +57,7 @@ impl<R: Content> ViewChanges<R> {
     }
 
     /// Polls for the next change, like [`ViewChanges::next`].
-    pub fn poll_next(
-        &mut self,
-        cx: &mut Context<'_>,
-    ) -> Poll<Result<ViewChange<R::Key, R::Value>, StreamEnd>> {
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Change<R>, StreamEnd>> {
         if self.view.keeper.has_no_task() {
             let slot = self.stand_in.get_mut().unwrap_or_else(PoisonError::into_inner);
             let work = slot.get_or_insert_with(|| Box::pin(self.view.keeper.clone().stand_in()));
