@@ -117,12 +117,12 @@ fn rule_e3_so_much_is_under_way_and_more_with_acknowledgements() {
 #[test]
 fn rule_e5_what_a_reply_names_goes_before_it_however_much_is_under_way() {
     let mut leader = Leader::new();
-    let large: Vec<u64> = (0..4).map(|_| leader.publish("fill 2000000 1")).collect();
+    let large: Vec<u64> = (0..12).map(|_| leader.publish("fill 2000000 1")).collect();
     leader.send();
-    assert_eq!(leader.send_through(large[2]), large[1..3]);
-    assert_eq!(leader.send_through(large[2]), [0; 0]);
-    leader.acknowledge(large[2]);
-    assert_eq!(leader.send(), large[3..]);
+    assert_eq!(leader.send_through(large[10]), large[9..11]);
+    assert_eq!(leader.send_through(large[10]), [0; 0]);
+    leader.acknowledge(large[10]);
+    assert_eq!(leader.send(), large[11..]);
 }
 
 #[test]
