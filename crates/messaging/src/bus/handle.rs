@@ -163,6 +163,7 @@ impl DistributedMessageBus {
         let consumers = Consumers::new(orders.downgrade());
         let place = Arc::new(Opened {
             handle: handle.clone(),
+            view: view.clone(),
             address: listener.address(),
             identity,
             consumers: consumers.clone(),

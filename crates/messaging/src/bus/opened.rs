@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
 
-use atomix_resource::{Handle, Renewal, Renewing, ResourceError, Session, keep_trying};
+use atomix_resource::{Handle, Renewal, Renewing, ResourceError, Session, View, keep_trying};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -17,6 +17,7 @@ use super::state::Bus;
 #[derive(Debug)]
 pub(super) struct Opened {
     pub(super) handle: Handle<Bus>,
+    pub(super) view: View<Bus>,
     pub(super) address: String,
     pub(super) identity: u64,
     pub(super) consumers: Arc<Consumers>,
@@ -35,14 +36,19 @@ impl Opened {
 
     /// Tells all clients where this one listens, and which names it serves. Completes when they know.
     pub(super) fn show(self: &Arc<Self>) -> impl Future<Output = Result<(), BusError>> + Send + use<> {
-        let opened = self.clone();
+        let (opened, view) = (self.clone(), self.view.clone());
         // An attempt in a later session names the consumers of that time.
         let shown = self
             .handle
             .in_open_session(move |present| opened.with_place(|show| present.command_delivered(show)));
         async move {
             let too_long = || BusError::Unreadable("the names of a client have more than 64 KiB".into());
-            shown.await?.1.then_some(()).ok_or_else(too_long)
+            shown.await?.1.then_some(()).ok_or_else(too_long)?;
+            // Just after a recovery, this client may not follow the places yet.
+            if !view.is_confirmed() {
+                view.refresh().await?;
+            }
+            Ok(())
         }
     }
 

@@ -331,3 +331,24 @@ async fn poll_times<T>(mut polls: u32, future: impl Future<Output = T>) -> Optio
     })
     .await
 }
+
+#[test]
+fn a_consumer_that_is_added_between_two_sessions_is_known_to_its_own_client() {
+    Simulation::seeds(0..3).must_reach(["answered"]).check(|world| {
+        world.cluster(1);
+        world.processes(["one"], async |process| {
+            let client = process.client().recover().wait_for_recovery().connect(process.servers()).await?;
+            let bus = client.bus("/bus").await?;
+            bus.open("one:9000").await?;
+            let mut states = client.session().await?.client().ok_or("it recovers")?.present().states();
+            states.wait_for(|state| state.is_final()).await?;
+            serve(bus.consumer("price").await.unwrap(), Duration::ZERO);
+            assert_eq!(bus.producer("price").send(&7).await, Ok(7));
+            atomix_sim::mark("answered");
+            pending().await
+        });
+        world.run_for(3 * SECOND);
+        world.end_session("one");
+        world.run_for(10 * SECOND);
+    });
+}
