@@ -1,12 +1,13 @@
 //! How an operation gets to a session: at once, or in the next session if calls wait for a recovery.
 
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use atomix_protocol::envelope::{self, Envelope};
-use atomix_protocol::{InstanceId, Sequence};
-use atomix_session::{CallKind, Completion, NotDone, Session, SessionError, Sessions};
+use atomix_protocol::{Index, InstanceId, Sequence};
+use atomix_session::{CallKind, Completion, NotDone, Outcome, Session, SessionError, Sessions, Subscription};
 use bytes::Bytes;
+use tokio::sync::oneshot;
 
 use super::Handle;
 use crate::call::{Call, deleted};
@@ -44,6 +45,33 @@ impl<R: Resource> Handle<R> {
             }
             result
         }
+    }
+
+    /// Immediately calls `attach` with the present handle. If calls wait for a recovery that is under way, it is called in the next
+    /// session instead, before the later calls of the program. If no session opens in time, `attach` is dropped.
+    pub(crate) fn attach_in_open_session(
+        &self,
+        attach: impl FnOnce(Self) -> Subscription + Send + 'static,
+    ) -> Subscription {
+        let present = self.present();
+        let Some(client) = self.patient_client().filter(|_| present.session().state().is_final()) else {
+            return attach(present);
+        };
+        let (attached, subscription) = oneshot::channel();
+        let (handle, pending) = (self.clone(), Mutex::new(Some((attach, attached))));
+        let waiting = client.submit_patiently(CallKind::Query, 0, move || {
+            let present = handle.present();
+            if present.session().state().is_final() {
+                return Completion::ready(Err(SessionError::NotDone(NotDone::SessionEnded)));
+            }
+            if let Some((attach, attached)) = pending.lock().unwrap_or_else(PoisonError::into_inner).take() {
+                // The receiver keeps the subscription.
+                let _ = attached.send(attach(present));
+            }
+            Completion::ready(Ok(Outcome { index: Index::ZERO, body: Bytes::new() }))
+        });
+        let waiting = client.spawn(Box::pin(async move { drop(waiting.await) }));
+        Subscription::new(move || drop((waiting, subscription)))
     }
 
     /// Returns this handle for a write that goes through [`Handle::in_open_session`]. If the client holds a guard, the guard may

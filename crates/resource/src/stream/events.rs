@@ -49,11 +49,12 @@ impl<R: Resource> Handle<R> {
     #[must_use]
     pub fn event_stream(&self) -> Events<R::Event> {
         let (mut feed, events) = stream(limits::STREAM_EVENTS);
-        let subscription = self.sized_events(move |_, event, bytes| match event {
+        let sink = move |_, event, bytes| match event {
             Ok(event) => feed.push_sized(event, bytes),
             Err(ResourceError::Lagged) => feed.lag(),
             Err(_) => feed.end(),
-        });
+        };
+        let subscription = self.attach_in_open_session(|present| present.sized_events(sink));
         Events { events, _subscription: subscription }
     }
 
