@@ -34,6 +34,8 @@ pub struct World {
     tick: Time,
     /// Whether the seed draws faults now.
     pub(crate) is_busy: bool,
+    /// Whether all timers may fire a tick late, also without drawn faults.
+    has_coarse_timers: bool,
     timeline: Dispatch,
     allows_threads: bool,
 }
@@ -68,6 +70,7 @@ impl World {
             test,
             tick,
             is_busy: false,
+            has_coarse_timers: false,
             timeline,
             allows_threads: settings.allows_threads,
         }
@@ -269,6 +272,12 @@ impl World {
     pub fn random(&mut self, range: Range<u64>) -> u64 {
         assert!(!range.is_empty(), "the range {range:?} is empty");
         self.test.random_range(range)
+    }
+
+    /// Lets the timers of programs fire up to a [tick](crate::Simulation::tick) late from now on, as under drawn faults. A scenario in
+    /// which programs mostly wait then runs several times faster.
+    pub fn coarse_timers(&mut self) {
+        self.has_coarse_timers = true;
     }
 
     /// Lets panics whose message contains this text unwind as usual, instead of failing the run. It is for handlers that panic on purpose.

@@ -15,7 +15,7 @@ use crate::network::{Body, Packet};
 use crate::runtime::Runtime;
 use crate::shared::{Event, Life, MILLISECOND, SECOND, Time, micros, state};
 use crate::simulation::ending;
-use crate::{Process, Result, Source, os};
+use crate::{Process, Result, Source, heap, os};
 
 /// A process that has not ended.
 pub(crate) struct Running {
@@ -71,8 +71,10 @@ impl World {
             state.machines[life.machine].clock.read(state.now)
         };
         os::set_clock(shown);
+        heap::set_owner(Some(life.machine));
         // The test may have set a subscriber of its own.
         let result = tracing::dispatcher::with_default(&self.timeline, || run(shown));
+        heap::set_owner(None);
         if !self.allows_threads {
             ending::fail_on_stray_thread();
         }
@@ -143,7 +145,8 @@ impl World {
     fn plan_tick(&mut self, machine: usize) {
         let slot = &mut self.slots[machine];
         let Some(running) = &mut slot.running else { return };
-        let tick = if self.is_busy || slot.kind == Kind::Server { self.tick } else { MILLISECOND };
+        let is_coarse = self.is_busy || self.has_coarse_timers || slot.kind == Kind::Server;
+        let tick = if is_coarse { self.tick } else { MILLISECOND };
         let state = state();
         let time = running.runtime.rounded(tick) as f64 / state.machines[machine].clock.rate;
         running.next_tick = state.now + time.ceil() as Time;

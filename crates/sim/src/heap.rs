@@ -1,0 +1,92 @@
+//! Counts the heap of each simulated machine.
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+/// Most machines with a count.
+const MACHINES: usize = 1_024;
+/// Owner of blocks that no count includes.
+const NO_MACHINE: usize = usize::MAX;
+
+static BYTES: [AtomicUsize; MACHINES] = [const { AtomicUsize::new(0) }; MACHINES];
+static IS_INSTALLED: AtomicBool = AtomicBool::new(false);
+
+thread_local! {
+    /// The machine whose code this thread runs.
+    static OWNER: Cell<usize> = const { Cell::new(NO_MACHINE) };
+}
+
+/// An allocator that counts the heap of each simulated machine, for [`Process::heap_bytes`](crate::Process::heap_bytes).
+///
+/// A block counts for the machine whose task has allocated it, until it is freed. Jobs of `spawn_blocking` are not counted.
+///
+/// ```standalone_crate
+/// #[global_allocator]
+/// static HEAP: atomix_sim::CountedHeap = atomix_sim::CountedHeap;
+///
+/// atomix_sim::Simulation::seeds(0..1).check(|world| {
+///     world.complete("alice", std::time::Duration::from_secs(1), async |process| {
+///         let before = process.heap_bytes();
+///         let block = std::hint::black_box(vec![0_u8; 4_096]);
+///         assert_eq!(process.heap_bytes(), before + 4_096);
+///         drop(block);
+///         assert_eq!(process.heap_bytes(), before);
+///         Ok(())
+///     });
+/// });
+/// ```
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CountedHeap;
+
+/// Counts the next blocks of this thread for a machine, or for none.
+pub(crate) fn set_owner(machine: Option<usize>) {
+    OWNER.set(machine.unwrap_or(NO_MACHINE));
+}
+
+#[track_caller]
+pub(crate) fn bytes_of(machine: usize) -> usize {
+    assert!(
+        IS_INSTALLED.load(Ordering::Relaxed),
+        "the heap is not counted: make `atomix_sim::CountedHeap` the test's `#[global_allocator]`"
+    );
+    assert!(machine < MACHINES, "only the first {MACHINES} machines have a count of their heap");
+    BYTES[machine].load(Ordering::Relaxed)
+}
+
+/// Returns the layout of a block with its owner behind it.
+fn with_owner(layout: Layout) -> Option<Layout> {
+    Layout::from_size_align(layout.size().checked_add(size_of::<usize>())?, layout.align()).ok()
+}
+
+// SAFETY: Each block is one of `System`, with the same alignment and with room for one more word. Only that word is accessed here.
+#[expect(unsafe_code, reason = "an allocator")]
+unsafe impl GlobalAlloc for CountedHeap {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        let Some(whole) = with_owner(layout) else { return std::ptr::null_mut() };
+        // SAFETY: The size is not zero.
+        let block = unsafe { System.alloc(whole) };
+        if block.is_null() {
+            return block;
+        }
+        let owner = OWNER.get();
+        // SAFETY: The word lies within `whole`.
+        unsafe { block.add(layout.size()).cast::<usize>().write_unaligned(owner) };
+        if let Some(bytes) = BYTES.get(owner) {
+            bytes.fetch_add(layout.size(), Ordering::Relaxed);
+            IS_INSTALLED.store(true, Ordering::Relaxed);
+        }
+        block
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        let Some(whole) = with_owner(layout) else { return };
+        // SAFETY: `alloc` has returned this block for the same layout, and has written the word.
+        let owner = unsafe { block.add(layout.size()).cast::<usize>().read_unaligned() };
+        if let Some(bytes) = BYTES.get(owner) {
+            bytes.fetch_sub(layout.size(), Ordering::Relaxed);
+        }
+        // SAFETY: `System` has allocated the block with the layout `whole`.
+        unsafe { System.dealloc(block, whole) };
+    }
+}

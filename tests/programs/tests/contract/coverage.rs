@@ -1,0 +1,173 @@
+//! Compares the tables with the source files: each public method of a handle has a row, or a reason to have none.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use crate::tables;
+
+/// Files and folders with handles, below `crates`.
+const SOURCES: &[&str] = &[
+    "collections/src",
+    "coordination/src",
+    "messaging/src",
+    "variables/src",
+    "atomix/src/atomix.rs",
+    "atomix/src/families.rs",
+    "resource/src/following.rs",
+    "resource/src/permissions/handle.rs",
+    "resource/src/stream",
+];
+
+/// The source file of the handle that `#[resource]` generates.
+const GENERATOR: &str = "macros/src/generate.rs";
+
+/// The reason why methods have no row, and the methods. `*` stands for any type or any method.
+const EXEMPT: &[(&str, &str)] = &[
+    (
+        "only reads or sets a field, and calls neither the cluster nor the program",
+        "*::path DistributedShelf::operations *::valid_for *::is_not_done *::is_unknown Unreadable::* LockGuard::token Leadership::epoch Taken::attempts \
+         Taken::returned GroupMember::id GroupMember::status Request::message MapView::len MapView::is_empty Atomix::states \
+         *::end MapView::mark_unchanged Request::is_abandoned StreamItem::value Atomix::retries Atomix::session_end",
+    ),
+    ("builds a plain value", "QueueSettings::attempts QueueSettings::capacity Tasks::* Atomix::builder"),
+    ("begins or ends the client, which each line does for each row", "Atomix::connect Atomix::close"),
+    ("is what `Atomix::bus` calls", "DistributedMessageBus::find DistributedMessageBus::find_on"),
+    ("is what `next` and `Stream` call", "*::poll_next"),
+    ("works without a cluster", "Fence::*"),
+    (
+        "is a part for authors of handles",
+        "Span::* Scope::* Core::* Feed::* EventStream::* Following::start Following::later Handle::* \
+         Resubscribing::new Resubscribing::convert",
+    ),
+];
+
+#[test]
+fn each_public_method_has_a_row() {
+    let mut methods = BTreeSet::new();
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates");
+    for source in SOURCES {
+        collect(&crates.join(source), &mut methods);
+    }
+    methods.extend(generated_methods(
+        &fs::read_to_string(crates.join(GENERATOR)).expect("the file is readable"),
+    ));
+    let rows =
+        BTreeSet::from_iter(tables::all().into_iter().flat_map(|table| table.rows).map(|row| row.method));
+    let exempt = Vec::from_iter(EXEMPT.iter().flat_map(|(_, methods)| methods.split_whitespace()));
+
+    let has_row = |method: &&String| {
+        rows.contains(method.as_str()) || exempt.iter().any(|pattern| matches(pattern, method))
+    };
+    let missing = Vec::from_iter(methods.iter().filter(|method| !has_row(method)));
+    assert!(missing.is_empty(), "add a row to a table in `contract/tables` for each of {missing:#?}");
+
+    // This also fails if the search overlooks methods. The operations of the shelf are in no source file.
+    let is_stale = |pattern: &&str| {
+        !pattern.starts_with("DistributedShelf") && !methods.iter().any(|method| matches(pattern, method))
+    };
+    let stale = Vec::from_iter(rows.into_iter().chain(exempt).filter(is_stale));
+    assert!(stale.is_empty(), "the source files have none of {stale:#?}");
+}
+
+fn matches(pattern: &str, method: &str) -> bool {
+    pattern.split("::").zip(method.split("::")).all(|(wanted, part)| wanted == "*" || wanted == part)
+}
+
+fn collect(path: &Path, methods: &mut BTreeSet<String>) {
+    if path.is_dir() {
+        for entry in fs::read_dir(path).expect("the folder is readable") {
+            collect(&entry.expect("the folder is readable").path(), methods);
+        }
+    } else if path.extension().is_some_and(|extension| extension == "rs") {
+        methods.extend(public_methods(&fs::read_to_string(path).expect("the file is readable")));
+    }
+}
+
+/// Returns the public methods of a formatted source file, as `Type::method`.
+fn public_methods(source: &str) -> Vec<String> {
+    let mut methods = Vec::new();
+    // The types of the last `impl`, and its indentation.
+    let mut block: Option<(Vec<&str>, usize)> = None;
+    let mut last_macro = "";
+    // The examples in docs are raw strings, whose lines are not indented.
+    let mut is_example = false;
+    for line in source.lines() {
+        if is_example || line.ends_with("r#\"") {
+            is_example = !line.starts_with("\"#");
+            continue;
+        }
+        let code = line.trim_start();
+        let depth = line.len() - code.len();
+        if let Some(name) = code.strip_prefix("macro_rules! ") {
+            last_macro = word(name);
+        } else if let Some(header) = code.strip_prefix("impl").filter(|header| header.starts_with([' ', '<']))
+        {
+            let types = match without_generics(header).trim_start() {
+                // The macro implements the methods for each type that it is called with.
+                name if name.starts_with('$') => source
+                    .lines()
+                    .filter_map(|line| line.strip_prefix(last_macro)?.strip_prefix("!("))
+                    .map(word)
+                    .collect(),
+                name => vec![word(name)],
+            };
+            block = Some((types, depth));
+        } else if code == "}" {
+            block.take_if(|(_, opened)| *opened == depth);
+        } else if let Some(name) =
+            ["pub fn ", "pub async fn ", "pub const fn "].iter().find_map(|start| code.strip_prefix(start))
+            && let Some((types, _)) = &block
+        {
+            methods.extend(types.iter().map(|owner| format!("{owner}::{}", word(name))));
+        }
+    }
+    methods
+}
+
+/// Returns the methods that each generated handle has, as those of the shelf.
+fn generated_methods(source: &str) -> impl Iterator<Item = String> {
+    let names = source.lines().filter_map(|line| line.trim_start().strip_prefix("pub fn ")).map(word);
+    names.filter(|name| !name.is_empty()).map(|name| format!("DistributedShelf::{name}"))
+}
+
+fn word(text: &str) -> &str {
+    text.split(|character: char| !character.is_alphanumeric() && character != '_').next().unwrap_or_default()
+}
+
+/// Skips the `<..>` with which a text begins.
+fn without_generics(text: &str) -> &str {
+    let mut depth = 0;
+    text.trim_start_matches(|character| {
+        let is_inside = depth > 0 || character == '<';
+        depth += i32::from(character == '<') - i32::from(character == '>');
+        is_inside
+    })
+}
+
+#[test]
+fn the_search_finds_methods_in_each_form() {
+    let source = r##"
+impl<K: Into<Vec<u8>>> Map<K>
+where
+    K: Clone,
+{
+    #[doc = example!(r#"
+loop {
+}
+"#)]
+    pub async fn get(&self) {
+    }
+    pub(crate) fn hidden(&self) {}
+}
+pub fn free() {}
+macro_rules! guard {
+    ($guard:ident) => {
+        impl $guard {
+            pub fn lost(&self) {}
+        }
+    };
+}
+guard!(Permit);"##;
+    assert_eq!(public_methods(source), ["Map::get", "Permit::lost"]);
+}

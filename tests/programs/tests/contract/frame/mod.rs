@@ -1,0 +1,17 @@
+//! What tables and lines are made of.
+
+#[macro_use]
+mod table;
+
+mod call;
+mod input;
+mod stage;
+mod tasks;
+mod trial;
+
+pub(crate) use self::call::{Call, Outcome, PATIENCE, catch};
+pub(crate) use self::input::{Argument, Input, Item, Trap, user_code};
+pub(crate) use self::stage::{OUTAGE, Stage, Verdict, run_line};
+pub(crate) use self::table::{Kind, Pending, Row, Step, Table, TableOf};
+pub(crate) use self::tasks::{BURST, Background, burst};
+pub(crate) use self::trial::Trial;

@@ -1,0 +1,100 @@
+//! Cancelling leaves nothing: no claim or state at the server, and no task or memory at the client.
+
+use tokio::runtime::Handle;
+
+use crate::frame::{Stage, Trial, Verdict, run_line};
+
+/// Sweeps of the first round. A leak must show in each round, and each has twice the sweeps of the one before.
+const FIRST_SWEEPS: u64 = 2;
+const ROUNDS: u32 = 5;
+
+#[test]
+fn cancelled_at_each_await_point() {
+    run_line("cancelled", async |stage| {
+        let check = async |trial: &mut Trial| {
+            let steps = leaves_no_claim(trial).await?;
+            leaks_nothing(stage, trial, steps).await?;
+            trial.works("a later call").await
+        };
+        stage.each_row(check).await;
+    });
+}
+
+/// Cancels the call once at each step. Returns the number of its steps.
+async fn leaves_no_claim(trial: &Trial) -> Verdict<usize> {
+    let mut steps = 0;
+    loop {
+        let has_ended = cancel(trial, steps + 1).await?;
+        trial.expect_no_claims(&format!("after a cancel at step {}", steps + 1)).await?;
+        if has_ended {
+            return Ok(steps);
+        }
+        steps += 1;
+    }
+}
+
+/// Drops the row's call after some steps. Returns whether it has ended before.
+async fn cancel(trial: &Trial, steps: usize) -> Verdict<bool> {
+    trial.reset().await?;
+    match trial.call().advance(steps).await {
+        Some(outcome) => trial.expect_usual(outcome, "the call after cancelled ones").map(|()| true),
+        None => Ok(false),
+    }
+}
+
+/// Buffers grow to their size and then stay, whereas a leak grows with the calls. So one round without growth acquits a gauge.
+async fn leaks_nothing(stage: &Stage, trial: &Trial, steps: usize) -> Verdict {
+    // The name of each gauge, and its least growth in one sweep that counts.
+    let gauges = [("bytes of the client's heap", 8), ("tasks", 1), ("bytes of the server's state", 2)];
+    let mut leaks = [true; 3];
+    let mut growth = [0; 3];
+    let mut sweeps = 0;
+    for round in 0..ROUNDS {
+        sweeps = FIRST_SWEEPS << round;
+        growth = growth_in(stage, trial, steps, sweeps).await?;
+        for (gauge, (_, least)) in gauges.iter().enumerate() {
+            leaks[gauge] &= growth[gauge] >= least * sweeps;
+        }
+        if !leaks.contains(&true) {
+            return Ok(());
+        }
+    }
+    let gauge = leaks.iter().position(|leaks| *leaks).unwrap_or_default();
+    Err(format!("{sweeps} cancels at each step leave {} {}", growth[gauge], gauges[gauge].0))
+}
+
+/// Cancels the call at each of its steps, in each sweep. Returns the growth of the gauges.
+async fn growth_in(stage: &Stage, trial: &Trial, steps: usize, sweeps: u64) -> Verdict<[u64; 3]> {
+    let client = || [stage.process.heap_bytes() as u64, Handle::current().metrics().num_alive_tasks() as u64];
+    come_to_rest(trial).await?;
+    let server_before = stage.server_bytes().await;
+    trial.settle().await;
+    let [heap_before, tasks_before] = client();
+    for _ in 0..sweeps {
+        // A call without an await point runs to its end.
+        for steps in 1..=steps.max(1) {
+            cancel(trial, steps).await?;
+        }
+    }
+    come_to_rest(trial).await?;
+    let [heap, tasks] = client();
+    let server = stage.server_bytes().await;
+    Ok([
+        heap.saturating_sub(heap_before),
+        tasks.saturating_sub(tasks_before),
+        server.saturating_sub(server_before),
+    ])
+}
+
+async fn come_to_rest(trial: &Trial) -> Verdict {
+    trial.settle().await;
+    trial.reset().await?;
+    // The server keeps replies until a later command acknowledges them.
+    trial
+        .input
+        .atomix
+        .delete("/nothing")
+        .await
+        .map(drop)
+        .map_err(|error| format!("a later command fails: {error}"))
+}

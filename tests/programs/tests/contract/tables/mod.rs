@@ -1,0 +1,63 @@
+//! The tables of all handles.
+//!
+//! In a row, `x` is the [`Input`](crate::frame::Input). Before each call, the table's `reset` has run.
+
+mod bus;
+mod client;
+mod group;
+mod locks;
+mod map;
+mod own;
+mod permissions;
+mod queues;
+mod sets;
+mod topic;
+mod variables;
+
+use std::time::Duration;
+
+use atomix::resource::{Registry, Ttl};
+
+use crate::frame::Table;
+
+pub(crate) fn all() -> Vec<Table> {
+    vec![
+        map::map(),
+        map::streams_and_views(),
+        sets::set(),
+        sets::multimap(),
+        queues::queue(),
+        queues::task_queue(),
+        queues::idle_task_queue(),
+        variables::value(),
+        variables::long(),
+        variables::ids(),
+        locks::lock(),
+        locks::read_write_lock(),
+        locks::semaphore(),
+        locks::barrier(),
+        locks::latch(),
+        locks::election(),
+        group::group(),
+        group::member(),
+        group::hanging_member(),
+        topic::topic(),
+        bus::bus(),
+        bus::closed_bus(),
+        permissions::permissions(),
+        permissions::cleared_permissions(),
+        own::shelf(),
+        client::openings(),
+        client::management(),
+    ]
+}
+
+/// Adds the kinds that a server does not know by itself.
+pub(crate) fn register(registry: Registry) -> Registry {
+    registry.with::<own::Shelf>()
+}
+
+/// Returns whether an entry is there, and will stay for a while.
+fn lasts(ttl: Ttl) -> bool {
+    ttl != Ttl::Absent && ttl.remaining().is_none_or(|remaining| remaining > Duration::from_secs(60))
+}
