@@ -35,7 +35,7 @@ assert!(lock.lock().await?.token() > token);
 "#)]
     #[must_use]
     pub fn token(&self) -> Token {
-        self.0.hold.index().into()
+        self.0.used().index().into()
     }
 
     /// Gives the lock back, and returns when the cluster has it. The guard is no longer valid from this call on. Dropping the future
@@ -73,7 +73,7 @@ impl Leadership {
     /// an earlier leader: see [`Fence`](crate::Fence).
     #[must_use]
     pub fn epoch(&self) -> Token {
-        self.0.hold.index().into()
+        self.0.used().index().into()
     }
 
     /// Resigns, and returns when the cluster knows it.
@@ -169,8 +169,8 @@ assert_eq!(guard.run(std::future::pending::<()>()).await, Err(Lost));
         impl fmt::Debug for $guard {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.debug_struct(stringify!($guard))
-                    .field("index", &self.0.hold.index())
-                    .field("session", &self.0.hold.session().id())
+                    .field("index", &self.0.used().index())
+                    .field("session", &self.0.used().session().id())
                     .finish_non_exhaustive()
             }
         }
@@ -184,12 +184,12 @@ guard!(Permit);
 
 impl Fencing for LockGuard {
     fn fencing_token(&self) -> FencingToken {
-        self.0.hold.fencing_token()
+        self.0.used().fencing_token()
     }
 }
 
 impl Fencing for Leadership {
     fn fencing_token(&self) -> FencingToken {
-        self.0.hold.fencing_token()
+        self.0.used().fencing_token()
     }
 }

@@ -29,21 +29,34 @@ impl User {
 }
 
 /// How the program has used one guard.
-struct Usage {
+pub(crate) struct Usage {
     hold: WeakHold,
     /// The program's line that asked for the guard.
     location: &'static Location<'static>,
-    /// The first task that asked whether the guard is valid.
+    /// The first task that asked for the guard's token, or whether it is valid.
     user: OnceLock<User>,
     /// Whether another task has asked too.
     is_shared: AtomicBool,
+    /// The task that has asked last.
+    latest: Mutex<Option<User>>,
     /// Whether the program has learned of the loss.
     is_lost: AtomicBool,
 }
 
+impl Usage {
+    /// Gives the grant up if it is lost, unless another task has used the guard last. Returns whether the program still holds it.
+    pub(crate) fn give_up_if_lost(&self) -> bool {
+        let latest = *self.latest.lock();
+        if latest.is_none_or(|user| user == User::current()) {
+            self.hold.give_up_if_lost();
+        }
+        self.hold.is_held()
+    }
+}
+
 /// A grant that the program holds.
 pub(crate) struct Held {
-    pub(crate) hold: Hold,
+    hold: Hold,
     record: Record,
 }
 
@@ -64,9 +77,20 @@ impl Held {
             location,
             user: OnceLock::new(),
             is_shared: AtomicBool::new(false),
+            latest: Mutex::new(None),
             is_lost: AtomicBool::new(false),
         };
         Held { hold, record: Record { usage: Arc::new(usage), contender } }
+    }
+
+    /// Returns the grant, for a task that uses its token.
+    pub(crate) fn used(&self) -> &Hold {
+        self.record.used();
+        &self.hold
+    }
+
+    pub(crate) fn usage(&self) -> Arc<Usage> {
+        self.record.usage.clone()
     }
 
     pub(crate) fn valid_for(&self) -> Duration {
@@ -99,6 +123,7 @@ impl Record {
     fn used(&self) -> User {
         let current = User::current();
         let first = *self.usage.user.get_or_init(|| current);
+        *self.usage.latest.lock() = Some(current);
         if first != current {
             self.usage.is_shared.store(true, Ordering::Release);
         }

@@ -41,6 +41,12 @@ pub trait Content: Resource + Apply<Self::Watch> + Apply<Self::Unwatch> + Answer
     /// Returns the change of the content that an event reports.
     fn told(event: Self::Event) -> Fact<Self::Key, Self::Value>;
 
+    /// Returns whether no values followed this page when it was read. By default only an empty page is the last one, which a view
+    /// never reaches while ascending keys keep coming.
+    fn is_last(_page: &<Self::Page as Operation>::Reply) -> bool {
+        false
+    }
+
     /// Returns about how many bytes a key and its value keep in memory. It bounds the changes that wait for a slow reader.
     ///
     /// By default, a change counts only with the length of its event.

@@ -34,7 +34,9 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
             handler(task).await.map_err(|_| Returned::Failed)
         };
         // If the session has ended, its tasks are handed out again.
-        let Ok(result) = lease.hold.run(failing_at_panic(attempt)).await else { continue };
+        // The loss drops the handler, whose destructors may panic too.
+        let Some(Ok(result)) = unless_panic(lease.hold.run(unless_panic(attempt))).await else { continue };
+        let result = result.unwrap_or(Err(Returned::Failed));
         let pauses = result.is_err() && lease.attempts >= QUICK_ATTEMPTS;
         // After an error, the next request shows whether the client can go on.
         let _ = match result {
@@ -79,12 +81,11 @@ async fn pause<T>(queue: &DistributedQueue<T>) {
     session.sleep_until(session.now() + PAUSE).await;
 }
 
-/// Turns a panic of an attempt into a failure. The panic hook has reported it already.
-async fn failing_at_panic(attempt: impl Future<Output = Result<(), Returned>>) -> Result<(), Returned> {
-    let mut attempt = pin!(attempt);
+/// Returns the output of a future, or `None` if it panics. The panic hook has reported that already.
+async fn unless_panic<F: Future>(future: F) -> Option<F::Output> {
+    let mut future = pin!(future);
     poll_fn(|cx| {
-        let polled = catch_unwind(AssertUnwindSafe(|| attempt.as_mut().poll(cx)));
-        polled.unwrap_or(Poll::Ready(Err(Returned::Failed)))
+        catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx).map(Some))).unwrap_or(Poll::Ready(None))
     })
     .await
 }

@@ -307,6 +307,10 @@ impl Content for Table {
     type Unwatch = Unwatch;
     type Page = Range;
 
+    fn is_last(page: &Page) -> bool {
+        !page.more
+    }
+
     fn watch() -> Watch {
         Watch { scope: Scope::All }
     }

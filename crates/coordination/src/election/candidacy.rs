@@ -15,6 +15,7 @@ use super::state::Election;
 use crate::contender::{Contender, Requested};
 use crate::error::LockError;
 use crate::guard::Leadership;
+use crate::held::Usage;
 
 /// The candidacy of a client. Dropping it withdraws the candidacy, but does not end a leadership.
 ///
@@ -23,7 +24,7 @@ pub struct Elections {
     election: Arc<Contender<Election>>,
     step: Step,
     /// The leadership that this candidacy returned last.
-    last: Option<WeakHold>,
+    last: Option<Arc<Usage>>,
     /// The program's line that asked last.
     location: &'static Location<'static>,
     /// Whether the [`Stream`] has returned its last item.
@@ -66,7 +67,8 @@ impl Elections {
     /// not withdraw the candidacy.
     ///
     /// If the earlier [`Leadership`] is lost, this call gives it up, although the program may still keep it. So stop the leader's work
-    /// first. A leadership that is valid at this call stays until it is dropped. A task that works with it then has the time to stop.
+    /// first. A leadership stays until it is dropped if it is valid at this call, or if another task has used it last. That task then
+    /// has the time to stop.
     ///
     /// If the client recovers, this goes on in its next session, again as the last candidate. That session opens after the program has
     /// dropped its other guards.
@@ -91,20 +93,20 @@ assert!(leadership.epoch() > first);
         }
     }
 
+    /// Runs once for each ask of the program. On a later poll, the program may be stopping the leader's work.
     fn give_up_last(&self) {
-        let Some(last) = &self.last else { return };
-        last.give_up_if_lost();
-        if last.is_held() && matches!(self.step, Step::Idle) {
+        self.election.lost.end_own(WeakHold::give_up_if_lost);
+        let Some(last) = self.last.as_ref().filter(|_| matches!(self.step, Step::Idle)) else { return };
+        if last.give_up_if_lost() {
             tracing::info!(
                 path = self.election.handle().path(),
                 asked_at = %self.location,
-                "the program still leads; its next leadership waits until it drops the present one"
+                "the program still holds its last leadership; the next one waits until it drops that"
             );
         }
     }
 
     fn poll_elected(&mut self, cx: &mut Context<'_>) -> Poll<Result<Leadership, LockError>> {
-        self.election.lost.end_own(WeakHold::give_up_if_lost);
         loop {
             match &mut self.step {
                 Step::Idle => {
@@ -114,7 +116,7 @@ assert!(leadership.epoch() > first);
                 Step::Standing(request) => match ready!(Pin::new(request).poll(cx)) {
                     Ok(held) => {
                         self.step = Step::Idle;
-                        self.last = Some(held.hold.downgrade());
+                        self.last = Some(held.usage());
                         return Poll::Ready(Ok(Leadership(held)));
                     }
                     Err(denied) => {

@@ -50,14 +50,15 @@ impl DistributedCountDownLatch {
     /// Waits until the latch is open.
     ///
     /// # Errors
-    /// [`LockError::QueueFull`]; [`LockError::Deleted`]; *not done*; *unknown*, also if the session ends meanwhile.
+    /// [`LockError::QueueFull`]; [`LockError::Deleted`]; *not done*; *unknown*, also if the session ends meanwhile and
+    /// calls do not wait for a recovery.
     pub fn wait(&self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let (latch, left) = (self.0.clone(), self.count());
         async move {
             // An open latch costs no entry of the log.
             if left.await? > 0 {
                 let Patience { wait, until } = Patience::FOREVER;
-                latch.requests.pass(&Await { wait }, until).await?;
+                latch.requests.wait(&Await { wait }, until).await?;
             }
             Ok(())
         }
@@ -70,7 +71,7 @@ impl DistributedCountDownLatch {
     /// As [`DistributedCountDownLatch::wait`].
     pub fn wait_for(&self, limit: Duration) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
         let Patience { wait, until } = Patience::of(limit, &**self.0.handle().session());
-        let passed = attempt(self.0.requests.pass(&Await { wait }, until));
+        let passed = attempt(self.0.requests.wait(&Await { wait }, until));
         async move { Ok(passed.await?.is_some()) }
     }
 

@@ -33,6 +33,9 @@ pub(super) struct Consumers {
     orders: mpsc::WeakUnboundedSender<Order>,
 }
 
+/// A request is unwind-safe, as released. No code of the program runs while the inbox is locked.
+impl std::panic::RefUnwindSafe for Consumers {}
+
 impl Consumers {
     pub(super) fn new(orders: mpsc::WeakUnboundedSender<Order>) -> Arc<Self> {
         Arc::new(Consumers { inbox: Mutex::default(), orders })

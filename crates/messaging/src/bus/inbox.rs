@@ -312,8 +312,11 @@ impl Inbox {
         let Some(queue) = self.queues.get_mut(&name) else {
             return self.effects.push(Effect::Ready(caller, name));
         };
-        let oldest = queue.wanted.extract_if((caller, 0)..=(caller, u64::MAX), |_, _| true);
-        for (_, Queued { asker, message }) in oldest.take(recall) {
+        // The caller may have forgotten a one-way request, and could then give it to no other consumer.
+        let is_awaited =
+            |_: &_, queued: &mut Queued| self.known.get(&queued.asker).is_none_or(|known| !known.is_one_way);
+        let oldest = queue.wanted.extract_if((caller, 0)..=(caller, u64::MAX), is_awaited);
+        for (_, Queued { asker, message }) in Vec::from_iter(oldest.take(recall)) {
             queue.bytes -= charge(&message);
             self.known.remove(&asker);
             self.effects.push(Effect::Refuse(asker, End::Busy));

@@ -15,6 +15,7 @@
 mod capacity;
 mod grants;
 mod hold;
+mod pending;
 mod protocol;
 mod request;
 mod requests;
@@ -23,5 +24,6 @@ mod waiting;
 pub use self::capacity::{Capacity, Exclusive, Permits};
 pub use self::grants::Grants;
 pub use self::hold::{Hold, Lost, WeakHold};
+pub use self::pending::{Pending, Queued};
 pub use self::protocol::{GrantEvent, Refusal, Verdict, Wait};
-pub use self::requests::{Denied, Granting, Pending, Queued, Requests};
+pub use self::requests::{Denied, Granting, Requests};

@@ -10,8 +10,9 @@ use atomix_session::Session;
 use tokio::sync::oneshot;
 
 use super::hold::{Hold, ended, first};
+use super::pending::{Granted, Reply};
 use super::protocol::Refusal;
-use super::requests::{AnyRequests, Denied, Granted, Reply};
+use super::requests::{AnyRequests, Denied};
 use super::waiting::Decided;
 use crate::error::ResourceError;
 

@@ -1,21 +1,19 @@
 //! Requests for a grant, from the call until the grant is there or the call has ended (L4).
 
 use std::fmt;
-use std::future::ready;
 use std::panic::Location;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use atomix_protocol::{Index, LocalTime, ResourceId, Sequence};
 use atomix_session::{Guard, NotDone, Session, Subscription};
 use thiserror::Error;
 use tokio::sync::watch;
 
-use super::hold::Hold;
+use super::pending::{Pending, Queued, Reply};
 use super::protocol::{GrantEvent, Refusal, Verdict};
 use super::request::{Request, before, sleep_until};
-use super::waiting::{Decided, Waiting};
+use super::waiting::Waiting;
 use crate::error::ResourceError;
 use crate::handle::{Handle, is_between_sessions};
 use crate::operation::{Apply, Operation};
@@ -224,12 +222,42 @@ impl<S: Granting> Requests<S> {
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
+        self.passage(command, deadline, Repeated::AsWrite)
+    }
+
+    /// As [`Requests::pass`], for a command that only waits, such as for a latch. If calls wait for a recovery, this wait goes on in the
+    /// next session.
+    ///
+    /// # Errors
+    /// [`Denied`].
+    pub fn wait<O>(
+        self: &Arc<Self>,
+        command: &O,
+        deadline: Option<LocalTime>,
+    ) -> impl Future<Output = Result<(Index, S::Grant), Denied>> + Send + use<S, O>
+    where
+        S: Apply<O>,
+        O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
+    {
+        self.passage(command, deadline, Repeated::Always)
+    }
+
+    fn passage<O>(
+        self: &Arc<Self>,
+        command: &O,
+        deadline: Option<LocalTime>,
+        repeated: Repeated,
+    ) -> impl Future<Output = Result<(Index, S::Grant), Denied>> + Send + use<S, O>
+    where
+        S: Apply<O>,
+        O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
+    {
         let attempt = move |requests: &Self, command: &O| {
             let (request, reply) = requests.submit(command, Location::caller());
             request.pass(reply, deadline)
         };
         // The future is large, and programs join several of them.
-        Box::pin(self.across_sessions(command, deadline, Repeated::AsWrite, attempt))
+        Box::pin(self.across_sessions(command, deadline, repeated, attempt))
     }
 
     /// Immediately submits a command that requests a grant. The future completes as soon as the request is in
@@ -307,79 +335,6 @@ enum Repeated {
     Always,
     /// Only one that was certainly not done, and that no guard may have protected.
     AsWrite,
-}
-
-/// A request until its grant. Dropping it ends the request, or gives the grant back.
-#[must_use = "the request was submitted, but only awaiting this returns the grant"]
-pub struct Pending<G>(Pin<Box<dyn Future<Output = Granted<G>> + Send>>);
-
-/// The grant and its data.
-pub(super) type Granted<G> = Result<(Hold, G), Denied>;
-
-impl<G> Future for Pending<G> {
-    type Output = Granted<G>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.0.as_mut().poll(cx)
-    }
-}
-
-impl<G> fmt::Debug for Pending<G> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Pending")
-    }
-}
-
-/// The reply to a request. `None` if the request waits for an event.
-pub(super) type Reply<G> = Option<Decided<G>>;
-
-/// A request in the queue. Dropping it ends the request, or gives the grant back.
-pub struct Queued<G> {
-    request: Request<G>,
-    reply: Reply<G>,
-}
-
-impl<G: Send + 'static> Queued<G> {
-    /// Waits for the grant.
-    ///
-    /// # Errors
-    /// [`Denied`].
-    pub fn granted(self) -> Pending<G> {
-        Pending(Box::pin(self.request.grant(ready(self.reply), None)))
-    }
-
-    /// Waits for a grant that the resource does not keep: see [`Requests::pass`].
-    ///
-    /// # Errors
-    /// [`Denied`].
-    pub fn passed(self) -> impl Future<Output = Decided<G>> + Send + use<G> {
-        self.request.pass(ready(self.reply), None)
-    }
-}
-
-impl<G> Queued<G> {
-    /// The command that made the request.
-    #[must_use]
-    pub fn request(&self) -> Option<Sequence> {
-        self.request.request
-    }
-
-    /// Returns the data of the grant, if the request got it immediately.
-    #[must_use]
-    pub fn decided(&self) -> Option<&G> {
-        self.reply.as_ref()?.as_ref().ok().map(|(_, grant)| grant)
-    }
-
-    /// Leaves the request in the queue, and ignores its outcome.
-    pub fn detach(mut self) {
-        self.request.decided();
-    }
-}
-
-impl<G> fmt::Debug for Queued<G> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Queued").field("request", &self.request.request).finish_non_exhaustive()
-    }
 }
 
 /// `None` if the request waits.

@@ -263,8 +263,7 @@ impl Update<'_> {
         }));
         match take.await {
             Ok((_, Turn::Now)) => true,
-            // The sink is dropped when the session ends.
-            Ok((_, Turn::Later)) => begun.await.is_ok(),
+            Ok((_, Turn::Later)) => await_turn(&**self.session, begun).await,
             Err(ResourceError::NotUnderstood { .. }) => {
                 self.note_lack_of_turns();
                 false
@@ -272,6 +271,25 @@ impl Update<'_> {
             Ok((_, Turn::Refused)) | Err(_) => false,
         }
     }
+}
+
+/// Waits for the event that begins a turn. Returns `false` after the end of the session, or in an outage.
+async fn await_turn(session: &dyn Session, mut begun: oneshot::Receiver<()>) -> bool {
+    let mut connected_at = session.now();
+    while session.now() < connected_at + OUTAGE {
+        let mut pause = session.sleep_until(session.now() + OUTAGE / 4);
+        let told = poll_fn(|cx| match Pin::new(&mut begun).poll(cx) {
+            Poll::Ready(told) => Poll::Ready(Some(told.is_ok())),
+            Poll::Pending => pause.as_mut().poll(cx).map(|()| None),
+        });
+        if let Some(has_begun) = told.await {
+            return has_begun;
+        }
+        if session.state() == SessionState::Connected {
+            connected_at = session.now();
+        }
+    }
+    false
 }
 
 impl Drop for Update<'_> {

@@ -63,6 +63,11 @@ impl<R: Content> Keeper<R> {
 
     /// The background task. While the copy is exact, it keeps neither the view nor the client alive.
     async fn run(keeper: Weak<Self>, mut status: watch::Receiver<Status>, _alive: Arc<()>) {
+        // If the client's runtime drops this task, a waiter on another thread must learn that the view has ended.
+        let last = keeper.clone();
+        let _end = Subscription::new(move || {
+            last.upgrade().iter().for_each(|keeper| keeper.copy().end(CLIENT_ENDED))
+        });
         while status.wait_for(|status| status.stage == Stage::Old).await.is_ok() {
             let Some(keeper) = keeper.upgrade() else { return };
             keeper.catch_up(true).await;
@@ -136,10 +141,15 @@ impl<R: Content> Keeper<R> {
         let (mut values, mut after) = (OrdMap::new(), None);
         loop {
             let page = handle.query(&R::Page::from(after), Consistency::Sequential);
-            let page: Vec<_> = page.await?.1.into();
+            let (_, page) = page.await?;
+            let (is_last, page): (_, Vec<_>) = (R::is_last(&page), page.into());
             let Some((last, _)) = page.last() else { break };
             after = Some(last.clone());
             values.extend(page);
+            // Events bring the keys that were added since.
+            if is_last {
+                break;
+            }
         }
         let mut copy = self.copy();
         if copy.finish_read(number, values) {

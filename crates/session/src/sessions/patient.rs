@@ -16,7 +16,7 @@ use atomix_protocol::LocalTime;
 use super::{Sessions, locked};
 use crate::completion::Completion;
 use crate::outcome::{NotDone, Outcome, SessionError};
-use crate::session::{Session, SessionState, Subscription};
+use crate::session::{Session, Subscription};
 
 /// Whether a call changes something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -264,11 +264,7 @@ impl Drop for PatientCall {
     fn drop(&mut self) {
         let mut state = locked(&self.call.state);
         self.call.settle(&mut state, &self.client);
-        let may_wait = match state.stage {
-            Stage::Waiting => true,
-            Stage::Submitted(_) => self.client.state() != SessionState::Connected,
-            Stage::Ended(_) | Stage::Taken => false,
-        };
+        let may_wait = matches!(state.stage, Stage::Waiting | Stage::Submitted(_));
         drop(state);
         if may_wait && self.has_caller && self.call.kind == CallKind::Command {
             let mut call =

@@ -31,6 +31,7 @@ fn with_outage(
 ) {
     simulate(&[], 2, |world: &mut World| {
         world.cluster(1);
+        world.tolerate_panics("a destructor has a bug");
         let result = Rc::new(RefCell::new(None));
         let shared = result.clone();
         world.processes(["alice"], async move |process| {
@@ -268,5 +269,60 @@ fn each_time_limit_of_a_client_may_be_the_longest() {
         atomix.close().await?;
         assert_eq!(*atomix.states().borrow(), ClientState::Ended);
         Ok(())
+    });
+}
+
+#[test]
+fn dropped_writes_that_wait_for_their_turn_go_on_in_the_next_session() {
+    with_outage(6 * SECOND, AtomixBuilder::wait_for_recovery, async |atomix| {
+        let (count, text) = (atomix.long("/count").await?, "x".repeat(1_000_000));
+        let map = atomix.map::<u8, String>("/map").await?;
+        // The outage has begun, but the client does not know that yet. These writes fill the bytes in flight.
+        sleep(2 * SECOND).await;
+        (0..5).for_each(|key| drop(map.put(&key, &text)));
+        (0..3).for_each(|_| drop(count.increment_and_get()));
+        assert_eq!(count.increment_and_get().await?, 4);
+        Ok(())
+    });
+}
+
+#[test]
+fn the_wait_for_a_latch_goes_on_in_the_next_session() {
+    with_outage(4 * SECOND, AtomixBuilder::wait_for_recovery, async |atomix| {
+        let latch = atomix.latch("/ready", 1).await?;
+        let count_down = async {
+            recovering(&atomix).await?;
+            Ok(latch.count_down(1).await?)
+        };
+        let (opened, left): (_, Result<_>) = tokio::join!(latch.wait(), count_down);
+        assert_eq!((opened?, left?), ((), 0));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_worker_outlives_a_handler_that_panics_when_it_is_dropped() {
+    struct Bomb;
+    impl Drop for Bomb {
+        fn drop(&mut self) {
+            panic!("a destructor has a bug");
+        }
+    }
+    with_outage(4 * SECOND, AtomixBuilder::recover, async |atomix| {
+        let tasks = atomix.task_queue::<u8>("/tasks", atomix::QueueSettings::default()).await?;
+        tasks.submit(&1).await?;
+        let (again, mut attempts) = (tokio::sync::Notify::new(), 0);
+        let work = tasks.work(async |_| {
+            attempts += 1;
+            let _bomb = (attempts == 1).then(|| Bomb);
+            if attempts > 1 {
+                again.notify_one();
+            }
+            pending::<std::result::Result<(), ()>>().await
+        });
+        tokio::select! {
+            ended = work => panic!("the worker has ended: {ended:?}"),
+            () = again.notified() => Ok(()),
+        }
     });
 }

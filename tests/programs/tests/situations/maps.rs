@@ -251,3 +251,21 @@ async fn only_resources_that_were_written_stay() -> Result {
     assert_eq!(paths, ["/emptied", "/shared", "/zero"]);
     Ok(())
 }
+
+#[test]
+fn updates_that_wait_for_their_turn_end_in_an_outage() {
+    atomix_programs::simulate(&[], 1, |world| {
+        world.cluster(1);
+        let ended = std::rc::Rc::new(std::cell::Cell::new(0));
+        let shared = ended.clone();
+        world.processes(["a", "b", "c", "d"], async move |process| {
+            let map = process.atomix().await?.map::<u8, u32>("/map").await?;
+            while map.update(&0, raise).await.is_ok() {}
+            shared.set(shared.get() + 1);
+            Ok(())
+        });
+        world.run_for(SECOND / 2);
+        world.inject("server-1", atomix_sim::Fault::Pause, 200 * SECOND);
+        world.run_until(100 * SECOND, || ended.get() == 4);
+    });
+}

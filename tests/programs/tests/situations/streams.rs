@@ -128,3 +128,23 @@ fn readers_outlast_lost_sessions() {
         world.run_until(120 * SECOND, || beliefs.borrow().values().eq(&[40; 3]));
     });
 }
+
+#[test]
+fn a_view_of_a_map_with_rising_keys_completes() {
+    atomix_programs::simulate(&[], 1, |world| {
+        world.cluster(1);
+        world.processes(["writer"], async |process| {
+            let map = process.atomix().await?.map::<u32, u32>("/log").await?;
+            for key in 0.. {
+                drop(map.put(&key, &key));
+                sleep(SECOND / 1_000).await;
+            }
+            Ok(())
+        });
+        world.run_for(SECOND / 10);
+        world.complete("reader", SECOND, async |process| {
+            assert!(!process.atomix().await?.map::<u32, u32>("/log").await?.view().await?.is_empty());
+            Ok(())
+        });
+    });
+}

@@ -128,3 +128,9 @@ async fn one_text_names_one_or_several_servers() -> atomix_sim::Result {
     assert!(malformed.is_not_done(), "{malformed}");
     Ok(())
 }
+
+#[test]
+fn a_request_of_the_bus_is_unwind_safe_as_released() {
+    fn is_unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    is_unwind_safe::<messaging::bus::Request<u32, u32>>();
+}

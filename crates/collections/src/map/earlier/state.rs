@@ -222,6 +222,10 @@ impl Content for MapState {
     type Unwatch = Unwatch;
     type Page = Entries;
 
+    fn is_last(page: &Page) -> bool {
+        !page.more
+    }
+
     fn watch() -> Watch {
         Watch { scope: Scope::All }
     }

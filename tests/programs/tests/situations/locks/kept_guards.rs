@@ -228,3 +228,44 @@ fn errors_name_the_line_that_took_a_kept_guard() {
         world.run_until(PATIENCE, || steps.get() == 2);
     });
 }
+
+#[tokio::test]
+async fn a_supervisor_that_asks_again_and_again_lets_its_worker_stop() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    let election = atomix.election("/scheduler").await?;
+    let mut elections = election.on_election().await?;
+    let leadership = elections.next().await?;
+    let (epoch, (flushed, is_flushed)) = (leadership.epoch(), oneshot::channel::<()>());
+    tokio::spawn(async move {
+        leadership.lost().await;
+        drop(is_flushed.await);
+    });
+    election.evict(epoch).await?;
+    for _ in 0..3 {
+        assert!(
+            timeout(Duration::from_secs(1), elections.next()).await.is_err(),
+            "the worker is still stopping"
+        );
+    }
+    drop(flushed);
+    Ok(timeout(PATIENCE, elections.next()).await??.resign().await?)
+}
+
+#[tokio::test]
+async fn an_earlier_ask_lets_its_own_task_stop() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    let election = atomix.election("/scheduler").await?;
+    let mut elections = election.on_election().await?;
+    let (leadership, has_stopped) = (elections.next().await?, Cell::new(false));
+    let next = async { elections.next().await.map(|_| has_stopped.get()) };
+    let stop = async {
+        let evicted = election.evict(leadership.epoch()).await;
+        leadership.lost().await;
+        sleep(Duration::from_secs(1)).await;
+        has_stopped.set(true);
+        drop(leadership);
+        evicted
+    };
+    assert_eq!(tokio::try_join!(biased; next, stop)?, (true, true), "it leads again before it has stopped");
+    Ok(())
+}
