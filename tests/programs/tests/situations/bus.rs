@@ -39,11 +39,11 @@ fn serve(mut consumer: Consumer<u32, u32>, work: Duration) -> Seen {
     tokio::spawn(async move {
         while let Ok(request) = consumer.next().await {
             let number = *request.message();
-            taken.lock().unwrap().push(number);
+            taken.lock().expect("the bus works").push(number);
             if !work.is_zero() {
                 sleep(work).await;
             }
-            request.reply(&number).unwrap();
+            request.reply(&number).expect("the bus works");
         }
     });
     seen

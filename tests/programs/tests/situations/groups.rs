@@ -38,7 +38,7 @@ async fn work(atomix: &Atomix) -> Result<Arc<Mutex<Vec<u32>>>> {
         async move {
             match job {
                 Job::Hang => pending().await,
-                Job::Note(number) => noted.lock().unwrap().push(number),
+                Job::Note(number) => noted.lock().expect("it succeeds").push(number),
                 Job::Echo(text) => return text,
                 Job::Return(bytes) => return "x".repeat(bytes),
             }

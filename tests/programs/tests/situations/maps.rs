@@ -36,8 +36,8 @@ async fn most_attempts(clients: &[Atomix], tasks: u32) -> Result<u32> {
                     }
                 };
                 for _ in 0..3 {
-                    map.update(&0, counted()).await.unwrap();
-                    value.update(counted()).await.unwrap();
+                    map.update(&0, counted()).await.expect("it succeeds");
+                    value.update(counted()).await.expect("it succeeds");
                 }
             });
         }
