@@ -69,14 +69,14 @@ async fn each_problem_has_its_error_and_all_other_work_goes_on() {
 
     let bus = open_bus(&client).await;
     let _idle = bus.consumer::<(), ()>("idle").await.expect("registered");
-    let producer = others.bus.producer("idle").within(Duration::from_secs(1));
+    let producer = others.bus.producer("idle").within(Duration::from_secs(1)).with_buffer(10_000);
     let mut asked: JoinSet<Result<(), BusError>> = JoinSet::new();
-    for _ in 0..1_025 {
+    for _ in 0..100 {
         asked.spawn(producer.send(&()));
     }
     let first = asked.join_next().await.expect("one is left").expect("no panic").expect_err("not handled");
     assert_eq!(first, BusError::Busy);
-    others.go_on("a full queue of a consumer", &first).await;
+    others.go_on("a full buffer of a producer", &first).await;
 
     let large = "x".repeat((2 << 20) + 1);
     let error = bus.producer("work").send::<_, String>(&large).await.expect_err("too large");

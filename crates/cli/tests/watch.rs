@@ -62,21 +62,16 @@ async fn who_reads_too_slowly_is_told_that_changes_are_missing() {
     let atomix = Atomix::connect(cluster.addresses()).await.expect("a client");
     let map: DistributedMap<String, String> = atomix.map("/m").await.expect("a map");
     // More than a pipe and the watch's own queue hold together.
-    let (value, mut under_way) = ("v".repeat(1_000), Vec::new());
-    for number in 0..2_000 {
-        under_way.push(map.put(&number.to_string(), &value));
-        if under_way.len() == 500 {
-            for put in under_way.drain(..) {
-                put.await.expect("put");
-            }
-        }
+    let value = "v".repeat(1_000_000);
+    for number in 0..75 {
+        map.put(&number.to_string(), &value).await.expect("put");
     }
     let ended = watch.ended().await;
     ended.check(1, &["changes are missing", "--current"]);
     let seen = ended.out.lines().count();
-    assert!(seen > 0 && seen < 2_000, "{seen} lines");
+    assert!(seen > 0 && seen < 75, "{seen} lines");
     for (number, line) in ended.out.lines().enumerate() {
-        assert!(line.starts_with(&format!("added\t{number}\t")), "{line}");
+        assert!(line.starts_with(&format!("added\t{number}\t")), "{line:.40}");
     }
     cluster.stop().await.expect("stopped");
 }

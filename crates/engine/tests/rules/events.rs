@@ -85,21 +85,21 @@ fn e4_another_leader_goes_on_behind_what_the_client_has() {
 
 #[test]
 fn e3_more_is_sent_as_acknowledgements_come() {
-    let mut lone = Lone::new(|_| ());
+    let mut lone = Lone::new(|options| options.outbox_bytes = 1 << 30);
     let (watcher, other) = (lone.watcher(), lone.open());
-    let events: Vec<u64> = (1..=3).map(|number| lone.command(other, number, "fill 2000000")).collect();
-    let [a, b, c] = events[..] else { unreachable!() };
+    let events: Vec<u64> = (1..=11).map(|number| lone.command(other, number, "fill 2000000")).collect();
+    let [a, b, .., c] = events[..] else { unreachable!() };
     let sent = |lone: &Lone| lone.told(watcher).matches("[2000000]").count();
-    assert_eq!(sent(&lone), 1);
+    assert_eq!(sent(&lone), 9);
     lone.acknowledge(watcher, a);
-    assert_eq!(sent(&lone), 2);
+    assert_eq!(sent(&lone), 10);
     lone.keep_alive(watcher, 1, b);
-    assert_eq!(sent(&lone), 3);
+    assert_eq!(sent(&lone), 11);
     // The reply to a command does not overtake the events that it refers to.
-    let (d, e) = (lone.command(other, 4, "fill 2000000"), lone.command(other, 5, "tell x"));
-    assert_eq!(sent(&lone), 3);
+    let (d, e) = (lone.command(other, 12, "fill 2000000"), lone.command(other, 13, "tell x"));
+    assert_eq!(sent(&lone), 11);
     lone.command_having(watcher, 2, 0, "x");
-    let tail = format!("e{c}<{b}:[2000000] e{d}<{c}:[2000000] e{e}<{d}:x r2@{e}");
+    let tail = format!("e{d}<{c}:[2000000] e{e}<{d}:x r2@{e}");
     assert!(lone.told(watcher).ends_with(&tail), "{}", lone.told(watcher));
 }
 

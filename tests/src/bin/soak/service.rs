@@ -230,10 +230,15 @@ async fn group(ada: Atomix, bob: Atomix, run: u64) -> Result {
     let id = theirs.join_with(&run).await?.id().to_owned();
     let member = members.get(&id).ok_or("a view lacks a member whose join has completed")?;
     let serving = theirs.serve(Tasks::new().on(async |Double(number)| 2 * number));
+    let execution = async {
+        // The servers answer this after they know which tasks the member serves.
+        theirs.members().await?;
+        member.execute(&Double(run)).await
+    };
     tokio::select! {
         biased;
         ended = serving => Err(format!("the member serves no more: {ended:?}").into()),
-        doubled = async { member.execute(&Double(run)).await } => Ok(doubled.map(drop)?),
+        doubled = execution => Ok(doubled.map(drop)?),
     }
 }
 
