@@ -16,7 +16,7 @@ impl User {
     /// Uses one resource after the other.
     pub(super) async fn collect(&mut self) -> Pass {
         let restores = self.meetings.lock().restores;
-        let result = match self.random.below(10) {
+        let result = match self.random.below(12) {
             0 => self.use_set().await,
             1 => self.use_multimap().await,
             2 => self.use_value().await,
@@ -26,6 +26,8 @@ impl User {
             6 => self.write_for_a_while().await,
             7 => self.outlast_entry().await,
             8 => self.outlast_value().await,
+            9 => self.keep_entry().await,
+            10 => self.keep_value().await,
             _ => self.write_text().await,
         };
         // After a restore, the content is unknown.
