@@ -157,8 +157,8 @@ pub(super) fn is_refusal(body: &Bytes, status: OperationStatus) -> bool {
     codec::from_bytes::<OperationStatus>(body) == Ok(status)
 }
 
-/// Decodes the reply to [`Place::open`].
+/// Decodes the reply to an opening. A further byte follows it if the resource is unwritten.
 pub(super) fn read_opened(body: &Bytes) -> Option<(InstanceId, ResourceId)> {
-    let OpenReply::Opened { instance, resource } = codec::from_bytes(body).ok()? else { return None };
+    let OpenReply::Opened { instance, resource } = codec::take_from_bytes(body).ok()?.0 else { return None };
     Some((instance, resource))
 }

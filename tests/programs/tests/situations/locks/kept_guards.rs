@@ -269,3 +269,14 @@ async fn an_earlier_ask_lets_its_own_task_stop() -> Result {
     assert_eq!(tokio::try_join!(biased; next, stop)?, (true, true), "it leads again before it has stopped");
     Ok(())
 }
+
+#[tokio::test]
+async fn a_lost_leadership_is_given_up_although_the_program_has_not_looked_at_it() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    let election = atomix.election("/scheduler").await?;
+    let mut elections = election.on_election().await?;
+    let kept = elections.next().await?;
+    election.evict(kept.epoch()).await?;
+    assert!(timeout(PATIENCE, elections.next()).await??.epoch() > kept.epoch());
+    Ok(())
+}
