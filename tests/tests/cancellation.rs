@@ -160,8 +160,9 @@ async fn a_client() {
     // Connections that were given up have closed what they had begun to open, without waiting for silence.
     let mut statuses = cluster.replica(0).statuses();
     let closed = statuses.wait_for(|status| status.sessions <= 2);
-    let closed = tokio::time::timeout(SESSION / 20, closed).await;
-    assert!(closed.is_ok(), "besides the observer's and the replica's own sessions others stay open");
+    // The result borrows the status. While it lives, the server can't publish the next one, and stands still.
+    let has_closed = tokio::time::timeout(SESSION / 20, closed).await.is_ok();
+    assert!(has_closed, "besides the observer's and the replica's own sessions others stay open");
     let lock = observer.lock("/lock").await.expect("opened");
     expect_free(&lock, "the clients were given up").await;
 }
