@@ -66,7 +66,7 @@ fn each_method_waits_in_a_crowd() {
 }
 
 #[test]
-#[ignore = "takes minutes"]
+#[ignore = "too slow for CI; run it with `--ignored`"]
 fn each_method_makes_a_crowd_of_its_own() {
     run_line("crowd_of_its_own", async |stage| {
         let check = async |trial: &mut Trial| {
