@@ -21,6 +21,8 @@ use crate::network::{Network, Packet};
 pub(crate) type Random = Xoshiro256PlusPlus;
 /// Microseconds since the run began.
 pub(crate) type Time = u64;
+/// Microseconds by which a wall clock is ahead. Negative if it is behind.
+pub(crate) type Offset = i64;
 
 pub(crate) const MILLISECOND: Time = 1_000;
 pub(crate) const SECOND: Time = 1_000_000;

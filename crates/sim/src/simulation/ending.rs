@@ -57,6 +57,9 @@ pub(super) fn run(
         if catch_unwind(AssertUnwindSafe(|| scenario(&mut world))).is_err() {
             fail("a panic has ended the scenario itself".into());
         }
+        if let Some(name) = world.unknown_wall_clock() {
+            fail(format!("the wall clock of `{name}` was set, but no machine has this name"));
+        }
         match world.idle_program() {
             Some(name) => {
                 fail(format!("`{name}` has never run: let time pass, for example with `run_with_faults`"))

@@ -1,8 +1,10 @@
 //! The machines of a run, as the test sets them up and lets time pass.
 
 mod scheduler;
+mod wall_clock;
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::rc::Rc;
@@ -14,7 +16,7 @@ use tracing::Dispatch;
 
 use self::scheduler::Running;
 use crate::runtime::Main;
-use crate::shared::{Random, SECOND, Time, micros, state, stream};
+use crate::shared::{Offset, Random, SECOND, Time, micros, state, stream};
 use crate::simulation::{Case, Settings};
 use crate::{Process, Result, Service};
 
@@ -36,6 +38,8 @@ pub struct World {
     pub(crate) is_busy: bool,
     /// Whether all timers may fire a tick late, also without drawn faults.
     has_coarse_timers: bool,
+    /// Offsets of wall clocks, by the name of the machine.
+    wall_offsets: BTreeMap<String, Offset>,
     timeline: Dispatch,
     allows_threads: bool,
 }
@@ -71,6 +75,7 @@ impl World {
             tick,
             is_busy: false,
             has_coarse_timers: false,
+            wall_offsets: BTreeMap::new(),
             timeline,
             allows_threads: settings.allows_threads,
         }

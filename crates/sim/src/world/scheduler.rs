@@ -65,12 +65,14 @@ impl World {
 
     /// Runs code as that of a process, and passes the reading of its clock.
     fn as_process<R>(&self, life: Life, run: impl FnOnce(Time) -> R) -> R {
-        let shown = {
+        let (shown, wall_offset) = {
             let mut state = state();
             state.current = Some(life);
-            state.machines[life.machine].clock.read(state.now)
+            let machine = &state.machines[life.machine];
+            (machine.clock.read(state.now), self.wall_offset(&machine.name))
         };
         os::set_clock(shown);
+        os::set_wall_offset(wall_offset);
         heap::set_owner(Some(life.machine));
         // The test may have set a subscriber of its own.
         let result = tracing::dispatcher::with_default(&self.timeline, || run(shown));
@@ -81,6 +83,7 @@ impl World {
         let mut state = state();
         state.current = None;
         os::set_clock(state.now + SECOND);
+        os::set_wall_offset(0);
         result
     }
 

@@ -5,6 +5,7 @@ mod faults;
 mod network;
 mod replay;
 mod reports;
+mod wall_clocks;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
