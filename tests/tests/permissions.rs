@@ -113,6 +113,8 @@ async fn only_an_owner_holds_something() -> Test {
     forbidden(writer.election("/a/election").await?.on_election().await);
     let _permit = owner.semaphore("/a/permits", 2).await?.acquire(1).await?;
     forbidden(writer.semaphore("/a/permits", 2).await?.acquire(1).await);
+    forbidden(writer.semaphore_as_is("/a/permits", 9).await?.set_permits(9).await);
+    assert_eq!(owner.semaphore_as_is("/a/permits", 3).await?.set_permits(3).await?, 2);
     owner.group::<()>("/a/group").await?.join().await?;
     let group = writer.group::<()>("/a/group").await?;
     forbidden(group.join().await);

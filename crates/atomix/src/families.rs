@@ -167,9 +167,31 @@ mod coordination {
         /// The semaphore at `path`, created with this number of permits if need be.
         ///
         /// # Errors
-        /// As [`Atomix::get`], and if it has another number of permits.
+        /// As [`Atomix::get`], and if it was created with another number of permits, unless its number was
+        /// [set](DistributedSemaphore::set_permits) since.
         pub async fn semaphore(&self, path: &str, permits: u32) -> Result<DistributedSemaphore, Error> {
             self.open(path, &Some(permits), Sharing::Shared).await
+        }
+
+        /// The semaphore at `path`, whatever its number of permits. If there is none, it is created with this number.
+        ///
+        /// A release that changes the number starts with these two lines, while instances of the former release still run:
+        ///
+        /// ```
+        /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+        /// # let cluster = atomix::Cluster::dev(1).await?;
+        /// # let atomix = cluster.client().await?;
+        /// # let _former = atomix.semaphore("/downloads", 3).await?;
+        /// let downloads = atomix.semaphore_as_is("/downloads", 5).await?;
+        /// downloads.set_permits(5).await?;
+        /// # assert_eq!(downloads.available().await?, 5);
+        /// # Ok(()) }
+        /// ```
+        ///
+        /// # Errors
+        /// As [`Atomix::get`].
+        pub async fn semaphore_as_is(&self, path: &str, permits: u32) -> Result<DistributedSemaphore, Error> {
+            self.open_with(|session| DistributedSemaphore::open_as_is(session, path, permits)).await
         }
 
         /// The barrier at `path`, created for this number of parties if need be.

@@ -17,22 +17,33 @@ pub(crate) enum Step {
     Leave(usize),
     Advance(u64),
     EndSession,
+    /// Sets the number of permits.
+    Resize(u32),
 }
 
 /// Steps of three clients, in which requests want one of these numbers of permits.
 pub(crate) fn steps(wants: &'static [u32]) -> impl Strategy<Value = Vec<(usize, Step)>> {
+    prop::collection::vec((0usize..3, step(wants)), 1..60)
+}
+
+/// As [`steps`]. Some of them set the number of permits to one of these numbers.
+pub(crate) fn resizing_steps(numbers: &'static [u32]) -> impl Strategy<Value = Vec<(usize, Step)>> {
+    let step = prop_oneof![5 => step(numbers), 1 => prop::sample::select(numbers).prop_map(Step::Resize)];
+    prop::collection::vec((0usize..3, step), 1..60)
+}
+
+fn step(wants: &'static [u32]) -> impl Strategy<Value = Step> {
     let wait = prop_oneof![
         1 => Just(Wait::No),
         2 => (0u64..3_000).prop_map(Wait::Milliseconds),
         3 => Just(Wait::Forever),
     ];
-    let step = prop_oneof![
+    prop_oneof![
         5 => (prop::sample::select(wants), wait).prop_map(|(wants, wait)| Step::Request(wants, wait)),
         4 => (0usize..5).prop_map(Step::Leave),
         1 => (0u64..2_000).prop_map(Step::Advance),
         1 => Just(Step::EndSession),
-    ];
-    prop::collection::vec((0usize..3, step), 1..60)
+    ]
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +65,7 @@ pub(crate) struct Model {
 
 impl Model {
     pub(crate) fn free(&self) -> u32 {
-        self.total - self.granted.iter().map(|request| request.wants).sum::<u32>()
+        self.total.saturating_sub(self.granted.iter().map(|request| request.wants).sum())
     }
 
     fn reply(&mut self, request: Request, verdict: Verdict<()>) {
@@ -86,6 +97,15 @@ impl Model {
         }
     }
 
+    fn resize(&mut self, total: u32) {
+        self.total = total;
+        for request in self.waiting.clone().into_iter().filter(|request| request.wants > total) {
+            self.reply(request, Verdict::Refused(Refusal::TooMany));
+        }
+        self.waiting.retain(|request| request.wants <= total);
+        self.remove(|_| false);
+    }
+
     fn advance(&mut self, now: u64) {
         let due = |request: &&Request| request.until.is_some_and(|until| until <= now);
         while let Some(late) = self.waiting.iter().filter(due).min_by_key(|late| late.until).copied() {
@@ -103,6 +123,11 @@ pub(crate) trait Subject: Granting<Grant = (), Event = GrantEvent<()>> {
         wait: Wait,
         numbered: impl FnMut(Sequence),
     ) -> Call<Verdict<()>>;
+
+    /// Sets the number of permits, and returns the former one.
+    fn resize(_: &Handle<Self>, _total: u32) -> u32 {
+        unreachable!("{} has a fixed capacity", Self::KIND)
+    }
 
     /// What clients can see of the resource is what the model has.
     fn check(handle: &Handle<Self>, model: &Model);
@@ -157,6 +182,10 @@ pub(crate) fn run<S: Subject>(total: u32, configuration: &S::Configuration, step
             Step::Advance(milliseconds) => {
                 loopback.advance(Duration::from_millis(milliseconds));
                 model.advance(loopback.applied().1.0);
+            }
+            Step::Resize(total) => {
+                assert_eq!(S::resize(handle, total), model.total);
+                model.resize(total);
             }
             Step::EndSession => {
                 loopback.close(session);

@@ -219,7 +219,8 @@ impl<R: Resource> Handle<R> {
 
     /// A resource that was removed while it was unused may have been created by another client, with another configuration. Then `is_same`
     /// decides whether this handle can use it.
-    pub(crate) fn check_again(&self, is_same: impl Fn(Self) -> Checking + Send + Sync + 'static) {
+    #[doc(hidden)]
+    pub fn check_again(&self, is_same: impl Fn(Self) -> Checking + Send + Sync + 'static) {
         if let Opened::Again(reopened) = &self.opened {
             let (path, sharing) = (self.path.clone(), self.sharing);
             let check = move |place| is_same(Handle::new(Opened::Once(place), None, path.clone(), sharing));

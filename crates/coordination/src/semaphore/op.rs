@@ -12,10 +12,14 @@ operations! {
         1: Acquire(permits: u32, wait: Wait) -> Verdict<()>,
         /// Ends a request: takes it out of the queue, or takes its permits back. Replies whether there was one.
         2: Leave(request: Sequence) -> bool,
+        /// Sets the number of permits, and keeps the semaphore from then on. Replies with the former number.
+        5: SetPermits(permits: u32) -> u32,
     }
     queries {
         /// Returns the permits, and which sessions hold them.
         3: Inspect() -> Inspection,
+        /// Returns whether the number of permits was ever set.
+        6: IsSet() -> bool,
     }
     close { 4 }
 }
@@ -25,7 +29,7 @@ operations! {
 pub struct Inspection {
     /// How many there are.
     pub permits: u32,
-    /// How many are free.
+    /// How many are free. Zero while more are held than there are, after the number was lowered.
     pub available: u32,
     /// Number of requests that wait.
     pub waiting: u64,

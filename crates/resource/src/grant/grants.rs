@@ -171,6 +171,32 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         changed
     }
 
+    /// As [`Grants::change`], for a capacity that may shrink. First refuses the waiting requests that can never fit any more, with
+    /// [`Refusal::TooMany`], because they would hold back all later ones. Grants stay.
+    ///
+    /// ```
+    /// use atomix_resource::Context;
+    /// use atomix_resource::grant::{Capacity, Grants};
+    ///
+    /// /// Replaces the capacity. `new` must count the present grants as taken.
+    /// fn replace<C: Capacity>(grants: &mut Grants<C>, cx: &mut Context<'_>, new: C) -> C {
+    ///     grants.resize(cx, |capacity| std::mem::replace(capacity, new))
+    /// }
+    /// ```
+    pub fn resize<T>(&mut self, cx: &mut Context<'_>, change: impl FnOnce(&mut C) -> T) -> T {
+        let changed = change(&mut self.capacity);
+        let too_large = self.queue.wants().filter(|(_, wants)| !self.capacity.can_hold(wants));
+        let too_large: Vec<Caller> = too_large.map(|(request, _)| request).collect();
+        for request in too_large {
+            self.queue.leave(cx, request);
+            if !cx.has_ended(request.session) {
+                decide::<E>(cx, request, Verdict::Refused(Refusal::TooMany));
+            }
+        }
+        self.serve(cx);
+        changed
+    }
+
     /// The capacity, without what is taken.
     #[must_use]
     pub fn capacity(&self) -> &C {

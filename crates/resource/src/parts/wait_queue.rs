@@ -130,4 +130,9 @@ impl<T: Clone> WaitQueue<T> {
     pub fn commands(&self) -> impl Iterator<Item = Caller> + '_ {
         self.queue.values().map(|(command, _)| *command)
     }
+
+    /// All waiting commands in their order, each with what it wants.
+    pub(crate) fn wants(&self) -> impl Iterator<Item = (Caller, &T)> {
+        self.queue.values().map(|(command, wants)| (*command, wants))
+    }
 }

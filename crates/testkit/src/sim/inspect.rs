@@ -10,6 +10,8 @@ use atomix_resource::{Caller, Registry, Resource};
 use atomix_session::StateMachine;
 use bytes::Bytes;
 
+use super::workload::RESIZED_SEMAPHORE;
+
 /// The name of the part of a snapshot that holds one resource.
 const RESOURCE: &str = "resource";
 
@@ -41,7 +43,7 @@ pub(super) fn watches(machine: &dyn StateMachine) -> Vec<Caller> {
 /// Paths of resources that the registry removes when no session has them open.
 pub(super) fn unused(registry: &Registry) -> Vec<String> {
     let unused = resources(registry).into_iter().filter(|(_, kind, _)| REMOVED.contains(&kind.as_str()));
-    unused.map(|(path, ..)| path).collect()
+    unused.map(|(path, ..)| path).filter(|path| path != RESIZED_SEMAPHORE).collect()
 }
 
 /// Decodes the first fields of all resources of a kind.

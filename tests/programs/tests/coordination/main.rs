@@ -17,5 +17,6 @@ mod group;
 mod guards;
 mod ledger;
 mod locks;
+mod resizing;
 mod succession;
 mod topic;

@@ -47,6 +47,8 @@ const MAP: &str = "/sim/current/map";
 const ELECTION: &str = "/sim/current/election";
 const READ_WRITE_LOCK: &str = "/sim/current/read-write-lock";
 const SEMAPHORE: &str = "/sim/current/semaphore";
+/// A semaphore whose number is set. It stays when all clients have gone.
+pub(super) const RESIZED_SEMAPHORE: &str = "/sim/current/resized-semaphore";
 const BARRIER: &str = "/sim/current/barrier";
 const LATCH: &str = "/sim/current/latch";
 const GROUP: &str = "/sim/current/group";
@@ -183,6 +185,7 @@ pub(super) fn start(settings: &Settings, mut user: impl FnMut() -> User) -> Vec<
         tasks.push(user().repeat(User::follow_leaders));
         tasks.push(user().repeat(User::read_or_write));
         tasks.push(user().repeat(User::take_permits));
+        tasks.push(user().repeat(User::resize_permits));
         // A round needs two of them.
         tasks.push(user().repeat(User::meet));
         tasks.push(user().repeat(User::meet));

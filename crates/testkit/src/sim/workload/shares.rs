@@ -2,12 +2,14 @@
 
 use atomix_coordination::{DistributedReadWriteLock, DistributedSemaphore};
 
-use super::{Pass, READ_WRITE_LOCK, SEMAPHORE, Share, User, before};
+use super::{Pass, READ_WRITE_LOCK, RESIZED_SEMAPHORE, SEMAPHORE, Share, User, before};
 
 /// Number of uses before a client opens a resource again.
 const ROUNDS: usize = 6;
 /// Permits of the semaphore.
 const PERMITS: u32 = 3;
+/// Greatest number that clients give the resized semaphore.
+const MOST_PERMITS: u32 = 4;
 
 impl User {
     /// Reads and writes under a lock.
@@ -46,6 +48,32 @@ impl User {
         }
         drop(semaphore);
         self.delete(SEMAPHORE).await
+    }
+
+    /// Takes permits of a semaphore whose number changes. Each client names a number of its own.
+    pub(super) async fn resize_permits(&mut self) -> Pass {
+        let (path, named) = (RESIZED_SEMAPHORE, self.number_of_permits());
+        let semaphore = if self.random.chance(0.5) {
+            DistributedSemaphore::open(&self.session, path, named).await?
+        } else {
+            DistributedSemaphore::open_as_is(&self.session, path, named).await?
+        };
+        for _ in 0..ROUNDS {
+            let part = 1 + self.random.below(3) as u32;
+            if self.random.chance(0.4) {
+                semaphore.set_permits(self.number_of_permits()).await?;
+            } else if let Some(Ok(permit)) = self.patiently(semaphore.acquire(part)).await {
+                let share = Share { path, part, whole: MOST_PERMITS };
+                self.use_share(share, permit.valid_for().is_zero(), permit.lost()).await;
+            }
+            self.think().await?;
+        }
+        drop(semaphore);
+        self.delete(path).await
+    }
+
+    fn number_of_permits(&mut self) -> u32 {
+        self.random.below(u64::from(MOST_PERMITS) + 1) as u32
     }
 
     async fn use_share(&mut self, share: Share, is_lost: bool, lost: impl Future<Output = ()>) {

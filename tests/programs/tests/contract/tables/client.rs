@@ -31,6 +31,7 @@ pub(super) fn openings() -> Table {
             calls lock: atomix.lock(&x.path).await?;
             calls read_write_lock: atomix.read_write_lock(&x.path).await?;
             calls semaphore: atomix.semaphore(&x.path, 1).await?;
+            calls semaphore_as_is: atomix.semaphore_as_is(&x.path, 1).await?;
             calls barrier: atomix.barrier(&x.path, 1).await?;
             calls election: atomix.election(&x.path).await?;
             calls group: atomix.group::<Item>(&x.path).await?;
@@ -53,7 +54,10 @@ pub(super) fn openings() -> Table {
         DistributedIdGenerator { calls open: DistributedIdGenerator::open(&atomix.session().await?, &x.path).await?; }
         DistributedLock { calls open: DistributedLock::open(&atomix.session().await?, &x.path).await?; }
         DistributedReadWriteLock { calls open: DistributedReadWriteLock::open(&atomix.session().await?, &x.path).await?; }
-        DistributedSemaphore { calls open: DistributedSemaphore::open(&atomix.session().await?, &x.path, 1).await?; }
+        DistributedSemaphore {
+            calls open: DistributedSemaphore::open(&atomix.session().await?, &x.path, 1).await?;
+            calls open_as_is: DistributedSemaphore::open_as_is(&atomix.session().await?, &x.path, 1).await?;
+        }
         DistributedBarrier { calls open: DistributedBarrier::open(&atomix.session().await?, &x.path, 1).await?; }
         DistributedCountDownLatch { calls open: DistributedCountDownLatch::open(&atomix.session().await?, &lasting(x), 1).await?; }
         DistributedLeaderElection { calls open: DistributedLeaderElection::open(&atomix.session().await?, &x.path).await?; }

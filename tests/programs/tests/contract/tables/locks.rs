@@ -91,6 +91,7 @@ pub(super) fn semaphore() -> Table {
             calls try_acquire: semaphore.try_acquire(1).await?;
             calls try_acquire_for: assert!(semaphore.try_acquire_for(1, x.time()).await?.is_some());
             waits try_acquire_for: { let _held = semaphore.acquire(1).await?; semaphore.try_acquire_for(PERMITS, x.time()).await? };
+            calls set_permits: semaphore.set_permits(PERMITS).await?;
             calls available: semaphore.available().await?;
             calls inspect: semaphore.inspect().await?;
         }

@@ -1,0 +1,93 @@
+//! The number of permits, which can fall below the number that is held.
+
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+use atomix_resource::grant::Capacity;
+use serde::{Deserialize, Serialize};
+
+/// Added to the stored number of free permits once the total was set. The sum is always above `u32::MAX`.
+const SET_BIAS: i64 = 1 << 33;
+
+/// The capacity of a semaphore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "Stored", try_from = "Stored")]
+pub(super) struct Limit {
+    total: u32,
+    /// The total less the permits that are held. Negative while more are held than a lowered total allows.
+    free: i64,
+    /// Whether a command has set the total.
+    is_set: bool,
+}
+
+impl Limit {
+    pub(super) fn new(total: u32) -> Self {
+        Limit { total, free: total.into(), is_set: false }
+    }
+
+    pub(super) fn total(&self) -> u32 {
+        self.total
+    }
+
+    pub(super) fn available(&self) -> u32 {
+        u32::try_from(self.free).unwrap_or(0)
+    }
+
+    pub(super) fn is_set(&self) -> bool {
+        self.is_set
+    }
+
+    /// Sets the total, and returns the former one. Held permits stay held.
+    pub(super) fn set(&mut self, total: u32) -> u32 {
+        self.free += i64::from(total) - i64::from(self.total);
+        self.is_set = true;
+        std::mem::replace(&mut self.total, total)
+    }
+}
+
+impl Capacity for Limit {
+    type Wants = u32;
+
+    fn can_hold(&self, wants: &u32) -> bool {
+        *wants <= self.total
+    }
+
+    fn take(&mut self, wants: &u32) -> bool {
+        let fits = *wants <= self.available();
+        if fits {
+            self.free -= i64::from(*wants);
+        }
+        fits
+    }
+
+    fn give_back(&mut self, wants: &u32) {
+        self.free += i64::from(*wants);
+    }
+}
+
+/// The form in a snapshot. Until the total is set, it has the bytes of two `u32`, as in released snapshots. After that, `free` has
+/// [`SET_BIAS`] added, so a released server refuses the snapshot instead of misreading it.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    total: u32,
+    free: u64,
+}
+
+impl From<Limit> for Stored {
+    fn from(Limit { total, free, is_set }: Limit) -> Self {
+        let bias = if is_set { SET_BIAS } else { 0 };
+        Stored { total, free: (free + bias).cast_unsigned() }
+    }
+}
+
+impl TryFrom<Stored> for Limit {
+    type Error = &'static str;
+
+    fn try_from(Stored { total, free }: Stored) -> Result<Self, Self::Error> {
+        if let Ok(free) = u32::try_from(free) {
+            return Ok(Limit { total, free: free.into(), is_set: false });
+        }
+        let held = (i128::from(SET_BIAS) + i128::from(total)) - i128::from(free);
+        let held = u32::try_from(held).map_err(|_| "the number of held permits is out of range")?;
+        Ok(Limit { total, free: i64::from(total) - i64::from(held), is_set: true })
+    }
+}
