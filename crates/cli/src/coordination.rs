@@ -115,6 +115,14 @@ pub(crate) async fn run_semaphore(args: Semaphore) -> Result<u8> {
             };
             job::run(&at, &job, request).await
         }
+        Semaphore::Set { at: At { path, cluster }, permits } => {
+            let former = session::with(&cluster, async |atomix| {
+                Ok(atomix.semaphore_as_is(&path, permits).await?.set_permits(permits).await?)
+            });
+            let former = former.await?;
+            say!("{former}");
+            Ok(Exit::Ok as u8)
+        }
         Semaphore::Status(Look { at, json }) => {
             let found = at.find(async |semaphore: DistributedSemaphore| Ok(Some(semaphore.inspect().await?)));
             print_form(json, semaphore_forms(found.await?));

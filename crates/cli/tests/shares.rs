@@ -75,6 +75,36 @@ async fn as_many_commands_run_as_there_are_permits() {
 }
 
 #[tokio::test]
+async fn the_number_of_permits_changes_while_commands_run() {
+    let (cluster, all) = cluster(1).await;
+    let job = |options: &[&'static str], command: &[&'static str]| {
+        let all: &str = &all;
+        [&["semaphore", "run", "/downloads", "--permits", "1", "--cluster", all], options, &["--"], command]
+            .concat()
+    };
+    let set =
+        async |path, permits| run(&["semaphore", "set", path, "--permits", permits, "--cluster", &all]).await;
+    let status = async |path| run(&["semaphore", "status", path, "--cluster", &all]).await.out;
+
+    let first = begun(&job(&[], TILL_STDIN_CLOSES)).await;
+    let mut second = start(&job(&[], TILL_STDIN_CLOSES));
+    assert_eq!(set("/downloads", "2").await.out, "1\n");
+    assert_eq!(second.line().await, "begun");
+    assert_eq!(set("/downloads", "1").await.out, "2\n");
+    assert!(status("/downloads").await.starts_with("0 of 1 permits free, 0 waiting\n"));
+    end(first).await;
+    run(&job(&["--no-wait"], &["true"])).await.check(1, &["is held by another"]);
+    end(second).await;
+    set("/downloads", "0").await.check(0, &[]);
+    run(&job(&[], &["true"])).await.check(1, &["fewer permits"]);
+
+    assert_eq!(set("/new", "4").await.out, "4\n");
+    assert_eq!(status("/new").await, "4 of 4 permits free, 0 waiting\n");
+    set("/new", "many").await.check(2, &["--permits"]);
+    cluster.stop().await.expect("stopped");
+}
+
+#[tokio::test]
 async fn parties_wait_for_each_other_at_a_barrier_and_for_a_latch() {
     let (cluster, all) = cluster(1).await;
     let wait = ["barrier", "wait", "/upgrade", "--parties", "2", "--cluster", &all];

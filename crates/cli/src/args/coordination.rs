@@ -100,6 +100,7 @@ A lock that no program uses is free. This command does not create it.")]
 #[command(after_help = "\
 Examples:
   atomix semaphore run /downloads --permits 3 --cluster 127.0.0.1:8701 -- ./download.sh
+  atomix semaphore set /downloads --permits 5 --cluster 127.0.0.1:8701
   atomix semaphore status /downloads --cluster 127.0.0.1:8701")]
 pub(crate) enum Semaphore {
     /// Runs a command while a permit is held
@@ -108,8 +109,8 @@ Examples:
   atomix semaphore run /downloads --permits 3 --cluster 127.0.0.1:8701 -- ./download.sh
   atomix semaphore run /downloads --permits 3 --take 2 --wait 1m --cluster 127.0.0.1:8701 -- ./large-download.sh
 
-On all machines together, at most as many commands run as there are permits. All calls must name the same number. The command gets
-ATOMIX_SEMAPHORE_PATH. All else is as with `atomix lock run`.")]
+On all machines together, at most as many commands run as there are permits. All calls must name the same number, unless
+`atomix semaphore set` has set it. The command gets ATOMIX_SEMAPHORE_PATH. All else is as with `atomix lock run`.")]
     Run {
         #[command(flatten)]
         at: At,
@@ -124,13 +125,30 @@ ATOMIX_SEMAPHORE_PATH. All else is as with `atomix lock run`.")]
         #[command(flatten)]
         job: Job,
     },
+    /// Changes the number of permits, also while they are in use, and prints the former number
+    #[command(after_help = "\
+Examples:
+  atomix semaphore set /downloads --permits 5 --cluster 127.0.0.1:8701
+
+With more permits, waiting commands start at once. With fewer, running commands go on, and others wait until they fit. A command that
+needs more than the new number fails, so 0 refuses all.
+
+Creates the semaphore if there is none. The number stays until the next `set` or `atomix delete`, also while no program uses the
+semaphore. Until then, the --permits of `atomix semaphore run` has no effect.")]
+    Set {
+        #[command(flatten)]
+        at: At,
+        /// New number of permits
+        #[arg(long, value_name = "NUMBER")]
+        permits: u32,
+    },
     /// Prints the number of free permits, and the sessions that hold the others
     #[command(after_help = "\
 Examples:
   atomix semaphore status /downloads --cluster 127.0.0.1:8701
   atomix semaphore status /downloads --json --cluster 127.0.0.1:8701
 
-Prints `unused` (with --json: null) if no program has the semaphore open. Names at most 100 holders.")]
+Prints `unused` (with --json: null) if no program has the semaphore open, and its number was never set. Names at most 100 holders.")]
     Status(Look),
 }
 

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::args::{
-    Command, Group, Latch, Long, Map, Member, MultiMap, Permit, Queue, Set, Tasks, Topic, Value,
+    Command, Group, Latch, Long, Map, Member, MultiMap, Permit, Queue, Semaphore, Set, Tasks, Topic, Value,
 };
 
 /// Whether the command of this process changes something. It is global, because each line of output needs it.
@@ -32,6 +32,7 @@ fn changes(command: &Command) -> bool {
         Command::Tasks(tasks) => !matches!(tasks, Tasks::Dead(_)),
         Command::Group(group) => !matches!(group, Group::List(_) | Group::Watch(_)),
         Command::Latch(latch) => !matches!(latch, Latch::Wait { .. } | Latch::Status(_)),
+        Command::Semaphore(semaphore) => !matches!(semaphore, Semaphore::Run { .. } | Semaphore::Status(_)),
         Command::Topic(topic) => !matches!(topic, Topic::Follow(_)),
         Command::Member(member) => !matches!(member, Member::List(_) | Member::Plan(_)),
         Command::Permit(permit) => !matches!(permit, Permit::List(_)),
@@ -42,7 +43,7 @@ fn changes(command: &Command) -> bool {
         | Command::Restore { .. }
         | Command::Cert(_) => true,
         // Of these, only `status` prints. The output of `run` is that of its job.
-        Command::Lock(_) | Command::Election(_) | Command::Semaphore(_) => false,
+        Command::Lock(_) | Command::Election(_) => false,
         Command::Exists(_)
         | Command::List { .. }
         | Command::Backup { .. }
