@@ -28,8 +28,11 @@ by_effect!(BadConfiguration, ChangeRefused, EncodingError, PermissionRefusal, Re
 by_effect!(
     atomix_collections::MapRefusal,
     atomix_collections::Unreadable,
-    atomix_collections::queue::op::Full
+    atomix_collections::queue::op::Full,
+    atomix_collections::queue::op::Rejected
 );
+#[cfg(feature = "cron")]
+by_effect!(atomix_collections::queue::ScheduleError);
 #[cfg(feature = "coordination")]
 by_effect!(atomix_coordination::group::JoinRefusal, atomix_coordination::group::TaskRefusal);
 #[cfg(feature = "variables")]

@@ -69,7 +69,8 @@ mod collections {
             self.get(path).await
         }
 
-        /// The task queue at `path`, created with these settings if need be.
+        /// The task queue at `path`, created with these settings if need be. To change the settings of a queue that is in use, open it with
+        /// [`Atomix::get`], and call [`DistributedTaskQueue::configure`].
         ///
         /// # Errors
         /// As [`Atomix::get`], and if it has other settings.

@@ -17,7 +17,7 @@
 //! `state` is the state machine. `handle` has what users call. Maps have more methods, in `read`, `watch` and
 //! `changes`. `opened` distinguishes a table from a map of the first release.
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod encoding;

@@ -328,7 +328,8 @@ impl HasEffect for Refusal {
             | Refusal::QueueFull
             | Refusal::Deleted
             | Refusal::TooMany
-            | Refusal::Broken => Effect::NotDone,
+            | Refusal::Broken
+            | Refusal::Revoked => Effect::NotDone,
         }
     }
 }

@@ -140,6 +140,7 @@ mod path;
 pub mod permissions;
 mod place;
 pub mod prelude;
+mod reconfigured;
 mod registry;
 mod renewed;
 mod replaced;

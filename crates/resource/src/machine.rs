@@ -12,6 +12,7 @@ use bytes::Bytes;
 use crate::context::{CommandContext, Context, QueryContext};
 use crate::encoding::compact::Bounds;
 use crate::encoding::{Encoding, exceeds_limits};
+use crate::fencing::FenceRefusal;
 use crate::operation::{Operations, Reply};
 use crate::resource::{BadConfiguration, Deletion, Resource, encoding_of};
 use crate::snapshot;
@@ -61,6 +62,9 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn is_idle(&self) -> bool;
     fn has_written(&self, command: u16) -> bool;
     fn held_tokens(&self) -> Option<Vec<crate::Index>>;
+    fn judge_token(&self, token: crate::Index) -> Option<Result<(), FenceRefusal>>;
+    /// Ignores a configuration that does not decode.
+    fn opened_unused(&mut self, configuration: &Bytes);
     fn version(&self) -> u16;
     fn encoding(&self) -> Encoding;
     fn write(&self, out: &mut dyn Write) -> io::Result<()>;
@@ -101,6 +105,16 @@ impl<R: Resource> Machine for R {
 
     fn held_tokens(&self) -> Option<Vec<crate::Index>> {
         Resource::held_tokens(self)
+    }
+
+    fn judge_token(&self, token: crate::Index) -> Option<Result<(), FenceRefusal>> {
+        Resource::judge_token(self, token)
+    }
+
+    fn opened_unused(&mut self, configuration: &Bytes) {
+        if let Ok(configuration) = read_configuration::<R>(configuration) {
+            Resource::opened_unused(self, configuration);
+        }
     }
 
     fn version(&self) -> u16 {
@@ -145,6 +159,7 @@ pub(crate) struct Kind {
     for_readers: &'static [u16],
     pub(crate) is_removed_unused: bool,
     pub(crate) is_removed_unwritten: bool,
+    pub(crate) keeps_configuration: bool,
     /// Whether the client that creates a resource has a configuration to choose.
     pub(crate) has_settings: bool,
     pub(crate) confirms_delivery: bool,
@@ -176,6 +191,7 @@ impl Kind {
             for_readers,
             is_removed_unused,
             is_removed_unwritten: R::IS_REMOVED_UNWRITTEN,
+            keeps_configuration: R::KEEPS_CONFIGURATION,
             has_settings: size_of::<R::Configuration>() > 0,
             confirms_delivery: R::CONFIRMS_DELIVERY,
             admits: admits::<R>,
@@ -199,14 +215,14 @@ fn admits<R: Resource>(number: Option<u16>, body: &Bytes) -> bool {
 }
 
 fn create<R: Resource>(configuration: &Bytes) -> Result<AnyMachine, BadConfiguration> {
-    run::<R, _>(|| {
-        let configuration = if configuration.is_empty() {
-            R::Configuration::default()
-        } else {
-            encoding_of::<R>().decode_request(configuration, Bounds::STORED).map_err(|_| BadConfiguration)?
-        };
-        R::create(configuration).map(AnyMachine::new)
-    })
+    run::<R, _>(|| R::create(read_configuration::<R>(configuration)?).map(AnyMachine::new))
+}
+
+fn read_configuration<R: Resource>(configuration: &Bytes) -> Result<R::Configuration, BadConfiguration> {
+    if configuration.is_empty() {
+        return Ok(R::Configuration::default());
+    }
+    encoding_of::<R>().decode_request(configuration, Bounds::STORED).map_err(|_| BadConfiguration)
 }
 
 fn restore<R: Resource>(version: u16, state: &Bytes) -> Result<AnyMachine, RestoreError> {

@@ -17,7 +17,7 @@ use crate::operation::Operations;
 use crate::path::full_path;
 use crate::place::{Again, Opened, Place, Reopened};
 use crate::resource::{Resource, encoding_of};
-use crate::unwritten;
+use crate::{reconfigured, unwritten};
 
 /// How long a client retries to open a resource whose kind has no level yet. After a cluster has formed
 /// or was upgraded, it takes a moment to commit the levels of its kinds.
@@ -83,6 +83,7 @@ impl<R: Resource> Opening<R> {
             let Some(client) = client else {
                 return Ok(Handle::new(Opened::Once(place), None, path, sharing));
             };
+            let open = if R::KEEPS_CONFIGURATION { reconfigured::reopening(&open) } else { open };
             let is_as_configured = OnceLock::new();
             let again = Again { path: path.clone(), open, close, is_removed_unused, is_as_configured };
             // The session may have ended meanwhile, and another one may have followed.

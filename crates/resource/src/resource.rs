@@ -10,6 +10,7 @@ use thiserror::Error;
 
 use crate::context::Context;
 use crate::encoding::Encoding;
+use crate::fencing::FenceRefusal;
 use crate::operation::Operations;
 use crate::snapshot;
 
@@ -51,6 +52,11 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// again. This is for kinds without a configuration that were released without [`Resource::IS_REMOVED_UNUSED`].
     #[doc(hidden)]
     const IS_REMOVED_UNWRITTEN: bool = false;
+
+    /// Whether servers call [`Resource::opened_unused`]. This is for a kind that was released without keeping its configuration while
+    /// it is unused.
+    #[doc(hidden)]
+    const KEEPS_CONFIGURATION: bool = false;
 
     /// The right that creates the resource and sends its commands, in a cluster with [rules](crate::permissions). Queries need
     /// [`Right::Read`].
@@ -130,6 +136,17 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     fn held_tokens(&self) -> Option<Vec<crate::Index>> {
         None
     }
+
+    /// Decides about the token of a [fenced](crate::fencing) command, in place of [`Resource::held_tokens`]. This is for a resource whose
+    /// tokens are not indexes of entries.
+    #[doc(hidden)]
+    fn judge_token(&self, _token: crate::Index) -> Option<Result<(), FenceRefusal>> {
+        None
+    }
+
+    /// Gets the configuration of a client that opens the resource while no session has it open. The recovery of a client does not count.
+    #[doc(hidden)]
+    fn opened_unused(&mut self, _configuration: Self::Configuration) {}
 
     /// Reads a state from a snapshot that has it in the form `version`.
     ///

@@ -104,6 +104,7 @@ impl Registry {
             }
             open.configuration = Bytes::new();
         }
+        self.reconfigure_unused(command, &open);
         let reply = self.open(cx, session, &open);
         let OpenReply::Opened { resource, .. } = reply else { return codec::to_bytes(&reply) };
         let is_new = resource.0 == cx.index().0;
@@ -146,7 +147,7 @@ pub(crate) fn marked(open: OpenResource) -> Bytes {
 }
 
 /// Returns whether an encoded opening is marked. The configuration precedes the sharing and may end with any byte, so only the length tells.
-fn is_marked(command: &[u8], open: &OpenResource) -> bool {
+pub(crate) fn is_marked(command: &[u8], open: &OpenResource) -> bool {
     command.len() == Envelope::Open(open.clone()).encode().len() + 1
 }
 

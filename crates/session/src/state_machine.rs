@@ -166,6 +166,7 @@ pub struct Context<'a> {
     outboxes: Option<&'a dyn Outboxes>,
     random: Option<Xoshiro256PlusPlus>,
     tally: Tally,
+    is_closing: bool,
 }
 
 /// Timers and events of a state machine at one moment of a call. See [`Context::undo`].
@@ -214,7 +215,20 @@ impl<'a> Context<'a> {
             outboxes: None,
             random: None,
             tally: Tally::default(),
+            is_closing: false,
         }
+    }
+
+    /// Sets [`Context::is_closing`].
+    pub(crate) fn closing(self, is_closing: bool) -> Self {
+        Context { is_closing, ..self }
+    }
+
+    /// Returns whether this call is the first step of the clean-up after a session that its client has closed. Later steps don't know why
+    /// the session has ended.
+    #[must_use]
+    pub fn is_closing(&self) -> bool {
+        self.is_closing
     }
 
     /// Adds the outboxes. Without them, every session has room for events.

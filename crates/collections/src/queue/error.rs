@@ -9,7 +9,7 @@ use atomix_resource::text::brief;
 use atomix_resource::{Effect, HasEffect, ResourceError};
 use thiserror::Error;
 
-use super::op::Full;
+use super::op::{Full, Rejected};
 
 /// Why an operation of a queue failed.
 #[derive(Clone, PartialEq, Eq, Error)]
@@ -82,6 +82,15 @@ impl fmt::Debug for QueueError {
 impl HasEffect for Full {
     fn effect(&self) -> Effect {
         Effect::NotDone
+    }
+}
+
+impl From<Rejected> for QueueError {
+    fn from(rejected: Rejected) -> Self {
+        match rejected {
+            Rejected::Full => QueueError::Full,
+            other => ResourceError::with_effect_of(&other).into(),
+        }
     }
 }
 

@@ -18,9 +18,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::QueueError;
-use super::op::{Clear, Contains, Given, Inspect, Inspection, Item, Peek, Pop, Push, Remove, Returned, Take};
+use super::op::{
+    Clear, Contains, Given, Inspect, Inspection, Item, Overview, Peek, Pop, Push, Remove, Returned, Take,
+};
+use super::settings::milliseconds;
 use super::state::Queue;
 use super::taken::{Lease, Taken};
+use super::tasks::survey;
 use super::watch::QueueStream;
 
 /// A queue with items of the type `T`. See [the module](crate::queue) for what it promises.
@@ -120,7 +124,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<Taken<T>>, QueueError>> + Send + use<T> {
-        let milliseconds = u64::try_from(limit.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
+        let milliseconds = milliseconds(limit);
         let until = (milliseconds > 0).then(|| self.queue.handle().session().now() + limit);
         let take = self.request(Location::caller(), Wait::Milliseconds(milliseconds), until);
         async move {
@@ -168,16 +172,16 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         self.writer.command(&Clear {}).reply()
     }
 
-    /// Returns the number of items that can be taken.
+    /// Returns the number of items that wait.
     ///
     /// # Errors
     /// *not done*.
     pub fn len(&self) -> impl Future<Output = Result<u64, QueueError>> + Send + use<T> {
-        let inspection = self.inspect();
-        async move { Ok(inspection.await?.ready) }
+        let inspection = self.queue.handle().query(&Inspect {}, Consistency::Linearizable);
+        async move { Ok(inspection.await?.1.ready) }
     }
 
-    /// Returns whether no item can be taken.
+    /// Returns whether no item waits.
     ///
     /// # Errors
     /// *not done*.
@@ -191,7 +195,11 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// # Errors
     /// *not done*.
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, QueueError>> + Send + use<T> {
-        self.queue.handle().query(&Inspect {}, Consistency::Linearizable).reply()
+        let survey = survey(self.queue.handle());
+        async move {
+            let Overview { settings, tasks: [ready, in_hand, dead], .. } = survey.await?;
+            Ok(Inspection { settings: settings.into(), ready, in_hand, dead })
+        }
     }
 
     /// Watches which items are added and removed. Once this has returned the stream, every later change arrives.

@@ -1,18 +1,33 @@
 //! Replicated queues: for items that programs take out, and for tasks that workers do.
 //!
-//! Both handles serve the same kind of resource. Items are in the order in which they were added.
+//! Both handles serve the same kind of resource. Items without a delay or a priority are in the order in which they were added.
 //!
 //! **[`DistributedQueue`]** gives each item to one client. [`DistributedQueue::pop`] removes it at once: if
 //! the answer is lost, so is the item. [`DistributedQueue::take`] waits for an item, and the servers keep it
 //! until [`Taken::done`]. If it is dropped, or the session of its client ends, it returns to its place.
 //!
-//! **[`DistributedTaskQueue`]** runs the program's code for each task. Each task is done at least once. It is
-//! handed out again if its worker has failed or panicked, has lost its session, or was too slow ([`Returned`]). After a
-//! configured number of attempts it is put aside as dead. No task is lost. A task returns to its old place: without
-//! [`QueueSettings::attempts`], a task that always fails occupies one worker for ever.
+//! **[`DistributedTaskQueue`]** runs the program's code for each task, with [`DistributedTaskQueue::work`] or a [`Worker`]. No task is lost:
+//! each is done at least once, or is put aside as dead after its last attempt. [`TaskOptions`] delay a task, give it a priority, or make
+//! it unique. A [`Schedule`] adds tasks at given times.
 //!
-//! **When a session ends**, the items that it has added stay. When a queue is empty and no client has it open, nothing is left of it,
-//! not even its settings. So all clients open it with the same settings.
+//! | the handler | the attempt | the task |
+//! |---|---|---|
+//! | returns `Ok` | | is done |
+//! | returns an error, panics, or its session expires | fails | waits for its [backoff](QueueSettings::backoff), or as the [`Failure`] says |
+//! | exceeds the [patience](QueueSettings::patience) | fails | waits for its backoff; the handler goes on until the task is handed out again or dead |
+//! | exceeds the [time limit](QueueSettings::time_limit) | fails | waits for its backoff; the handler is cancelled |
+//! | is dropped with its worker, or its client closes | does not count | returns to its place |
+//! | is not called, because the task does not decode | does not count | goes to a worker that can decode it |
+//!
+//! A task has one valid owner at a time. The worker cancels a handler when it hears that the task is lost, and that takes a moment. Until
+//! then the handler may run beside the next one, but neither its result nor its [fenced](Attempt) writes count.
+//!
+//! **When a session ends**, the items that it has added stay. A task queue keeps its settings and schedules while it is empty. Of a queue that
+//! has neither, nothing is left when it is empty and no client has it open.
+//!
+//! **Earlier versions.** While a server has an earlier version, `submit` and `work` behave as in that version, and the calls that it lacks
+//! return [`ResourceError::NotUnderstood`](crate::ResourceError::NotUnderstood). Workers of earlier versions share a queue with later ones.
+//! Their failed tasks return without a backoff, as the items of [`DistributedQueue::take`] do.
 //!
 //! **Limits.** An item must fit into a command of [`COMMAND_BYTES`](atomix_resource::limits::COMMAND_BYTES).
 //! [`DistributedQueue::remove`] and [`DistributedQueue::contains`] compare all items, so their cost grows
@@ -45,6 +60,7 @@
 mod error;
 mod handle;
 pub mod op;
+mod schedule;
 mod settings;
 mod state;
 mod taken;
@@ -56,9 +72,13 @@ mod worker;
 
 pub use self::error::QueueError;
 pub use self::handle::DistributedQueue;
-pub use self::op::{Inspection, Outcome, Returned};
+pub use self::op::{Inspection, Outcome, Returned, Submitted, TaskCounts, TaskState};
+#[cfg(feature = "cron")]
+pub use self::schedule::ScheduleError;
+pub use self::schedule::{Missed, Schedule, ScheduleInfo};
 pub use self::settings::QueueSettings;
 pub use self::state::Queue;
 pub use self::taken::Taken;
-pub use self::tasks::{DeadTask, DistributedTaskQueue};
+pub use self::tasks::{AttemptError, DeadTask, DistributedTaskQueue, TaskInfo, TaskOptions};
 pub use self::watch::{QueueChange, QueueStream};
+pub use self::worker::{Attempt, Failure, TakenTask, Worker};

@@ -1,11 +1,15 @@
 //! The operations and events of a queue. Wire format: a released operation never changes, and a new one gets the next number.
 
+mod tasks;
+
 use atomix_resource::grant::{GrantEvent, Verdict, Wait};
 use atomix_resource::{Index, Sequence, operations};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+pub use self::tasks::*;
+pub use super::settings::AllSettings;
 use super::settings::QueueSettings;
 
 operations! {
@@ -36,6 +40,25 @@ operations! {
         11: Watch() -> (),
         /// Ends a [`Watch`] made by the same instance.
         12: Unwatch(watch: Sequence) -> (),
+        /// Extends the queue. Sets the backoff and the time limit, if the other settings are the queue's and no client has set them.
+        /// Replies with the queue's settings.
+        18: Declare(settings: Option<AllSettings>) -> AllSettings,
+        /// Replaces the settings.
+        19: Configure(settings: AllSettings) -> (),
+        /// Adds all of the tasks whose keys are free, or none.
+        20: Enqueue(tasks: Vec<NewTask>) -> Result<Vec<Submitted>, Rejected>,
+        /// As [`Take`], for a worker. The value of the item is a [`Ticket`]. [`Done`], [`Fail`] and [`Leave`] end the claim.
+        21: Claim(wait: Wait, reader: Reader) -> Verdict<Given>,
+        /// Lets a [`Claim`] keep its task for at least this long. Replies whether it still has the task.
+        22: Extend(request: Sequence, by_ms: u64) -> bool,
+        /// Ends a [`Claim`] with an error. Replies whether it still had the task.
+        23: Fail(request: Sequence, error: String, retry: Retry) -> bool,
+        /// Removes a task that waits. Replies whether there was one.
+        24: Cancel(task: Selector) -> bool,
+        /// Covers a span of a schedule. Adds the task unless the end of the span, which is its tick, was covered before.
+        25: Tick(name: String, text: String, span: Span, task: Option<NewTask>) -> Result<ScheduleRecord, Rejected>,
+        /// Removes the record of a schedule. Replies whether there was one.
+        26: Unschedule(name: String) -> bool,
     }
     queries {
         /// Returns the first item.
@@ -46,6 +69,16 @@ operations! {
         15: Inspect() -> Inspection,
         /// Returns dead items behind the given one, as many as one reply holds. An empty list is the last one.
         16: Dead(after: Index) -> Vec<(Index, Item)>,
+        /// As [`Inspect`], with all settings.
+        27: Survey() -> Overview,
+        /// Counts the tasks by what they wait for.
+        28: Count() -> TaskCounts,
+        /// Returns tasks behind the given one, as many as one reply holds. An empty list is the last one.
+        29: List(state: TaskState, after: Index) -> Vec<Summary>,
+        /// Returns one task.
+        30: Find(task: Selector) -> Option<Summary>,
+        /// Returns the schedule with this name, or all.
+        31: Schedules(name: Option<String>) -> Vec<(String, ScheduleRecord)>,
     }
     close { 17 }
 }
@@ -76,7 +109,7 @@ pub struct Item {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Returned {
-    /// The program has dropped it.
+    /// The program has dropped it, or a worker has stopped or postponed it.
     GivenBack,
     /// The worker has returned an error.
     Failed,
@@ -84,7 +117,7 @@ pub enum Returned {
     Unreadable,
     /// The session of the client has ended.
     SessionEnded,
-    /// The patience of the queue was over.
+    /// The patience or the time limit of the queue was over.
     TooSlow,
     /// The program stopped waiting before it saw the item. That does not count as an attempt.
     Cancelled,
@@ -116,7 +149,7 @@ pub enum Outcome {
 pub struct Inspection {
     /// How it was configured.
     pub settings: QueueSettings,
-    /// Number of items that can be taken.
+    /// Number of items that wait. This includes tasks that wait for the end of a delay or a backoff.
     pub ready: u64,
     /// Number of items that are handed out.
     pub in_hand: u64,

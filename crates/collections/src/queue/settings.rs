@@ -3,48 +3,207 @@
 use std::fmt;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// How a queue is configured. By default, nothing is limited.
+/// How a queue is configured. By default, nothing is limited, and a task that has failed waits from 250 ms up to 5 minutes.
 ///
-/// The settings are stored when the queue is created. A program that opens it with others gets an error that names both.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The queue stores its settings, and keeps them while it is empty. A program that opens it with others gets an error that names both,
+/// unless the queue is empty and no client has it open. [`configure`](super::DistributedTaskQueue::configure) changes them at any time.
+///
+/// ```
+/// use std::time::Duration;
+/// use atomix_collections::queue::QueueSettings;
+///
+/// let minute = Duration::from_secs(60);
+/// let settings = QueueSettings::default().attempts(10).backoff(minute, 60 * minute).time_limit(5 * minute);
+/// assert_eq!(settings.get_attempts(), Some(10));
+/// ```
+///
+/// With serde, formats that people read hold all settings. Binary formats hold the attempts, the patience and the capacity.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueSettings {
+    pub(super) limits: Limits,
+    pub(super) timing: Timing,
+}
+
+/// The settings that all released versions know. They are the configuration with which a client opens a queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "QueueSettings")]
+pub(super) struct Limits {
     pub(super) attempts: Option<u32>,
     pub(super) patience_ms: Option<u64>,
     pub(super) capacity: Option<u64>,
 }
 
+/// The settings that concern only the workers of a task queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Timing {
+    pub(super) first_wait_ms: u64,
+    pub(super) longest_wait_ms: u64,
+    pub(super) time_limit_ms: Option<u64>,
+}
+
+/// Servers use these values too, so they never change.
+impl Default for Timing {
+    fn default() -> Self {
+        Timing { first_wait_ms: 250, longest_wait_ms: 300_000, time_limit_ms: None }
+    }
+}
+
+impl Timing {
+    fn is_default(&self) -> bool {
+        *self == Timing::default()
+    }
+
+    /// Returns the wait after this many failures. `random` moves it by up to an eighth, so that tasks which have failed together
+    /// return apart.
+    pub(super) fn wait_after(&self, failures: u32, random: u64) -> Duration {
+        let factor = 2u64.saturating_pow(failures.saturating_sub(1));
+        let wait = self.first_wait_ms.saturating_mul(factor).min(self.longest_wait_ms);
+        Duration::from_millis((wait - wait / 8).saturating_add(random % (wait / 4 + 1)))
+    }
+}
+
 impl QueueSettings {
     /// An item that was handed out this many times, and returned each time, is put aside as dead.
     #[must_use]
-    pub fn attempts(self, attempts: u32) -> Self {
-        QueueSettings { attempts: Some(attempts.max(1)), ..self }
+    pub fn attempts(mut self, attempts: u32) -> Self {
+        self.limits.attempts = Some(attempts.max(1));
+        self
     }
 
-    /// An item that was handed out returns to its place when at least this much time has passed. The first
-    /// client can still be busy with it.
+    /// When this much time has passed, an attempt counts as failed, and its item returns to the queue.
+    ///
+    /// A worker goes on until another one gets the task, or until the task is dead. Its result counts until then. A handler that makes
+    /// progress can [extend](super::Attempt::extend) its time.
     #[must_use]
-    pub fn patience(self, patience: Duration) -> Self {
-        let milliseconds = u64::try_from(patience.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
-        QueueSettings { patience_ms: Some(milliseconds), ..self }
+    pub fn patience(mut self, patience: Duration) -> Self {
+        self.limits.patience_ms = Some(milliseconds(patience));
+        self
     }
 
     /// The queue refuses a new item while it has this many.
     #[must_use]
-    pub fn capacity(self, items: u64) -> Self {
-        QueueSettings { capacity: Some(items), ..self }
+    pub fn capacity(mut self, items: u64) -> Self {
+        self.limits.capacity = Some(items);
+        self
     }
+
+    /// A task waits for `first` after its first failed attempt, and twice as long after each further one, up to `longest`. Each wait
+    /// differs from that by up to an eighth, at random.
+    #[must_use]
+    pub fn backoff(mut self, first: Duration, longest: Duration) -> Self {
+        self.timing.first_wait_ms = milliseconds(first);
+        self.timing.longest_wait_ms = milliseconds(longest.max(first));
+        self
+    }
+
+    /// When an attempt has lasted this long, it fails, and its handler is cancelled. A handler can't extend this time.
+    #[must_use]
+    pub fn time_limit(mut self, limit: Duration) -> Self {
+        self.timing.time_limit_ms = Some(milliseconds(limit));
+        self
+    }
+
+    /// Returns the value of [`QueueSettings::attempts`].
+    #[must_use]
+    pub fn get_attempts(&self) -> Option<u32> {
+        self.limits.attempts
+    }
+
+    /// Returns the value of [`QueueSettings::patience`].
+    #[must_use]
+    pub fn get_patience(&self) -> Option<Duration> {
+        self.limits.patience_ms.map(Duration::from_millis)
+    }
+
+    /// Returns the value of [`QueueSettings::capacity`].
+    #[must_use]
+    pub fn get_capacity(&self) -> Option<u64> {
+        self.limits.capacity
+    }
+
+    /// Returns the first and the longest wait of [`QueueSettings::backoff`].
+    #[must_use]
+    pub fn get_backoff(&self) -> (Duration, Duration) {
+        (Duration::from_millis(self.timing.first_wait_ms), Duration::from_millis(self.timing.longest_wait_ms))
+    }
+
+    /// Returns the value of [`QueueSettings::time_limit`].
+    #[must_use]
+    pub fn get_time_limit(&self) -> Option<Duration> {
+        self.timing.time_limit_ms.map(Duration::from_millis)
+    }
+}
+
+/// Returns whole milliseconds, rounded up so that nothing happens early.
+pub(super) fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX)
 }
 
 impl fmt::Display for QueueSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let or_any = |number: Option<u64>| number.map_or("any number of".into(), |number| number.to_string());
-        write!(f, "{} attempts", or_any(self.attempts.map(u64::from)))?;
-        match self.patience_ms {
-            Some(milliseconds) => write!(f, ", {:?} for each", Duration::from_millis(milliseconds))?,
+        write!(f, "{} attempts", or_any(self.limits.attempts.map(u64::from)))?;
+        match self.get_patience() {
+            Some(patience) => write!(f, ", {patience:?} for each")?,
             None => f.write_str(", any time for each")?,
         }
-        write!(f, ", {} items", or_any(self.capacity))
+        write!(f, ", {} items", or_any(self.limits.capacity))?;
+        let (first, longest) = self.get_backoff();
+        if (first, longest) != QueueSettings::default().get_backoff() {
+            write!(f, ", a backoff from {first:?} to {longest:?}")?;
+        }
+        self.get_time_limit().map_or(Ok(()), |limit| write!(f, ", a time limit of {limit:?}"))
+    }
+}
+
+/// [`QueueSettings`] in a format that names its fields.
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "QueueSettings")]
+struct Readable {
+    attempts: Option<u32>,
+    patience_ms: Option<u64>,
+    capacity: Option<u64>,
+    #[serde(default, skip_serializing_if = "Timing::is_default")]
+    timing: Timing,
+}
+
+impl Serialize for QueueSettings {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if !serializer.is_human_readable() {
+            return self.limits.serialize(serializer);
+        }
+        let Limits { attempts, patience_ms, capacity } = self.limits;
+        Readable { attempts, patience_ms, capacity, timing: self.timing }.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for QueueSettings {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if !deserializer.is_human_readable() {
+            return Ok(QueueSettings {
+                limits: Limits::deserialize(deserializer)?,
+                timing: Timing::default(),
+            });
+        }
+        let Readable { attempts, patience_ms, capacity, timing } = Readable::deserialize(deserializer)?;
+        Ok(QueueSettings { limits: Limits { attempts, patience_ms, capacity }, timing })
+    }
+}
+
+/// All [`QueueSettings`] on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AllSettings(Limits, Timing);
+
+impl From<QueueSettings> for AllSettings {
+    fn from(settings: QueueSettings) -> Self {
+        AllSettings(settings.limits, settings.timing)
+    }
+}
+
+impl From<AllSettings> for QueueSettings {
+    fn from(AllSettings(limits, timing): AllSettings) -> Self {
+        QueueSettings { limits, timing }
     }
 }

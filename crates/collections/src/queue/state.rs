@@ -1,62 +1,101 @@
 //! The replicated state of a queue.
+//!
+//! A queue is *extended* from its first operation of task queues on. Until then it behaves exactly as in released servers, and its snapshot
+//! has their bytes. No earlier server applies such an operation, so none can differ afterwards.
+//!
+//! | file | content |
+//! |---|---|
+//! | this one | the state, and how tasks enter and leave it |
+//! | `task`, `waiting` | a task; the order in which tasks are handed out |
+//! | `grants` | handing tasks out, and taking them back |
+//! | `items`, `tasks` | the operations of plain queues; those of task queues |
+//! | `schedules` | the ticks that have their tasks |
+//! | `snapshot` | the form in snapshots |
 
-use std::time::Duration;
+mod grants;
+mod items;
+mod schedules;
+mod snapshot;
+mod task;
+mod tasks;
+mod waiting;
 
-use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict, Wait};
+use atomix_resource::fencing::FenceRefusal;
+use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, InstanceId, Operation,
-    QueryContext, Resource, Sequence, SessionId, Slice, TimerId, limits,
+    BadConfiguration, Caller, Context, Deletion, Index, InstanceId, Operation, Resource, Sequence, SessionId,
+    Slice, TimerId,
 };
-use bytes::Bytes;
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
+use self::grants::Grant;
+use self::task::Task;
+use self::waiting::Waiting;
 use super::op::{
-    Clear, Contains, Dead, Discard, Done, Full, Given, Inspect, Inspection, Item, Leave, Outcome, Peek, Pop,
-    Push, QueueEvent, QueueOperations, Remove, Returned, Revive, Submit, Take, Unwatch, Watch,
+    BATCH_TASKS, Done, Fail, Given, Leave, Outcome, QueueEvent, QueueOperations, Reader, Returned,
+    ScheduleRecord, Unwatch, Watch,
 };
 use super::settings::QueueSettings;
 
-/// Bytes of items after which one log entry hands out no more.
+/// Bytes of items after which one log entry hands out no more, and one reply lists no more.
 const BYTES_PER_ENTRY: usize = 256 << 10;
-/// Pause before the queue checks again whether a congested session can get items.
-const CONGESTION_PAUSE: Duration = Duration::from_millis(50);
 /// Most items of an ended session that return with one log entry.
 const PER_SLICE: usize = 128;
 
 /// The items of a queue, and the clients that wait for them.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default)]
 pub struct Queue {
     settings: QueueSettings,
-    /// Items that can be handed out, by the command that added them.
-    #[serde(with = "atomix_resource::ordered")]
-    ready: OrdMap<Index, Item>,
-    /// Items that are handed out, by the request that has them.
-    #[serde(with = "atomix_resource::ordered")]
-    in_hand: OrdMap<Caller, (Index, Item)>,
-    #[serde(with = "atomix_resource::ordered")]
-    dead: OrdMap<Index, Item>,
-    /// Requests for an item. Invariant: none waits while an item is ready, unless `rest` is set.
+    waiting: Waiting,
+    /// Invariant: each of these tasks has an owner.
+    in_hand: OrdMap<Index, Task>,
+    dead: OrdMap<Index, Task>,
+    /// The requests that own a task. If the task waits, its owner is late, and can still finish it.
+    grants: OrdMap<Caller, Grant>,
+    /// The owner of each task. Invariant: derived from `grants`, one to one.
+    owners: OrdMap<Index, Caller>,
+    /// The valid fencing tokens. Invariant: derived from `grants`.
+    tokens: OrdSet<Index>,
+    /// The task of each key. Invariant: derived from `waiting` and `in_hand`.
+    keys: OrdMap<String, Index>,
+    /// Requests for an item. Invariant: none waits while it can get an item, unless `rest` or the alarm is set.
     takers: WaitQueue<()>,
     /// Set if more items can be handed out than one entry does, or only to congested sessions. Fires to go on.
     rest: Option<TimerId>,
-    /// Deadlines at which items return that clients have kept too long.
+    /// Deadlines of the grants: the end of the patience, or the time limit.
     late: Deadlines<Caller>,
     /// The requests that wait for the outcome of an item. Invariant: the item exists.
-    #[serde(with = "atomix_resource::ordered")]
     submitters: OrdMap<Index, Caller>,
     /// The items of `submitters`. Invariant: one to one.
-    #[serde(with = "atomix_resource::ordered")]
     submitted: OrdMap<Caller, Index>,
     watchers: Watchers<()>,
+    extension: Extension,
+}
+
+/// The part of the state that only an extended queue has.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Extension {
+    /// The last id or fencing token. `None` until the queue is extended.
+    last_number: Option<Index>,
+    /// Whether a client has declared the timing that belongs to the present limits.
+    is_timing_declared: bool,
+    /// The takers that are workers.
+    #[serde(with = "atomix_resource::ordered")]
+    claims: OrdMap<Caller, Reader>,
+    /// While takers wait, the time at which the next task becomes due.
+    alarm: Deadlines<()>,
+    #[serde(with = "atomix_resource::ordered")]
+    schedules: OrdMap<String, ScheduleRecord>,
 }
 
 impl Resource for Queue {
     const KIND: &'static str = "std/queue";
     const IS_REMOVED_UNUSED: bool = true;
+    const KEEPS_CONFIGURATION: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] =
-        &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER, Done::NUMBER];
+        &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER, Done::NUMBER, Fail::NUMBER];
     type Operations = QueueOperations;
     type Configuration = Option<QueueSettings>;
     type Event = QueueEvent;
@@ -65,20 +104,32 @@ impl Resource for Queue {
         Ok(Queue { settings: settings.unwrap_or_default(), ..Queue::default() })
     }
 
-    fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
-        let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
-        let in_hand = of_session(self.in_hand.range(first..).map(|(taker, _)| *taker), session);
-        let submitted = of_session(self.submitted.range(first..).map(|(submitter, _)| *submitter), session);
-        for taker in &in_hand {
-            self.take_back(cx, *taker, Returned::SessionEnded);
+    fn opened_unused(&mut self, settings: Option<QueueSettings>) {
+        if let Some(settings) = settings.filter(|_| self.is_extended() && self.len() == 0) {
+            self.settings.limits = settings.limits;
+            self.extension.is_timing_declared = false;
         }
-        for submitter in &submitted {
+    }
+
+    fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
+        let owners = of_session(&self.grants, session);
+        let submitters = of_session(&self.submitted, session);
+        let claims = of_session(&self.extension.claims, session);
+        for owner in &owners {
+            // A worker whose client closes has stopped in good order.
+            let is_orderly = cx.is_closing() && self.grants.get(owner).is_some_and(Grant::is_claim);
+            self.take_back(cx, *owner, if is_orderly { Returned::GivenBack } else { Returned::SessionEnded });
+        }
+        for submitter in &submitters {
             self.forget(*submitter);
+        }
+        for claim in &claims {
+            self.extension.claims.remove(claim);
         }
         let waits = self.takers.end_session(cx, session);
         let watches = self.watchers.end_session(session);
         self.serve(cx);
-        let is_done = in_hand.len().max(submitted.len()) < PER_SLICE;
+        let is_done = owners.len().max(submitters.len()).max(claims.len()) < PER_SLICE;
         if is_done && (waits, watches) == (Slice::Done, Slice::Done) { Slice::Done } else { Slice::More }
     }
 
@@ -86,33 +137,52 @@ impl Resource for Queue {
         if self.rest == Some(timer) {
             self.rest = None;
         } else if let Some(taker) = self.takers.timed_out(cx, timer) {
+            self.extension.claims.remove(&taker);
             decide(cx, taker, Verdict::Refused(Refusal::TimedOut));
         }
-        while let Some(taker) = self.late.next_due(cx, timer) {
-            self.take_back(cx, taker, Returned::TooSlow);
+        while let Some(owner) = self.late.next_due(cx, timer) {
+            self.time_is_up(cx, owner);
         }
+        while self.extension.alarm.next_due(cx, timer).is_some() {}
         self.serve(cx);
     }
 
     fn deletion_asked(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion {
-        if !force && !self.in_hand.is_empty() {
+        if !force && !self.grants.is_empty() {
             return Deletion::InUse;
         }
         let waiting: Vec<Caller> = self.takers.commands().chain(self.submitted.keys().copied()).collect();
         for request in waiting {
             decide(cx, request, Verdict::Refused(Refusal::Deleted));
         }
+        for (worker, _) in self.grants.iter().filter(|(_, grant)| grant.is_claim()) {
+            decide(cx, *worker, Verdict::Refused(Refusal::Revoked));
+        }
         cx.publish(self.watchers.all(), &QueueEvent::Deleted);
         Deletion::Now
     }
 
     fn is_idle(&self) -> bool {
-        self.ready.is_empty() && self.in_hand.is_empty() && self.dead.is_empty() && self.takers.is_empty()
+        let keeps_settings = self.is_extended() && self.settings != QueueSettings::default();
+        self.len() == 0 && self.takers.is_empty() && !keeps_settings && self.extension.schedules.is_empty()
+    }
+
+    fn judge_token(&self, token: Index) -> Option<Result<(), FenceRefusal>> {
+        let greatest = self.extension.last_number?;
+        Some(if self.tokens.contains(&token) {
+            Ok(())
+        } else if token <= greatest {
+            Err(FenceRefusal::OutOfDate { token, greatest })
+        } else {
+            Err(FenceRefusal::NotAToken)
+        })
     }
 }
 
 /// Returns the first requests of a session, as many as one log entry handles.
-fn of_session(requests: impl Iterator<Item = Caller>, session: SessionId) -> Vec<Caller> {
+fn of_session<V>(requests: &OrdMap<Caller, V>, session: SessionId) -> Vec<Caller> {
+    let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
+    let requests = requests.range(first..).map(|(request, _)| *request);
     requests.take_while(|request| request.session == session).take(PER_SLICE).collect()
 }
 
@@ -122,81 +192,58 @@ fn decide(cx: &mut Context<'_>, request: Caller, verdict: Verdict<Given>) {
 }
 
 impl Queue {
-    /// Adds an item at the end.
-    fn add(&mut self, cx: &mut Context<'_>, value: Bytes) -> Result<(), Full> {
-        let items = self.ready.len() + self.in_hand.len() + self.dead.len();
-        if self.settings.capacity.is_some_and(|capacity| items as u64 >= capacity) {
-            return Err(Full);
+    fn is_extended(&self) -> bool {
+        self.extension.last_number.is_some()
+    }
+
+    fn extend(&mut self) {
+        self.extension.last_number.get_or_insert(Index::ZERO);
+    }
+
+    /// Returns the next id or fencing token. It follows from the index, so a later queue at the same path does not repeat it.
+    fn next_number(&mut self, cx: &Context<'_>) -> Index {
+        let Some(last) = &mut self.extension.last_number else { return cx.index() };
+        *last = last.plus(1).max(Index(cx.index().0.saturating_mul(BATCH_TASKS as u64)));
+        *last
+    }
+
+    /// Returns the number of all tasks.
+    fn len(&self) -> usize {
+        self.waiting.len() + self.in_hand.len() + self.dead.len()
+    }
+
+    fn has_room_for(&self, tasks: usize) -> bool {
+        self.settings.limits.capacity.is_none_or(|capacity| (self.len() + tasks) as u64 <= capacity)
+    }
+
+    /// Adds a task, and returns its id. The caller has checked the capacity and the key.
+    fn add(&mut self, cx: &mut Context<'_>, task: Task) -> Index {
+        let id = self.next_number(cx);
+        self.watchers.tell(cx, [()], &QueueEvent::Added(task.item.value.clone()));
+        self.keys.extend(task.key().map(|key| (key.to_owned(), id)));
+        self.waiting.insert(id, task);
+        id
+    }
+
+    /// Puts a task aside as dead.
+    fn bury(&mut self, cx: &mut Context<'_>, id: Index, task: Task) {
+        self.settle(cx, id, &task, Outcome::Dead);
+        self.dead.insert(id, task);
+    }
+
+    /// Publishes that a task was removed.
+    fn remove(&mut self, cx: &mut Context<'_>, id: Index, task: Task, outcome: Outcome) {
+        self.settle(cx, id, &task, outcome);
+        self.watchers.tell(cx, [()], &QueueEvent::Removed(task.item.value));
+    }
+
+    /// Ends what refers to a task that will not run again: its key, a late owner, and the wait for its outcome.
+    fn settle(&mut self, cx: &mut Context<'_>, id: Index, task: &Task, outcome: Outcome) {
+        if let Some(key) = task.key().filter(|key| self.keys.get(*key) == Some(&id)) {
+            self.keys.remove(key);
         }
-        self.watchers.tell(cx, [()], &QueueEvent::Added(value.clone()));
-        self.ready.insert(cx.index(), Item { value, attempts: 0, returned: None });
-        Ok(())
-    }
-
-    /// Gives the first item to a client. No other client gets it meanwhile.
-    fn hand_out(&mut self, cx: &mut Context<'_>, taker: Caller) -> Option<Item> {
-        let (place, mut item) = self.ready.get_min().cloned()?;
-        self.ready.remove(&place);
-        item.attempts = item.attempts.saturating_add(1);
-        self.in_hand.insert(taker, (place, item.clone()));
-        if let Some(patience) = self.settings.patience_ms {
-            self.late.set(cx, taker, Duration::from_millis(patience));
-        }
-        Some(item)
-    }
-
-    /// Returns the first request that can get an item now. Those of a congested session keep their places.
-    fn next_taker(&mut self, cx: &mut Context<'_>) -> Option<Caller> {
-        self.takers.first(cx)?;
-        self.takers.commands().find(|taker| !cx.is_congested(taker.session) && !cx.has_ended(taker.session))
-    }
-
-    /// Hands out items to the requests that wait, in their order.
-    fn serve(&mut self, cx: &mut Context<'_>) {
-        let mut bytes = 0;
-        while !self.ready.is_empty() {
-            let Some(taker) = self.next_taker(cx) else {
-                if !self.takers.is_empty() {
-                    self.rest = self.rest.or_else(|| Some(cx.set_timer_after(CONGESTION_PAUSE)));
-                }
-                return;
-            };
-            if bytes >= BYTES_PER_ENTRY {
-                self.rest = self.rest.or_else(|| Some(cx.set_timer(cx.time())));
-                return;
-            }
-            self.takers.leave(cx, taker);
-            if let Some(item) = self.hand_out(cx, taker) {
-                bytes += item.value.len() + 64;
-                decide(cx, taker, Verdict::Granted(Given::Item(item)));
-            }
-        }
-    }
-
-    /// Ends a client's right to an item.
-    fn release(&mut self, cx: &mut Context<'_>, taker: Caller) -> Option<(Index, Item)> {
-        self.late.clear(cx, &taker);
-        self.in_hand.remove(&taker)
-    }
-
-    /// Returns an item to its place, or puts it aside as dead after its last attempt. Returns whether a
-    /// client had it.
-    fn take_back(&mut self, cx: &mut Context<'_>, taker: Caller, because: Returned) -> bool {
-        let Some((place, mut item)) = self.release(cx, taker) else { return false };
-        item.returned = Some(because);
-        item.attempts -= u32::from(because == Returned::Cancelled);
-        if self.settings.attempts.is_some_and(|attempts| item.attempts >= attempts) {
-            self.dead.insert(place, item);
-            self.settle(cx, place, Outcome::Dead);
-        } else {
-            self.ready.insert(place, item);
-        }
-        true
-    }
-
-    /// Publishes the outcome of an item to the client that waits for it.
-    fn settle(&mut self, cx: &mut Context<'_>, place: Index, outcome: Outcome) {
-        if let Some(submitter) = self.submitters.remove(&place) {
+        self.revoke(cx, id);
+        if let Some(submitter) = self.submitters.remove(&id) {
             self.submitted.remove(&submitter);
             decide(cx, submitter, Verdict::Granted(Given::Outcome(outcome)));
         }
@@ -204,169 +251,13 @@ impl Queue {
 
     /// Removes the request that waits for the outcome of an item. Returns whether there was one.
     fn forget(&mut self, submitter: Caller) -> bool {
-        let place = self.submitted.remove(&submitter);
-        place.and_then(|place| self.submitters.remove(&place)).is_some()
-    }
-
-    /// Publishes that an item was removed.
-    fn remove(&mut self, cx: &mut Context<'_>, place: Index, item: Item, outcome: Outcome) {
-        self.settle(cx, place, outcome);
-        self.watchers.tell(cx, [()], &QueueEvent::Removed(item.value));
-    }
-}
-
-impl Apply<Push> for Queue {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, Push { value }: Push) -> Result<(), Full> {
-        self.add(cx, value)?;
-        self.serve(cx);
-        Ok(())
-    }
-}
-
-impl Apply<Submit> for Queue {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, Submit { value }: Submit) -> Verdict<Given> {
-        let (submitter, place) = (cx.caller(), cx.index());
-        if self.add(cx, value).is_err() {
-            return Verdict::Refused(Refusal::TooMany);
-        }
-        self.submitters.insert(place, submitter);
-        self.submitted.insert(submitter, place);
-        self.serve(cx);
-        Verdict::Waiting
-    }
-}
-
-impl Apply<Pop> for Queue {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, _: Pop) -> Option<Bytes> {
-        let (place, item) = self.ready.get_min().cloned()?;
-        self.ready.remove(&place);
-        let value = item.value.clone();
-        self.remove(cx, place, item, Outcome::Removed);
-        Some(value)
-    }
-}
-
-impl Apply<Take> for Queue {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, Take { wait }: Take) -> Verdict<Given> {
-        let taker = cx.caller();
-        // While an item is ready, others wait only if one entry could not serve them all, or if their sessions are congested.
-        let is_first = self.takers.first(cx).is_none()
-            || !self.ready.is_empty() && !cx.is_congested(taker.session) && self.next_taker(cx).is_none();
-        if is_first && let Some(item) = self.hand_out(cx, taker) {
-            return Verdict::Granted(Given::Item(item));
-        }
-        let limit = match wait {
-            Wait::No | Wait::Milliseconds(0) => return Verdict::Refused(Refusal::Held),
-            _ if self.takers.len() >= limits::LOCK_WAITERS => return Verdict::Refused(Refusal::QueueFull),
-            Wait::Milliseconds(limit) => Some(Duration::from_millis(limit)),
-            Wait::Forever => None,
-        };
-        self.takers.join(cx, taker, (), limit);
-        Verdict::Waiting
-    }
-}
-
-impl Apply<Done> for Queue {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, Done { request }: Done) -> bool {
-        let taker = Caller { sequence: request, ..cx.caller() };
-        let Some((place, item)) = self.release(cx, taker) else { return false };
-        self.remove(cx, place, item, Outcome::Done);
-        true
-    }
-}
-
-impl Apply<Leave> for Queue {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, Leave { request, because }: Leave) -> bool {
-        let request = Caller { sequence: request, ..cx.caller() };
-        if self.take_back(cx, request, because) {
-            self.serve(cx);
-            return true;
-        }
-        self.takers.leave(cx, request).is_some() || self.forget(request)
-    }
-}
-
-impl Apply<Remove> for Queue {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, Remove { value }: Remove) -> bool {
-        let found = self.ready.iter().find(|(_, item)| item.value == value).map(|(place, _)| *place);
-        let Some((place, item)) = found.and_then(|place| Some((place, self.ready.remove(&place)?))) else {
-            return false;
-        };
-        self.remove(cx, place, item, Outcome::Removed);
-        true
-    }
-}
-
-impl Apply<Clear> for Queue {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, _: Clear) {
-        for (place, item) in std::mem::take(&mut self.ready) {
-            self.remove(cx, place, item, Outcome::Removed);
-        }
-    }
-}
-
-impl Apply<Revive> for Queue {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, Revive { item: place }: Revive) -> bool {
-        let Some(item) = self.dead.remove(&place) else { return false };
-        self.ready.insert(place, Item { attempts: 0, ..item });
-        self.serve(cx);
-        true
-    }
-}
-
-impl Apply<Discard> for Queue {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, Discard { item: place }: Discard) -> bool {
-        let Some(item) = self.dead.remove(&place) else { return false };
-        self.remove(cx, place, item, Outcome::Removed);
-        true
-    }
-}
-
-impl Apply<Watch> for Queue {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, _: Watch) {
-        self.watchers.add(cx.caller(), ());
-    }
-}
-
-impl Apply<Unwatch> for Queue {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, Unwatch { watch }: Unwatch) {
-        self.watchers.remove(Caller { sequence: watch, ..cx.caller() });
-    }
-}
-
-impl Answer<Peek> for Queue {
-    fn answer(&self, _: &QueryContext, _: Peek) -> Option<Bytes> {
-        self.ready.get_min().map(|(_, item)| item.value.clone())
-    }
-}
-
-impl Answer<Contains> for Queue {
-    fn answer(&self, _: &QueryContext, Contains { value }: Contains) -> bool {
-        self.ready.values().any(|item| item.value == value)
-    }
-}
-
-impl Answer<Inspect> for Queue {
-    fn answer(&self, _: &QueryContext, _: Inspect) -> Inspection {
-        let [ready, in_hand, dead] =
-            [self.ready.len(), self.in_hand.len(), self.dead.len()].map(|items| items as u64);
-        Inspection { settings: self.settings, ready, in_hand, dead }
-    }
-}
-
-impl Answer<Dead> for Queue {
-    fn answer(&self, _: &QueryContext, Dead { after }: Dead) -> Vec<(Index, Item)> {
-        let mut bytes = 0;
-        let behind = self.dead.range(after.plus(1)..).take_while(|(_, item)| {
-            let has_room = bytes < BYTES_PER_ENTRY;
-            bytes += item.value.len() + 64;
-            has_room
-        });
-        behind.map(|(place, item)| (*place, item.clone())).collect()
+        let id = self.submitted.remove(&submitter);
+        id.and_then(|id| self.submitters.remove(&id)).is_some()
     }
 }
 
 impl Granting for Queue {
+    const REVOKES_SINGLE_GRANTS: bool = true;
     type Grant = Given;
     type Leave = Leave;
 

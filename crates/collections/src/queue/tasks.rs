@@ -1,31 +1,40 @@
 //! The handle of a task queue.
 
+mod listing;
+mod opening;
+mod submitting;
+
 use std::borrow::Borrow;
 use std::convert::Infallible;
+use std::fmt;
 use std::panic::Location;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use atomix_resource::grant::{Denied, Refusal};
-use atomix_resource::{
-    Consistency, Handle, Index, ResourceError, ResourceHandle, Session, Sharing, open, open_configured,
-};
+use atomix_resource::grant::{Denied, Refusal, Requests};
+use atomix_resource::{Consistency, Handle, Index, ResourceError, ResourceHandle, Session, Sharing, open};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use self::listing::{AttemptError, TaskInfo};
+pub(super) use self::opening::survey;
+pub use self::submitting::TaskOptions;
 use super::error::QueueError;
 use super::handle::{DistributedQueue, encoded, read};
-use super::op::{Dead, Discard, Given, Inspect, Inspection, Outcome, Returned, Revive, Submit};
+use super::op::{Configure, Dead, Discard, Given, Inspection, Outcome, Reader, Returned, Revive, Submit};
 use super::settings::QueueSettings;
 use super::state::Queue;
-use super::worker;
+use super::worker::{self, Worker};
 
 /// A queue of tasks of the type `T`, which workers do. See [the module](crate::queue) for what it promises.
 ///
 /// Clones are cheap and share the open queue.
-#[derive(Debug)]
-pub struct DistributedTaskQueue<T>(DistributedQueue<T>);
+pub struct DistributedTaskQueue<T> {
+    pub(super) queue: DistributedQueue<T>,
+    /// Set once this handle could not decode a task.
+    pub(super) reader: Arc<OnceLock<Reader>>,
+}
 
-/// A task that was handed out as often as the queue allows, and never done.
+/// A task that was handed out as often as the queue allows, and never done. [`TaskInfo`] also has its errors.
 #[derive(Debug)]
 pub struct DeadTask<T> {
     /// Names the task.
@@ -39,10 +48,11 @@ pub struct DeadTask<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Opens the task queue at a path, and creates it with these settings if there is none.
+    /// Opens the task queue at a path, and creates it with these settings if there is none. They also replace those of a queue that is
+    /// empty, and that no client has open.
     ///
     /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if it has other settings; [`ResourceError::WrongKind`] if the
+    /// [`ResourceError::OtherConfiguration`] if it has other settings (see [`DistributedTaskQueue::configure`]); [`ResourceError::WrongKind`] if the
     /// path holds something else; *not done* or *unknown*, after which the program can open it again.
     pub fn open(
         session: &Arc<dyn Session>,
@@ -55,7 +65,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// The path of the queue.
     #[must_use]
     pub fn path(&self) -> &str {
-        self.0.path()
+        self.queue.path()
     }
 
     /// Adds a task. A worker does it at least once, or it ends as dead, also if this client is gone by then.
@@ -67,7 +77,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        self.0.push(task)
+        self.queue.push(task)
     }
 
     /// Adds a task, and waits for its outcome. If the future is dropped, the task stays.
@@ -83,8 +93,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let submit = encoded::<T, Q>(self.0.queue.handle(), task)
-            .map(|value| self.0.queue.pass(&Submit { value }, None));
+        let submit =
+            encoded::<T, Q>(self.handle(), task).map(|value| self.requests().pass(&Submit { value }, None));
         async move {
             match submit?.await {
                 Ok((_, Given::Outcome(outcome))) => Ok(outcome),
@@ -99,14 +109,15 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         }
     }
 
-    /// Does tasks, one after the other, until this future is dropped. For more of them side by side, call it several times.
+    /// Does tasks, one after the other, until this future is dropped. [`DistributedTaskQueue::worker`] does several at a time, can stop
+    /// gracefully, and tells the handler about its attempt.
     ///
-    /// A task is done when `worker` has returned `Ok`. After an error or a panic it is handed out again, to any client, and this
-    /// worker goes on. From the tenth failed attempt of a task on, this worker pauses for a second after each.
-    /// If the session of this client ends, the worker's future is dropped. A client that recovers goes on
-    /// with the next task. While the client or the servers have no room, the worker waits.
+    /// A task is done when `worker` has returned `Ok`. After an error or a panic, the task waits for its next attempt, and this worker goes
+    /// on. The handler is dropped when its task is lost. If this future is dropped, the task returns, and the attempt does not count.
+    /// A client that recovers goes on with the next task. While the client or the servers have no room, the worker waits.
     ///
-    /// To spawn this future, write the closure as `async move |task| ..`. The compiler can't prove that one which borrows is `Send`.
+    /// The error may have any type. The task keeps the text of a [`Failure`](super::Failure), a string, an `io::Error` or a `Box<dyn Error>`.
+    /// Of other errors it keeps the name of their type.
     ///
     /// # Errors
     /// [`ResourceError::Deleted`]; [`ResourceError::NotDone`] if the session has ended and the client opens no other.
@@ -115,7 +126,41 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         &self,
         worker: impl AsyncFnMut(T) -> Result<(), E>,
     ) -> impl Future<Output = Result<Infallible, QueueError>> {
-        worker::work(&self.0, Location::caller(), worker)
+        worker::work(self, Location::caller(), worker)
+    }
+
+    /// Returns a [`Worker`], which can do several tasks at a time and stop gracefully.
+    #[track_caller]
+    pub fn worker(&self) -> Worker<T> {
+        Worker::new(self.clone(), Location::caller())
+    }
+
+    /// Replaces the settings while the queue is in use. Handles that were opened with the old ones go on. An attempt that is under way
+    /// keeps its patience and its time limit, and a task that waits keeps its time.
+    ///
+    /// A new release with other settings opens the queue without any, and then calls this:
+    ///
+    /// ```
+    /// # use atomix_collections::{DistributedTaskQueue, register};
+    /// # use atomix_collections::queue::QueueSettings;
+    /// # use atomix_resource::{Sharing, open};
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
+    /// let mails: DistributedTaskQueue<String> = open(&session, "/mails", &None, Sharing::Shared).await?; // or `atomix.get("/mails")`
+    /// mails.configure(QueueSettings::default().attempts(5)).await?;
+    /// # assert_eq!(mails.inspect().await?.settings.get_attempts(), Some(5));
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn configure(
+        &self,
+        settings: QueueSettings,
+    ) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
+        self.handle().command(&Configure { settings: settings.into() }).reply()
     }
 
     /// Returns all dead tasks.
@@ -125,7 +170,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     pub async fn dead(&self) -> Result<Vec<DeadTask<T>>, QueueError> {
         let (mut dead, mut after) = (Vec::new(), Index::ZERO);
         loop {
-            let page = self.0.queue.handle().query(&Dead { after }, Consistency::Linearizable).await?.1;
+            let page = self.handle().query(&Dead { after }, Consistency::Linearizable).await?.1;
             let Some((last, _)) = page.last() else { return Ok(dead) };
             after = *last;
             dead.extend(page.into_iter().map(|(id, item)| DeadTask {
@@ -137,12 +182,13 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         }
     }
 
-    /// Returns a dead task to its place, as if it was new. Returns whether there was one with this id.
+    /// Returns a dead task to its place, with all its attempts. Returns `false` if there is none with this id, or if another task with its
+    /// key waits or is in hand.
     ///
     /// # Errors
     /// *not done*; *unknown*.
     pub fn revive(&self, id: Index) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
-        self.0.queue.handle().command(&Revive { item: id }).reply()
+        self.handle().command(&Revive { item: id }).reply()
     }
 
     /// Removes a dead task. Returns whether there was one with this id.
@@ -150,7 +196,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// # Errors
     /// *not done*; *unknown*.
     pub fn discard(&self, id: Index) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
-        self.0.queue.handle().command(&Discard { item: id }).reply()
+        self.handle().command(&Discard { item: id }).reply()
     }
 
     /// Returns the settings, and how many tasks there are.
@@ -158,7 +204,17 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// # Errors
     /// *not done*.
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, QueueError>> + Send + use<T> {
-        self.0.inspect()
+        self.queue.inspect()
+    }
+}
+
+impl<T> DistributedTaskQueue<T> {
+    pub(super) fn requests(&self) -> &Arc<Requests<Queue>> {
+        &self.queue.queue
+    }
+
+    pub(super) fn handle(&self) -> &Handle<Queue> {
+        self.requests().handle()
     }
 }
 
@@ -166,7 +222,7 @@ impl<T> ResourceHandle for DistributedTaskQueue<T> {
     type State = Queue;
 
     fn from_handle(handle: Handle<Queue>) -> Self {
-        DistributedTaskQueue(DistributedQueue::from_handle(handle))
+        DistributedTaskQueue { queue: DistributedQueue::from_handle(handle), reader: Arc::default() }
     }
 
     fn open_at(
@@ -175,13 +231,19 @@ impl<T> ResourceHandle for DistributedTaskQueue<T> {
         settings: &Option<QueueSettings>,
         sharing: Sharing,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T> {
-        let opening = open_configured(session, path, settings, sharing, Inspect {}, |found| found.settings);
+        let opening = opening::open(session, path, *settings, sharing);
         async move { opening.await.map(Self::from_handle) }
     }
 }
 
 impl<T> Clone for DistributedTaskQueue<T> {
     fn clone(&self) -> Self {
-        DistributedTaskQueue(self.0.clone())
+        DistributedTaskQueue { queue: self.queue.clone(), reader: self.reader.clone() }
+    }
+}
+
+impl<T> fmt::Debug for DistributedTaskQueue<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("DistributedTaskQueue").field(&self.queue).finish()
     }
 }

@@ -1,5 +1,9 @@
 //! Queues against a naive model, single promises, and the bytes of the operations.
 
+mod released;
+mod task_model;
+mod tasks;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -318,12 +322,16 @@ fn who_submits_a_task_learns_what_becomes_of_it() {
     let (tasks, workers) = (open(&ada), open(&bob));
     let mut waiting: Vec<_> = (0..4).map(|task| Box::pin(tasks.submit_and_wait(&task))).collect();
     let mut work = pin!(workers.work(async |task: u8| if task == 1 { Err("no") } else { Ok(()) }));
-    assert!(poll(&mut work).is_pending());
+    for _ in 0..ATTEMPTS {
+        assert!(poll(&mut work).is_pending());
+        loopback.advance(Duration::from_secs(1));
+    }
     let outcomes: Vec<_> = waiting.iter_mut().map(|task| poll(&mut task.as_mut())).collect();
     let expected = [Outcome::Done, Outcome::Dead, Outcome::Done, Outcome::Done];
     assert!(outcomes.iter().eq(&expected.map(|outcome| Poll::Ready(Ok(outcome)))), "{outcomes:?}");
     let [dead] = &ready(tasks.dead()).unwrap()[..] else { panic!("one task is dead") };
     assert_eq!((dead.task.clone(), dead.attempts, dead.returned), (Ok(1), ATTEMPTS, Some(Returned::Failed)));
+    assert_eq!(ready(tasks.get(dead.id)).unwrap().unwrap().errors[2].text, "no");
 }
 
 #[test]
@@ -375,21 +383,6 @@ fn a_cancelled_request_uses_no_attempt() {
     drop(queue.take());
     let taken = ready(queue.take()).unwrap();
     assert_eq!((*taken, taken.attempts(), taken.returned()), (7, 1, Some(Returned::Cancelled)));
-}
-
-#[test]
-fn a_worker_pauses_over_a_task_that_always_fails() {
-    let loopback = loopback();
-    let tasks =
-        ready(Numbers::open(&loopback.session(), "/q", QueueSettings::default().attempts(99))).unwrap();
-    ready(tasks.submit(&7)).unwrap();
-    let attempts = std::cell::Cell::new(0);
-    let mut work = pin!(tasks.work(async |_| Err(attempts.replace(attempts.get() + 1))));
-    for expected in [10, 11] {
-        assert!(poll(&mut work).is_pending());
-        assert_eq!(attempts.get(), expected);
-        loopback.advance(Duration::from_secs(1));
-    }
 }
 
 #[test]

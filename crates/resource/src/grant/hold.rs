@@ -15,6 +15,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use super::requests::AnyRequests;
+use super::revocable::Revocable;
 use crate::error::ResourceError;
 use crate::fencing::{Fencing, FencingToken};
 use crate::joinable::Joinable;
@@ -40,6 +41,8 @@ struct Grant {
     index: Index,
     /// All grants up to this index are revoked.
     revoked: watch::Receiver<Index>,
+    /// Keeps `revoked` up to date, if the resource revokes single grants.
+    _revocable: Option<Revocable>,
     /// The grant is lost, or was reported as lost.
     over: AtomicBool,
     /// Whether a [`WeakHold`] has given the grant back.
@@ -66,12 +69,19 @@ impl Hold {
         requests: Arc<dyn AnyRequests>,
         request: Sequence,
         index: Index,
+        revocable: Option<Revocable>,
         location: &'static Location<'static>,
     ) -> Self {
-        let (revoked, guard) = (requests.revoked(), requests.guard(location));
-        let (over, is_given_back) = (AtomicBool::new(false), AtomicBool::new(false));
-        let grant =
-            Grant { requests, request, index, revoked, over, is_given_back, guard: Mutex::new(guard) };
+        let grant = Grant {
+            revoked: revocable.as_ref().map_or_else(|| requests.revoked(), |own| own.revoked.clone()),
+            _revocable: revocable,
+            guard: Mutex::new(requests.guard(location)),
+            requests,
+            request,
+            index,
+            over: AtomicBool::new(false),
+            is_given_back: AtomicBool::new(false),
+        };
         Hold { grant: Arc::new(grant), held: true }
     }
 

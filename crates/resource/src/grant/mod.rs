@@ -19,6 +19,7 @@ mod pending;
 mod protocol;
 mod request;
 mod requests;
+mod revocable;
 mod waiting;
 
 pub use self::capacity::{Capacity, Exclusive, Permits};

@@ -62,6 +62,9 @@ pub enum Refusal {
     /// Another party of the round has left.
     #[error("another party has left")]
     Broken,
+    /// The resource has taken back the grant of this request. See [`Granting::REVOKES_SINGLE_GRANTS`](super::Granting).
+    #[error("the grant was taken back")]
+    Revoked,
 }
 
 /// An event about a request or a grant.

@@ -13,6 +13,7 @@ use super::hold::{Hold, ended, first};
 use super::pending::{Granted, Reply};
 use super::protocol::Refusal;
 use super::requests::{AnyRequests, Denied};
+use super::revocable::Revocable;
 use super::waiting::Decided;
 use crate::error::ResourceError;
 
@@ -23,6 +24,8 @@ pub(super) struct Request<G> {
     pub(super) request: Option<Sequence>,
     /// The event that brings the verdict if the request waits. `None` if the request was not submitted.
     pub(super) event: Option<oneshot::Receiver<Decided<G>>>,
+    /// Passes to the grant, if the resource revokes single grants.
+    pub(super) revocable: Option<Revocable>,
     /// The program's call, by which logs and errors name the grant.
     pub(super) location: &'static Location<'static>,
 }
@@ -85,7 +88,7 @@ impl<G> Request<G> {
         let mut time_up = pin!(sleep_until(session.clone(), until));
         let (index, grant) = self.decision(reply, time_up.as_mut(), session_ended).await?;
         let Some(request) = self.decided() else { return Err(ResourceError::Undecodable.into()) };
-        let hold = Hold::new(self.requests.clone(), request, index, self.location);
+        let hold = Hold::new(self.requests.clone(), request, index, self.revocable.take(), self.location);
         match before(is_valid(&**session), time_up).await {
             Some(true) => Ok((hold, grant)),
             Some(false) => {

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use super::pending::{Pending, Queued, Reply};
 use super::protocol::{GrantEvent, Refusal, Verdict};
 use super::request::{Request, before, sleep_until};
+use super::revocable::Revocations;
 use super::waiting::Waiting;
 use crate::error::ResourceError;
 use crate::handle::{Handle, is_between_sessions};
@@ -28,6 +29,10 @@ pub trait Granting: Resource + Apply<Self::Leave> {
 
     /// The command that ends a grant, or the wait for one. It names the request.
     type Leave: Operation<Reply: Send> + From<Sequence>;
+
+    /// Whether the resource revokes grants one by one, with the second verdict [`Refusal::Revoked`] on their requests. It then does not
+    /// use [`GrantEvent::Revoked`].
+    const REVOKES_SINGLE_GRANTS: bool = false;
 
     /// Returns the command that ends a request whose grant the program has not seen.
     fn cancel(request: Sequence) -> Self::Leave {
@@ -67,14 +72,18 @@ struct InSession<S: Granting> {
     _events: Subscription,
     handle: Handle<S>,
     waiting: Arc<Waiting<S::Grant>>,
+    revocations: Arc<Revocations>,
 }
 
 impl<S: Granting> InSession<S> {
     /// Follows the events of the resource.
     fn new(handle: Handle<S>) -> Self {
-        let waiting = Arc::new(Waiting::new());
-        let told = waiting.clone();
+        let (waiting, revocations) = (Arc::new(Waiting::new()), Arc::<Revocations>::default());
+        let (told, revocable) = (waiting.clone(), revocations.clone());
         let events = handle.events(move |index, event| match event.map(S::told) {
+            Ok(Some(GrantEvent::Decided { request, verdict: Verdict::Refused(Refusal::Revoked) })) => {
+                revocable.revoke(request);
+            }
             Ok(Some(GrantEvent::Decided { request, verdict })) => {
                 if let Some(decided) = decided(index, verdict) {
                     told.decide(request, decided);
@@ -93,7 +102,7 @@ impl<S: Granting> InSession<S> {
             // The verdict of any request can be missing.
             Err(error) => told.fail(&error.into()),
         });
-        InSession { _events: events, handle, waiting }
+        InSession { _events: events, handle, waiting, revocations }
     }
 }
 
@@ -313,9 +322,10 @@ impl<S: Granting> Requests<S> {
     {
         let handle = self.handle.present();
         let present = self.present.of(&handle, || InSession::new(handle.clone()));
-        let mut joined = None;
+        let (mut joined, mut revocable) = (None, None);
         let call = handle.command_numbered(command, |request| {
             joined = Some((request, present.waiting.join(request)));
+            revocable = S::REVOKES_SINGLE_GRANTS.then(|| present.revocations.add(request));
         });
         let (request, event) = joined.unzip();
         let reply = async move {
@@ -324,7 +334,7 @@ impl<S: Granting> Requests<S> {
                 Err(error) => Some(Err(error.into())),
             }
         };
-        (Request { requests: present, request, event, location }, reply)
+        (Request { requests: present, request, event, revocable, location }, reply)
     }
 }
 

@@ -192,7 +192,8 @@ impl Table {
         machine: &mut dyn StateMachine,
     ) -> Option<Effect> {
         self.state.remove(session)?;
-        if machine.session_ended(&mut self.context(None, Sequence::ZERO), session) == Slice::More {
+        let mut context = self.context(None, Sequence::ZERO).closing(reason == EndReason::Closed);
+        if machine.session_ended(&mut context, session) == Slice::More {
             self.state.cleaning.insert(self.state.index, session);
         }
         Some(Effect::Ended { session, reason, new: true })

@@ -1,0 +1,127 @@
+//! Cron expressions in a time zone.
+
+use atomix_resource::text::brief;
+use atomix_resource::{Effect, HasEffect};
+use croner::parser::{CronParser, FixedTimeRule};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use thiserror::Error;
+
+/// Why a text is no schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum ScheduleError {
+    /// The expression is invalid.
+    #[error(
+        "{:?} is no cron expression: {}; write minute, hour, day, month and weekday, such as \"30 2 * * MON-FRI\"",
+        brief(expression),
+        brief(reason)
+    )]
+    Expression {
+        /// The expression.
+        expression: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// The database of time zones lacks the name.
+    #[error("there is no time zone {:?}; write a name such as \"Europe/Berlin\" or \"UTC\"", brief(.0))]
+    TimeZone(String),
+}
+
+impl HasEffect for ScheduleError {
+    fn effect(&self) -> Effect {
+        Effect::NotDone
+    }
+}
+
+/// A cron expression in a time zone.
+#[derive(Debug)]
+pub(super) struct Cron {
+    pattern: croner::Cron,
+    zone: TimeZone,
+    /// The expression and the zone, in one spelling.
+    pub(super) text: String,
+}
+
+impl Cron {
+    pub(super) fn parse(expression: &str, zone: &str) -> Result<Self, ScheduleError> {
+        let expression = expression.split_whitespace().collect::<Vec<_>>().join(" ");
+        let invalid = |reason: String| ScheduleError::Expression { expression: expression.clone(), reason };
+        // As in crontab, "0 2,14 * * *" has fixed times, and "0/15" is a step.
+        let parser =
+            CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).sloppy_ranges(true).build();
+        let pattern = parser.parse(&expression).map_err(|error| invalid(error.to_string()))?;
+        let found = TimeZone::get(zone.trim()).ok().filter(|zone| !zone.is_unknown());
+        let found = found.ok_or_else(|| ScheduleError::TimeZone(zone.into()))?;
+        let text = format!("{expression} in {}", found.iana_name().unwrap_or(zone));
+        let cron = Cron { pattern, zone: found, text };
+        match cron.next_after(0) {
+            Some(_) => Ok(cron),
+            None => Err(invalid("no day matches it".into())),
+        }
+    }
+
+    pub(super) fn next_after(&self, time: u64) -> Option<u64> {
+        let start = Timestamp::from_second(i64::try_from(time / 1_000).ok()?)
+            .ok()?
+            .to_zoned_datetime(self.zone.clone());
+        let next = self.pattern.find_next_occurrence(&start, false).ok()?;
+        u64::try_from(next.timestamp().as_millisecond()).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the next ticks after a time, as local times with their offsets.
+    fn ticks(expression: &str, zone: &str, after: &str, count: usize) -> Vec<String> {
+        let cron = Cron::parse(expression, zone).unwrap();
+        let after = after.parse::<Timestamp>().unwrap().as_millisecond() as u64;
+        let ticks = std::iter::successors(cron.next_after(after), |tick| cron.next_after(*tick));
+        let local =
+            |tick| Timestamp::from_millisecond(tick as i64).unwrap().to_zoned_datetime(cron.zone.clone());
+        ticks.take(count).map(|tick| local(tick).strftime("%d. %H:%M%:z").to_string()).collect()
+    }
+
+    #[test]
+    fn a_time_that_the_clocks_skip_ticks_once_when_the_gap_ends() {
+        let berlin = |expression, count| ticks(expression, "Europe/Berlin", "2026-03-29T00:10:00Z", count);
+        assert_eq!(berlin("30 2 * * *", 2), ["29. 03:00+02:00", "30. 02:30+02:00"]);
+        assert_eq!(berlin("30 2,14 * * *", 2), ["29. 03:00+02:00", "29. 14:30+02:00"]);
+        assert_eq!(berlin("0 2,3 * * *", 2), ["29. 03:00+02:00", "30. 02:00+02:00"]);
+        assert_eq!(berlin("*/30 * * * *", 3), ["29. 01:30+01:00", "29. 03:00+02:00", "29. 03:30+02:00"]);
+        let santiago = ticks("@daily", "America/Santiago", "2026-09-05T12:00:00Z", 2);
+        assert_eq!(santiago, ["06. 01:00-03:00", "07. 00:00-03:00"]);
+    }
+
+    #[test]
+    fn a_time_that_the_clocks_repeat_ticks_once_and_an_hourly_schedule_twice() {
+        let berlin = |expression, after, count| ticks(expression, "Europe/Berlin", after, count);
+        assert_eq!(berlin("30 2 * * *", "2026-10-24T23:00:00Z", 2), ["25. 02:30+02:00", "26. 02:30+01:00"]);
+        // A client that starts in the repeated hour must not see a further tick.
+        assert_eq!(berlin("30 2 * * *", "2026-10-25T01:10:00Z", 1), ["26. 02:30+01:00"]);
+        let hourly = berlin("30 * * * *", "2026-10-24T23:00:00Z", 4);
+        assert_eq!(hourly, ["25. 01:30+02:00", "25. 02:30+02:00", "25. 02:30+01:00", "25. 03:30+01:00"]);
+        let half_an_hour = ticks("45 1 * * *", "Australia/Lord_Howe", "2026-04-04T12:00:00Z", 2);
+        assert_eq!(half_an_hour, ["05. 01:45+11:00", "06. 01:45+10:30"]);
+    }
+
+    #[test]
+    fn expressions_are_read_as_people_write_them_and_errors_name_the_remedy() {
+        assert_eq!(
+            Cron::parse(" 0\t3 * *  sun\r\n", " europe/berlin\n").unwrap().text,
+            "0 3 * * sun in Europe/Berlin"
+        );
+        assert_eq!(ticks("0 0 * * 7", "UTC", "2026-01-01T00:00:00.5Z", 1), ["04. 00:00+00:00"]);
+        assert_eq!(ticks("0/20 0 * * *", "UTC", "2026-01-01T00:00:00Z", 1), ["01. 00:20+00:00"]);
+        for expression in ["", "* * *", "61 * * * *", "0 0 30 2 *", "*/0 * * * *", "@reboot", "é é é é é"]
+        {
+            let error = Cron::parse(expression, "UTC").unwrap_err().to_string();
+            assert!(error.contains("write minute, hour"), "{error}");
+        }
+        for zone in ["", "Berlin", "Etc/Unknown", "../etc/passwd"] {
+            assert_eq!(Cron::parse("@daily", zone).unwrap_err(), ScheduleError::TimeZone(zone.into()));
+        }
+    }
+}

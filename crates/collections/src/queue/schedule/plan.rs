@@ -1,0 +1,111 @@
+//! What a client does next for a schedule. All times are milliseconds since 1970 on its wall clock.
+
+use super::{Missed, Schedule};
+use crate::queue::op::{ScheduleRecord, Span};
+
+/// The next step for a schedule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Nothing is due before this time. `None` if the schedule has no further tick.
+    Wait(Option<u64>),
+    /// Cover the span, with a task for the tick at its end.
+    Tick(Span),
+    /// Begin anew at this time, without a task.
+    Begin(u64),
+}
+
+impl Schedule {
+    pub(super) fn plan(&self, record: &ScheduleRecord, now: u64) -> Step {
+        let Some(from) = self.last_covered(&record.covered, now) else { return Step::Begin(now) };
+        let next = self.tick_after(from);
+        let Some(next) = next.filter(|next| *next <= now) else { return Step::Wait(next) };
+        // The times of a changed schedule were no ticks before the change.
+        let missed = if record.text == self.to_string() { self.missed } else { Missed::Skip };
+        if !self.is_missed(next, now) || missed == Missed::All {
+            return Step::Tick(Span { from, to: next });
+        }
+        let latest = self.latest_tick(next, now);
+        if missed == Missed::Skip && self.is_missed(latest, now) {
+            return Step::Begin(now);
+        }
+        Step::Tick(Span { from: latest - 1, to: latest })
+    }
+
+    fn is_missed(&self, tick: u64, now: u64) -> bool {
+        now.saturating_sub(tick) > self.tolerance_ms
+    }
+
+    /// Returns the end of the span from which this client goes on. Spans far ahead come from a wrong clock, and don't count yet.
+    fn last_covered(&self, spans: &[Span], now: u64) -> Option<u64> {
+        let spans =
+            &spans[..spans.partition_point(|span| span.from <= now.saturating_add(self.tolerance_ms))];
+        // A client whose clock is ahead has left a gap, but it is not too late for the ticks in it.
+        let has_open_tick = |pair: &&[Span]| {
+            self.tick_after(pair[0].to).is_some_and(|tick| tick <= pair[1].from && !self.is_missed(tick, now))
+        };
+        spans.windows(2).find(has_open_tick).map(|pair| &pair[0]).or(spans.last()).map(|span| span.to)
+    }
+
+    /// Returns the last tick up to `now`, given one that is due. It looks back twice as far in each round, so a long gap costs little.
+    fn latest_tick(&self, due: u64, now: u64) -> u64 {
+        let due_after = |time: u64| self.tick_after(time).filter(|tick| *tick <= now);
+        let starts =
+            (0..u64::BITS).map(|round| now.saturating_sub(1 << round)).take_while(|start| *start >= due);
+        let recent = starts.filter_map(due_after).next().unwrap_or(due);
+        std::iter::successors(Some(recent), |tick| due_after(*tick)).last().unwrap_or(recent)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    const HOUR: u64 = 3_600_000;
+    const YEAR: u64 = 8_760 * HOUR;
+
+    #[test]
+    fn the_next_step_follows_the_covered_spans_and_the_policy() {
+        let hourly = Schedule::every(Duration::from_secs(3_600));
+        let plan = |missed, spans: &[(u64, u64)], now| {
+            let covered = spans.iter().map(|(from, to)| Span { from: *from, to: *to }).collect();
+            hourly
+                .clone()
+                .missed(missed)
+                .plan(&ScheduleRecord { text: hourly.to_string(), covered, last_tick: None }, now)
+        };
+        let tick = |from, to| Step::Tick(Span { from, to });
+        for missed in [Missed::Latest, Missed::All, Missed::Skip] {
+            assert_eq!(plan(missed, &[], 5), Step::Begin(5));
+            assert_eq!(plan(missed, &[(5, 5)], HOUR - 1), Step::Wait(Some(HOUR)));
+            assert_eq!(plan(missed, &[(5, 5)], HOUR), tick(5, HOUR));
+            assert_eq!(plan(missed, &[(5, 5)], HOUR + 60_000), tick(5, HOUR), "late, but not missed");
+            assert_eq!(
+                plan(missed, &[(5, 3 * HOUR)], HOUR),
+                Step::Wait(Some(4 * HOUR)),
+                "this clock is behind"
+            );
+            assert_eq!(
+                plan(missed, &[(5, 5), (YEAR - 1, YEAR)], HOUR),
+                tick(5, HOUR),
+                "another clock is far ahead"
+            );
+            assert_eq!(
+                plan(missed, &[(5, 5), (HOUR + 9, HOUR + 9)], HOUR),
+                tick(5, HOUR),
+                "another is a little ahead"
+            );
+            assert_eq!(plan(missed, &[(5, 5), (YEAR - 1, YEAR)], YEAR + 1), Step::Wait(Some(YEAR + HOUR)));
+        }
+        let late = YEAR + HOUR / 2;
+        assert_eq!(plan(Missed::Latest, &[(5, 5)], late), tick(YEAR - 1, YEAR));
+        assert_eq!(plan(Missed::All, &[(5, 5)], late), tick(5, HOUR));
+        assert_eq!(plan(Missed::Skip, &[(5, 5)], late), Step::Begin(late));
+        assert_eq!(plan(Missed::Skip, &[(5, 5)], YEAR + 1), tick(YEAR - 1, YEAR));
+        let changed =
+            ScheduleRecord { text: "other".into(), covered: vec![Span { from: 5, to: 5 }], last_tick: None };
+        assert_eq!(hourly.plan(&changed, late), Step::Begin(late));
+        assert_eq!(Schedule::every(Duration::MAX).plan(&changed, late), Step::Wait(None));
+    }
+}

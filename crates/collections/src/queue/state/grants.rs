@@ -1,0 +1,275 @@
+//! Handing tasks out, and taking them back.
+//!
+//! A [`Take`](crate::queue::op::Take) gets its item as released: the item returns at once, and to its old place. A
+//! [`Claim`](crate::queue::op::Claim) gets a lease: its task waits after a failure, and a late result counts until the lease is revoked.
+
+use std::time::Duration;
+
+use atomix_resource::grant::{Refusal, Verdict, Wait};
+use atomix_resource::{Caller, ClusterTime, CommandContext, Context, Index, limits};
+use serde::{Deserialize, Serialize};
+
+use super::task::Task;
+use super::{BYTES_PER_ENTRY, Queue, decide};
+use crate::queue::op::{Given, Item, Reader, Retry, Returned, Ticket};
+use crate::queue::settings::Timing;
+
+/// Pause before the queue checks again whether a congested session can get items.
+const CONGESTION_PAUSE: Duration = Duration::from_millis(50);
+
+/// The right of a request to a task.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Grant {
+    pub(super) task: Index,
+    /// `None` for a `Take`.
+    pub(super) lease: Option<Lease>,
+}
+
+/// The terms on which a worker has a task.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Lease {
+    token: Index,
+    pub(super) since: ClusterTime,
+    /// Time at which the lease is revoked.
+    limit: Option<ClusterTime>,
+}
+
+impl Grant {
+    pub(super) fn is_claim(&self) -> bool {
+        self.lease.is_some()
+    }
+}
+
+impl Lease {
+    /// Returns the time left until the limit.
+    fn left(&self, now: ClusterTime) -> Option<Duration> {
+        self.limit.map(|limit| limit.since(now))
+    }
+}
+
+impl Queue {
+    /// Applies a request for a task. `claim` is the reader of a worker.
+    pub(super) fn request(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        wait: Wait,
+        claim: Option<Reader>,
+    ) -> Verdict<Given> {
+        let taker = cx.caller();
+        // While a task is due, others wait only if one entry could not serve them all, if their sessions are congested, or if they can't
+        // decode it.
+        let is_first = self.takers.first(cx).is_none()
+            || self.has_task(cx) && !cx.is_congested(taker.session) && self.next_taker(cx).is_none();
+        if is_first && let Some(item) = self.hand_out(cx, taker, claim) {
+            return Verdict::Granted(Given::Item(item));
+        }
+        let limit = match wait {
+            Wait::No | Wait::Milliseconds(0) => return Verdict::Refused(Refusal::Held),
+            _ if self.takers.len() >= limits::LOCK_WAITERS => return Verdict::Refused(Refusal::QueueFull),
+            Wait::Milliseconds(limit) => Some(Duration::from_millis(limit)),
+            Wait::Forever => None,
+        };
+        self.takers.join(cx, taker, (), limit);
+        self.extension.claims.extend(claim.map(|reader| (taker, reader)));
+        if self.is_extended() {
+            self.serve(cx);
+        }
+        Verdict::Waiting
+    }
+
+    fn has_task(&self, cx: &Context<'_>) -> bool {
+        self.waiting.next(Reader::ANY, cx.time()).is_some()
+    }
+
+    /// Returns the first request that can get a task now. The others keep their places.
+    fn next_taker(&mut self, cx: &mut Context<'_>) -> Option<Caller> {
+        self.takers.first(cx)?;
+        self.takers.commands().find(|taker| {
+            let reader = self.extension.claims.get(taker).copied().unwrap_or(Reader::ANY);
+            is_reachable(cx, taker) && self.waiting.next(reader, cx.time()).is_some()
+        })
+    }
+
+    /// Hands out tasks to the requests that wait, in their order.
+    pub(super) fn serve(&mut self, cx: &mut Context<'_>) {
+        let mut bytes = 0;
+        while self.has_task(cx) {
+            let Some(taker) = self.next_taker(cx) else {
+                if self.takers.commands().any(|taker| !is_reachable(cx, &taker)) {
+                    self.rest = self.rest.or_else(|| Some(cx.set_timer_after(CONGESTION_PAUSE)));
+                }
+                break;
+            };
+            if bytes >= BYTES_PER_ENTRY {
+                self.rest = self.rest.or_else(|| Some(cx.set_timer(cx.time())));
+                break;
+            }
+            self.takers.leave(cx, taker);
+            let claim = self.extension.claims.remove(&taker);
+            if let Some(item) = self.hand_out(cx, taker, claim) {
+                bytes += item.value.len() + 64;
+                decide(cx, taker, Verdict::Granted(Given::Item(item)));
+            }
+        }
+        self.set_alarm(cx);
+    }
+
+    /// Has a timer fire when the next task becomes due, if a request waits for one.
+    pub(super) fn set_alarm(&mut self, cx: &mut Context<'_>) {
+        let due = if self.takers.is_empty() { None } else { self.waiting.next_due(cx.time()) };
+        match due {
+            Some(due) => self.extension.alarm.set(cx, (), due.since(cx.time())),
+            None => self.extension.alarm.clear_all(cx),
+        }
+    }
+
+    /// Gives the next task to a request. A late owner of the task loses it.
+    fn hand_out(&mut self, cx: &mut Context<'_>, taker: Caller, claim: Option<Reader>) -> Option<Item> {
+        let (now, reader) = (cx.time(), claim.unwrap_or(Reader::ANY));
+        let id = self.waiting.next(reader, now)?;
+        let mut task = self.waiting.remove(id)?;
+        self.revoke(cx, id);
+        task.item.attempts = task.item.attempts.saturating_add(1);
+        let limit = self.settings.get_time_limit().map(|limit| now.plus(limit));
+        let lease = claim.map(|_| Lease { token: self.next_number(cx), since: now, limit });
+        self.grant(taker, Grant { task: id, lease });
+        let limit = lease.and_then(|lease| lease.left(now));
+        if let Some(time) = self.settings.get_patience().into_iter().chain(limit).min() {
+            self.late.set(cx, taker, time);
+        }
+        let mut item = task.item.clone();
+        if let Some(Lease { token, .. }) = lease {
+            let (is_last, has_more) =
+                (self.has_no_attempt_left(&task), self.waiting.next(reader, now).is_some());
+            let (key, tick) = (task.key().map(str::to_owned), task.tick());
+            let ticket = Ticket { id, token, is_last, has_more, key, tick, value: item.value };
+            item.value = postcard::to_allocvec(&ticket).expect("a ticket can be encoded").into();
+        }
+        self.in_hand.insert(id, task);
+        Some(item)
+    }
+
+    pub(super) fn grant(&mut self, owner: Caller, grant: Grant) {
+        self.owners.insert(grant.task, owner);
+        self.tokens.extend(grant.lease.map(|lease| lease.token));
+        self.grants.insert(owner, grant);
+    }
+
+    /// Ends the right of a request to its task. The task stays where it is.
+    fn release(&mut self, cx: &mut Context<'_>, owner: Caller) -> Option<Grant> {
+        self.late.clear(cx, &owner);
+        let grant = self.grants.remove(&owner)?;
+        self.owners.remove(&grant.task);
+        if let Some(lease) = grant.lease {
+            self.tokens.remove(&lease.token);
+        }
+        Some(grant)
+    }
+
+    /// Ends the right of a request to its task, and takes the task out of the state.
+    pub(super) fn take_from(&mut self, cx: &mut Context<'_>, owner: Caller) -> Option<(Index, Task)> {
+        let id = self.release(cx, owner)?.task;
+        Some((id, self.in_hand.remove(&id).or_else(|| self.waiting.remove(id))?))
+    }
+
+    /// Ends the lease of a late owner, if the task has one. Its worker cancels the handler.
+    pub(super) fn revoke(&mut self, cx: &mut Context<'_>, id: Index) {
+        if let Some(owner) = self.owners.get(&id).copied() {
+            self.release(cx, owner);
+            decide(cx, owner, Verdict::Refused(Refusal::Revoked));
+        }
+    }
+
+    /// Takes a task back from a request that has no result. Returns whether the request had one.
+    pub(super) fn take_back(&mut self, cx: &mut Context<'_>, owner: Caller, because: Returned) -> bool {
+        let Some(grant) = self.release(cx, owner) else { return false };
+        // The task of a late owner has returned already.
+        let Some(mut task) = self.in_hand.remove(&grant.task) else { return true };
+        task.item.returned = Some(because);
+        if because == Returned::Cancelled || because == Returned::GivenBack && grant.is_claim() {
+            task.item.attempts = task.item.attempts.saturating_sub(1);
+            self.waiting.insert(grant.task, task);
+        } else if grant.is_claim() {
+            task.record(cx.time(), because, String::new());
+            self.retry(cx, grant.task, task, Retry::AfterBackoff);
+        } else if self.has_no_attempt_left(&task) {
+            self.bury(cx, grant.task, task);
+        } else {
+            self.waiting.insert(grant.task, task);
+        }
+        true
+    }
+
+    /// Handles the end of a grant's patience, or its time limit.
+    pub(super) fn time_is_up(&mut self, cx: &mut Context<'_>, owner: Caller) {
+        let Some(Grant { task: id, lease: Some(lease) }) = self.grants.get(&owner).copied() else {
+            self.take_back(cx, owner, Returned::TooSlow);
+            return;
+        };
+        if let Some(mut task) = self.in_hand.remove(&id) {
+            task.record(cx.time(), Returned::TooSlow, String::new());
+            self.retry(cx, id, task, Retry::AfterBackoff);
+        }
+        match lease.left(cx.time()) {
+            Some(Duration::ZERO) => self.revoke(cx, id),
+            Some(left) if self.grants.contains_key(&owner) => self.late.set(cx, owner, left),
+            _ => {}
+        }
+    }
+
+    /// Lets a worker keep its task for at least this long, within its time limit. Returns whether it still owns the task.
+    pub(super) fn prolong(&mut self, cx: &mut Context<'_>, owner: Caller, by: Duration) -> bool {
+        let Some(Grant { task: id, lease: Some(lease) }) = self.grants.get(&owner).copied() else {
+            return false;
+        };
+        let left = match self.waiting.remove(id) {
+            Some(mut task) => {
+                task.pardon();
+                task.details.due = task.details.due.min(cx.time());
+                self.in_hand.insert(id, task);
+                Some(Duration::ZERO)
+            }
+            None => self.late.remaining(&owner, cx.time()),
+        };
+        if let Some(left) = left {
+            self.late.set(cx, owner, left.max(by).min(lease.left(cx.time()).unwrap_or(Duration::MAX)));
+        }
+        true
+    }
+
+    /// Lets a task wait for its next attempt, or puts it aside as dead.
+    pub(super) fn retry(&mut self, cx: &mut Context<'_>, id: Index, mut task: Task, retry: Retry) {
+        if !matches!(retry, Retry::Unreadable(_)) {
+            task.forget_decliners();
+        }
+        if matches!(retry, Retry::Unreadable(_) | Retry::Postponed(_)) {
+            task.item.attempts = task.item.attempts.saturating_sub(1);
+        } else if retry == Retry::Never || self.has_no_attempt_left(&task) {
+            return self.bury(cx, id, task);
+        }
+        let random = scrambled(id.0 ^ cx.index().0.rotate_left(32));
+        let wait = match retry {
+            Retry::After(wait) | Retry::Postponed(wait) => Duration::from_millis(wait),
+            // The queue's own backoff may be zero, and no limit of attempts ends this loop.
+            Retry::Unreadable(reader) => Timing::default().wait_after(task.decline(reader), random),
+            Retry::AfterBackoff | Retry::Never => self.settings.timing.wait_after(task.item.attempts, random),
+        };
+        task.details.due = cx.time().plus(wait);
+        self.waiting.insert(id, task);
+    }
+
+    fn has_no_attempt_left(&self, task: &Task) -> bool {
+        self.settings.limits.attempts.is_some_and(|attempts| task.item.attempts >= attempts)
+    }
+}
+
+/// Returns whether a request can get an event with a task now.
+fn is_reachable(cx: &Context<'_>, taker: &Caller) -> bool {
+    !cx.is_congested(taker.session) && !cx.has_ended(taker.session)
+}
+
+/// Returns a number that looks random, by Fibonacci hashing. All servers compute the same.
+fn scrambled(number: u64) -> u64 {
+    let product = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    product ^ (product >> 32)
+}

@@ -1,0 +1,187 @@
+//! The operations that plain queues and task queues share. Released servers know them all.
+
+use std::mem::take;
+use std::ops::Bound::{Excluded, Unbounded};
+
+use atomix_resource::grant::{Refusal, Verdict};
+use atomix_resource::{Answer, Apply, Caller, CommandContext, Context, Index, QueryContext};
+use bytes::Bytes;
+use imbl::OrdMap;
+
+use super::task::Task;
+use super::{BYTES_PER_ENTRY, Queue};
+use crate::queue::op::{
+    Clear, Contains, Dead, Discard, Done, Full, Given, Inspect, Inspection, Item, Leave, Outcome, Peek, Pop,
+    Push, Reader, Remove, Revive, Submit, Take, Unwatch, Watch,
+};
+
+impl Queue {
+    /// Adds an item at the end, and returns its id.
+    fn push(&mut self, cx: &mut Context<'_>, value: Bytes) -> Result<Index, Full> {
+        if !self.has_room_for(1) {
+            return Err(Full);
+        }
+        let task = Task::plain(value, self.is_extended().then(|| cx.time()));
+        Ok(self.add(cx, task))
+    }
+
+    /// Removes a task that waits, and returns its value.
+    pub(super) fn remove_waiting(&mut self, cx: &mut Context<'_>, id: Index) -> Option<Bytes> {
+        let task = self.waiting.remove(id)?;
+        let value = task.item.value.clone();
+        self.remove(cx, id, task, Outcome::Removed);
+        self.set_alarm(cx);
+        Some(value)
+    }
+
+    fn find_value(&self, value: &Bytes) -> Option<Index> {
+        self.waiting.tasks().iter().find(|(_, task)| task.item.value == value).map(|(id, _)| *id)
+    }
+
+    pub(super) fn lengths(&self) -> [u64; 3] {
+        [self.waiting.len(), self.in_hand.len(), self.dead.len()].map(|items| items as u64)
+    }
+}
+
+impl Apply<Push> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Push { value }: Push) -> Result<(), Full> {
+        self.push(cx, value)?;
+        self.serve(cx);
+        Ok(())
+    }
+}
+
+impl Apply<Submit> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Submit { value }: Submit) -> Verdict<Given> {
+        let Ok(id) = self.push(cx, value) else { return Verdict::Refused(Refusal::TooMany) };
+        self.submitters.insert(id, cx.caller());
+        self.submitted.insert(cx.caller(), id);
+        self.serve(cx);
+        Verdict::Waiting
+    }
+}
+
+impl Apply<Pop> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, _: Pop) -> Option<Bytes> {
+        let id = self.waiting.next(Reader::ANY, cx.time())?;
+        self.remove_waiting(cx, id)
+    }
+}
+
+impl Apply<Take> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Take { wait }: Take) -> Verdict<Given> {
+        self.request(cx, wait, None)
+    }
+}
+
+impl Apply<Done> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Done { request }: Done) -> bool {
+        let owner = Caller { sequence: request, ..cx.caller() };
+        let Some((id, task)) = self.take_from(cx, owner) else { return false };
+        self.remove(cx, id, task, Outcome::Done);
+        self.set_alarm(cx);
+        true
+    }
+}
+
+impl Apply<Leave> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Leave { request, because }: Leave) -> bool {
+        let request = Caller { sequence: request, ..cx.caller() };
+        if self.take_back(cx, request, because) {
+            self.serve(cx);
+            return true;
+        }
+        self.extension.claims.remove(&request);
+        let has_left = self.takers.leave(cx, request).is_some() || self.forget(request);
+        self.set_alarm(cx);
+        has_left
+    }
+}
+
+impl Apply<Remove> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Remove { value }: Remove) -> bool {
+        self.find_value(&value).and_then(|id| self.remove_waiting(cx, id)).is_some()
+    }
+}
+
+impl Apply<Clear> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, _: Clear) {
+        for (id, task) in take(&mut self.waiting).tasks() {
+            self.remove(cx, *id, task.clone(), Outcome::Removed);
+        }
+        self.set_alarm(cx);
+    }
+}
+
+impl Apply<Revive> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Revive { item: id }: Revive) -> bool {
+        if self.dead.get(&id).and_then(Task::key).is_some_and(|key| self.keys.contains_key(key)) {
+            return false;
+        }
+        let Some(mut task) = self.dead.remove(&id) else { return false };
+        task.item.attempts = 0;
+        // A late worker may have buried the task during its backoff.
+        task.details.due = task.details.due.min(cx.time());
+        self.keys.extend(task.key().map(|key| (key.to_owned(), id)));
+        self.waiting.insert(id, task);
+        self.serve(cx);
+        true
+    }
+}
+
+impl Apply<Discard> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Discard { item: id }: Discard) -> bool {
+        let Some(task) = self.dead.remove(&id) else { return false };
+        self.remove(cx, id, task, Outcome::Removed);
+        true
+    }
+}
+
+impl Apply<Watch> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, _: Watch) {
+        self.watchers.add(cx.caller(), ());
+    }
+}
+
+impl Apply<Unwatch> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Unwatch { watch }: Unwatch) {
+        self.watchers.remove(Caller { sequence: watch, ..cx.caller() });
+    }
+}
+
+impl Answer<Peek> for Queue {
+    fn answer(&self, cx: &QueryContext, _: Peek) -> Option<Bytes> {
+        let id = self.waiting.next(Reader::ANY, cx.time())?;
+        self.waiting.tasks().get(&id).map(|task| task.item.value.clone())
+    }
+}
+
+impl Answer<Contains> for Queue {
+    fn answer(&self, _: &QueryContext, Contains { value }: Contains) -> bool {
+        self.find_value(&value).is_some()
+    }
+}
+
+impl Answer<Inspect> for Queue {
+    fn answer(&self, _: &QueryContext, _: Inspect) -> Inspection {
+        let [ready, in_hand, dead] = self.lengths();
+        Inspection { settings: self.settings, ready, in_hand, dead }
+    }
+}
+
+impl Answer<Dead> for Queue {
+    fn answer(&self, _: &QueryContext, Dead { after }: Dead) -> Vec<(Index, Item)> {
+        page(&self.dead, after).map(|(id, task)| (id, task.item.clone())).collect()
+    }
+}
+
+/// Returns the tasks behind an id, as many as one reply holds.
+pub(super) fn page(tasks: &OrdMap<Index, Task>, after: Index) -> impl Iterator<Item = (Index, &Task)> {
+    let mut bytes = 0;
+    let behind = tasks.range((Excluded(after), Unbounded)).map(|(id, task)| (*id, task));
+    behind.take_while(move |(_, task)| {
+        let has_room = bytes < BYTES_PER_ENTRY;
+        bytes += task.bytes();
+        has_room
+    })
+}

@@ -1,0 +1,140 @@
+//! One task in the state.
+
+use std::time::Duration;
+
+use atomix_resource::ClusterTime;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::queue::op::{AttemptEnd, ERROR_BYTES, Item, KEPT_ERRORS, NewTask, Reader, Returned};
+
+/// An item, and what an extended queue knows about it.
+#[derive(Clone, Debug)]
+pub(super) struct Task {
+    pub(super) item: Item,
+    pub(super) details: Details,
+}
+
+/// What released versions don't keep of an item. It has its default if the item was added before the queue was extended.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Details {
+    pub(super) added: Option<ClusterTime>,
+    /// Time from which a worker can get the task. It is also the task's place among those of its priority.
+    pub(super) due: ClusterTime,
+    pub(super) priority: i8,
+    rare: Option<Box<Rare>>,
+}
+
+/// The details that most tasks lack.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Rare {
+    key: Option<String>,
+    tick: Option<u64>,
+    /// The last errors with their times, oldest first.
+    errors: Vec<(ClusterTime, AttemptEnd)>,
+    decliners: Decliners,
+    /// How often workers could not decode the task, since the last one could.
+    declines: u32,
+}
+
+/// The readers that could not decode a task. Unused places hold [`Reader::ANY`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Decliners([Reader; 3]);
+
+impl Decliners {
+    pub(super) fn is_empty(self) -> bool {
+        self == Decliners::default()
+    }
+
+    /// Returns whether a reader gets the task before it is due, because only other readers have failed. Once all places are used, each
+    /// reader that has failed at any task may have failed at this one.
+    pub(super) fn welcomes(self, reader: Reader) -> bool {
+        let is_full = !self.0.contains(&Reader::ANY);
+        !self.is_empty() && (reader == Reader::ANY || !is_full && !self.0.contains(&reader))
+    }
+
+    fn add(&mut self, reader: Reader) {
+        if let Some(place) = self.0.iter_mut().find(|place| [reader, Reader::ANY].contains(place)) {
+            *place = reader;
+        }
+    }
+}
+
+impl Task {
+    /// Creates a task without options. `now` is `None` in a queue that is not extended.
+    pub(super) fn plain(value: Bytes, now: Option<ClusterTime>) -> Self {
+        let details = Details { added: now, due: now.unwrap_or_default(), ..Details::default() };
+        Task { item: Item { value, attempts: 0, returned: None }, details }
+    }
+
+    pub(super) fn new(new: NewTask, tick: Option<u64>, now: ClusterTime) -> Self {
+        let mut task = Task::plain(new.value, Some(now));
+        task.details.due = now.plus(Duration::from_millis(new.delay_ms));
+        task.details.priority = new.priority;
+        if new.key.is_some() || tick.is_some() {
+            *task.rare() = Rare { key: new.key, tick, ..Rare::default() };
+        }
+        task
+    }
+
+    fn rare(&mut self) -> &mut Rare {
+        self.details.rare.get_or_insert_default()
+    }
+
+    pub(super) fn key(&self) -> Option<&str> {
+        self.details.rare.as_ref()?.key.as_deref()
+    }
+
+    pub(super) fn tick(&self) -> Option<u64> {
+        self.details.rare.as_ref()?.tick
+    }
+
+    pub(super) fn errors(&self) -> &[(ClusterTime, AttemptEnd)] {
+        self.details.rare.as_ref().map_or(&[], |rare| &rare.errors)
+    }
+
+    pub(super) fn decliners(&self) -> Decliners {
+        self.details.rare.as_ref().map_or_else(Decliners::default, |rare| rare.decliners)
+    }
+
+    /// Returns about how many bytes the task has in a reply.
+    pub(super) fn bytes(&self) -> usize {
+        let errors: usize = self.errors().iter().map(|(_, error)| error.text.len() + 16).sum();
+        self.item.value.len() + self.key().map_or(0, str::len) + errors + 64
+    }
+
+    /// Records why the present attempt has ended. This replaces an earlier end of the same attempt, if that was the last error.
+    pub(super) fn record(&mut self, now: ClusterTime, reason: Returned, mut text: String) {
+        text.truncate(text.floor_char_boundary(ERROR_BYTES));
+        text.shrink_to_fit();
+        self.item.returned = Some(reason);
+        let attempt = self.item.attempts;
+        let errors = &mut self.rare().errors;
+        errors.pop_if(|(_, last)| last.attempt == attempt);
+        if errors.len() >= KEPT_ERRORS {
+            errors.remove(0);
+        }
+        errors.push((now, AttemptEnd { attempt, reason, text }));
+    }
+
+    /// Removes the last error, because its attempt goes on.
+    pub(super) fn pardon(&mut self) {
+        self.rare().errors.pop();
+    }
+
+    /// Notes that a reader could not decode the task. Returns how often that has happened in a row.
+    pub(super) fn decline(&mut self, reader: Reader) -> u32 {
+        let rare = self.rare();
+        rare.decliners.add(reader);
+        rare.declines = rare.declines.saturating_add(1);
+        rare.declines
+    }
+
+    /// Forgets the readers that could not decode the task.
+    pub(super) fn forget_decliners(&mut self) {
+        if !self.decliners().is_empty() {
+            let rare = self.rare();
+            (rare.decliners, rare.declines) = (Decliners::default(), 0);
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! The worker of [`work`](crate::DistributedTaskQueue::work) while a server has an earlier version. It uses the released operations.
+
+use std::panic::Location;
+
+use atomix_resource::grant::Wait;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::calling::{call_mut, unless_panic};
+use super::claim::{pause, persist};
+use crate::queue::error::QueueError;
+use crate::queue::handle::{DistributedQueue, read};
+use crate::queue::op::Returned;
+
+/// When a task has failed this often, its worker pauses after each further attempt. Otherwise one bad task would fill the log.
+const QUICK_ATTEMPTS: u32 = 10;
+
+/// Waits for one task, and makes one attempt at it. `location` is the program's call.
+pub(super) async fn attempt<T: Serialize + DeserializeOwned, E>(
+    queue: &DistributedQueue<T>,
+    location: &'static Location<'static>,
+    handler: &mut impl AsyncFnMut(T) -> Result<(), E>,
+) -> Result<(), QueueError> {
+    let (lease, task) = persist(&queue.queue, || queue.request(location, Wait::Forever, None)).await?;
+    let attempt = async {
+        let Ok(task) = read(&task) else { return Err(Returned::Unreadable) };
+        call_mut(handler, task).await.map_err(|_| Returned::Failed)
+    };
+    // The loss of the session drops the handler, whose destructors may panic too.
+    let Ok(Ok(result)) = unless_panic(lease.hold.run(unless_panic(attempt))).await else { return Ok(()) };
+    let result = result.unwrap_or(Err(Returned::Failed));
+    let pauses = result.is_err() && lease.attempts >= QUICK_ATTEMPTS;
+    // After an error, the next request shows whether the client can go on.
+    let _ = match result {
+        Ok(()) => lease.done().await.map(drop),
+        Err(because) => lease.give_back(because).await,
+    };
+    if pauses {
+        pause(&queue.queue).await;
+    }
+    Ok(())
+}
