@@ -28,9 +28,15 @@ const EXEMPT: &[(&str, &str)] = &[
         "only reads or sets a field, and calls neither the cluster nor the program",
         "*::path DistributedShelf::operations *::valid_for *::is_not_done *::is_unknown Unreadable::* LockGuard::token Leadership::epoch Taken::attempts \
          Taken::returned GroupMember::id GroupMember::status Request::message MapView::len MapView::is_empty Atomix::states \
-         *::end MapView::mark_unchanged Request::is_abandoned StreamItem::value Atomix::retries Atomix::session_end",
+         *::end MapView::mark_unchanged Request::is_abandoned StreamItem::value Atomix::retries Atomix::session_end \
+         TakenTask::attempt Attempt::id Attempt::number Attempt::is_last Attempt::key Attempt::tick Attempt::is_stopping",
     ),
-    ("builds a plain value", "QueueSettings::attempts QueueSettings::capacity Tasks::* Atomix::builder"),
+    (
+        "builds a plain value",
+        "QueueSettings::* TaskOptions::* Failure::* Schedule::* Tasks::* Atomix::builder DistributedTaskQueue::worker \
+         Worker::concurrency Worker::grace",
+    ),
+    ("is a part of the row of `Worker::run_until`", "Attempt::stopping"),
     ("begins or ends the client, which each line does for each row", "Atomix::connect Atomix::close"),
     ("is what `Atomix::bus` calls", "DistributedMessageBus::find DistributedMessageBus::find_on"),
     ("is what `next` and `Stream` call", "*::poll_next"),

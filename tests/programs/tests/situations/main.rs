@@ -9,4 +9,5 @@ mod locks;
 mod maps;
 mod queues;
 mod streams;
+mod tasks;
 mod vocabulary;

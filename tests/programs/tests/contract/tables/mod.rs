@@ -11,6 +11,7 @@ mod own;
 mod permissions;
 mod queues;
 mod sets;
+mod tasks;
 mod topic;
 mod variables;
 
@@ -29,6 +30,7 @@ pub(crate) fn all() -> Vec<Table> {
         queues::queue(),
         queues::task_queue(),
         queues::idle_task_queue(),
+        tasks::tasks(),
         variables::value(),
         variables::long(),
         variables::ids(),

@@ -1,0 +1,90 @@
+//! Workers, options and schedules of the task queue.
+
+use std::cell::Cell;
+use std::future::pending;
+use std::time::Duration;
+
+use atomix::{
+    DistributedTaskQueue, Failure, Index, QueueSettings, Schedule, TakenTask, TaskOptions, TaskState,
+};
+use tokio::sync::Notify;
+
+use crate::frame::{Input, Item, Step, Table, TableOf, user_code};
+
+type Tasks = DistributedTaskQueue<Item>;
+
+/// Key of the task that each row begins with.
+const KEY: &str = "old";
+
+/// A task queue with one task.
+pub(super) fn tasks() -> Table {
+    let table = TableOf::new(async |x| x.atomix.get::<Tasks>(&x.path).await)
+        .reset(async |tasks, x| {
+            tasks.configure(QueueSettings::default().attempts(1_000)).await?;
+            x.atomix.queue::<Item>(&x.path).await?.clear().await?;
+            tasks.forget_schedule("hourly").await?;
+            Ok(tasks.submit_with(&x.old(), TaskOptions::new().key(KEY)).await?)
+        })
+        .contents(async |tasks, _| {
+            Ok(tasks.inspect().await.map(|tasks| (tasks.ready, tasks.settings.get_attempts()))?)
+        })
+        .claims(async |tasks, _| Ok(tasks.inspect().await?.in_hand));
+    rows!(table, |tasks, x| {
+        DistributedTaskQueue {
+            writes submit_with: tasks.submit_with(&x.value(), TaskOptions::new().delay(x.time()).priority(1)).await?;
+            writes submit_all: tasks.submit_all([x.value()]).await?;
+            writes submit_all_with: tasks.submit_all_with([(x.value(), TaskOptions::new().key("new"))]).await?;
+            writes cancel: tasks.cancel(old(tasks).await?).await?;
+            writes cancel_by_key: tasks.cancel_by_key(KEY).await?;
+            writes configure: tasks.configure(QueueSettings::default().backoff(x.time(), x.time()).time_limit(x.time())).await?;
+            calls get: tasks.get(old(tasks).await?).await?;
+            calls get_by_key: tasks.get_by_key(KEY).await?;
+            calls list: tasks.list(TaskState::Waiting, None).await?;
+            calls counts: tasks.counts().await?;
+            calls schedules: tasks.schedules().await?;
+            calls forget_schedule: tasks.forget_schedule("hourly").await?;
+            waits schedule: tasks.schedule("hourly", Schedule::every(x.time()).tolerance(x.time()), &x.value()).await?;
+            calls take: tasks.take().await?;
+            calls take_for: tasks.take_for(x.time()).await?;
+            waits take_for: x.atomix.get::<Tasks>(&format!("{}-empty", x.path)).await?.take_for(x.time()).await?;
+        }
+        TakenTask {
+            calls done: submitted_and_taken(tasks, x).await?.done().await?;
+            calls fail: tasks.take().await?.fail(Failure::retry_after(x.time(), "later")).await?;
+            calls give_back: tasks.take().await?.give_back().await?;
+            calls run: tasks.take().await?.run(async { user_code("a future") }).await?;
+            waits lost: tasks.take().await?.lost().await;
+        }
+        Attempt {
+            calls extend: tasks.take().await?.attempt().extend(x.time()).await?;
+        }
+        Worker {
+            waits run: tasks.worker().concurrency(2).run(async |_, _| { user_code("a handler"); Ok(()) }).await?;
+            calls run_until: stop_during_a_task(tasks, x.time()).await?;
+        }
+    })
+}
+
+async fn old(tasks: &Tasks) -> Step<Index> {
+    Ok(tasks.get_by_key(KEY).await?.map_or(Index(0), |task| task.id))
+}
+
+async fn submitted_and_taken(tasks: &Tasks, x: &Input) -> Step<TakenTask<Item>> {
+    tasks.submit_with(&x.value(), TaskOptions::new().priority(1)).await?;
+    Ok(tasks.take().await?)
+}
+
+/// Stops a worker whose handler waits for that.
+async fn stop_during_a_task(tasks: &Tasks, grace: Duration) -> Step {
+    let (has_begun, is_first) = (Notify::new(), Cell::new(true));
+    let handler = async |_, attempt: atomix::Attempt| {
+        has_begun.notify_one();
+        if !is_first.replace(false) {
+            return pending().await;
+        }
+        attempt.stopping().await;
+        user_code("a handler");
+        Ok(())
+    };
+    Ok(tasks.worker().grace(grace).run_until(has_begun.notified(), handler).await?)
+}

@@ -1,0 +1,175 @@
+//! Task queues in the situations for which job queues are known to fail.
+
+mod mailer;
+
+use std::cell::{Cell, RefCell};
+use std::future::pending;
+use std::io;
+use std::rc::Rc;
+use std::time::{Duration, SystemTime};
+
+use atomix::collections::queue::Outcome;
+use atomix::{DistributedTaskQueue, QueueSettings, Schedule, TaskOptions, TaskState};
+use atomix_sim::{Result, Simulation};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use self::mailer::Job;
+
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+const HOUR: Duration = Duration::from_secs(3_600);
+
+#[test]
+fn the_mail_sender_of_the_guide_retries_and_sends_one_digest_each_night() {
+    assert!(include_str!("../../../../docs/guide/task-queues.md").contains(include_str!("tasks/mailer.rs")));
+    Simulation::seeds(0..1).check(|world| {
+        world.cluster(1);
+        let (sent, refusals) = (Rc::new(RefCell::new(Vec::new())), Rc::new(Cell::new(0)));
+        let outbox = sent.clone();
+        world.processes(["one", "two"], async move |process| {
+            let send = async |to: &str| {
+                if refusals.replace(refusals.get() + 1) < 2 {
+                    return Err(io::ErrorKind::ConnectionRefused.into());
+                }
+                outbox.borrow_mut().push(to.to_owned());
+                Ok(())
+            };
+            let atomix = process.client().recover().connect(process.servers()).await?;
+            Ok(mailer::serve(&atomix, send, pending::<()>()).await?)
+        });
+        world.run_for(3 * SECOND);
+        world.complete("shop", 60 * SECOND, async |process| {
+            let jobs: DistributedTaskQueue<Job> = process.atomix().await?.get("/mails").await?;
+            assert_eq!(
+                jobs.submit_and_wait(&Job::Mail { to: "ada@example.org".into() }).await?,
+                Outcome::Done
+            );
+            assert_eq!(jobs.submit_and_wait(&Job::Mail { to: "ada".into() }).await?, Outcome::Dead);
+            Ok(())
+        });
+        // The simulation begins at 9:00 in Berlin.
+        for (hours, digests) in [(17, 0), (18, 1), (41, 1), (42, 2)] {
+            ["one", "two"].into_iter().for_each(|name| world.set_wall_clock_ahead(name, hours * HOUR));
+            world.run_for(10 * SECOND);
+            assert_eq!(sent.borrow()[1..], vec!["team@example.org"; digests], "after {hours} hours");
+        }
+    });
+}
+
+#[tokio::test]
+async fn a_task_that_is_slower_than_the_patience_gets_done_beside_idle_workers() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    let tasks = atomix.task_queue::<u32>("/tasks", QueueSettings::default().patience(500 * MS)).await?;
+    let finished = Cell::new(0);
+    let worker = tasks.worker().concurrency(4).run(async |milliseconds, _| {
+        sleep(milliseconds * MS).await;
+        finished.set(finished.get() + 1);
+        Ok(())
+    });
+    let outcomes = async { tokio::join!(tasks.submit_and_wait(&700), tasks.submit_and_wait(&3_000)) };
+    tokio::select! {
+        outcomes = timeout(60 * SECOND, outcomes) => assert_eq!(outcomes?, (Ok(Outcome::Done), Ok(Outcome::Done))),
+        Err(error) = worker => return Err(error.into()),
+    }
+    assert_eq!(finished.get(), 2, "a handler that has lost its task goes on");
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_outage_kills_no_task_and_a_task_that_always_fails_blocks_none() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    let tasks = atomix.task_queue::<u32>("/tasks", QueueSettings::default().attempts(5)).await?;
+    tasks.submit_all(0..100).await?;
+    let begin = Instant::now();
+    let handler =
+        async |task| if task == 0 || begin.elapsed() < 3 * SECOND { Err("refused") } else { Ok(()) };
+    assert!(timeout(10 * SECOND, tasks.work(handler)).await.is_err());
+    let [dead] = &tasks.list(TaskState::Dead, None).await?[..] else { panic!("one task is dead") };
+    assert_eq!(
+        (dead.errors.len(), dead.errors[4].text.as_str(), tasks.inspect().await?.ready),
+        (5, "refused", 0)
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_worker_that_is_aborted_as_its_client_closes_uses_no_attempt() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let (atomix, settings) = (cluster.client().await?, QueueSettings::default().attempts(1));
+    let tasks = atomix.task_queue::<u32>("/tasks", settings).await?;
+    tasks.submit_all(0..8).await?;
+    let worker = tokio::spawn(tasks.worker().concurrency(8).run(async |_, _| pending().await));
+    sleep(SECOND).await;
+    assert_eq!(tasks.counts().await?.in_hand, 8);
+    worker.abort();
+    atomix.close().await?;
+    assert_eq!(cluster.client().await?.task_queue::<u32>("/tasks", settings).await?.counts().await?.due, 8);
+    Ok(())
+}
+
+#[tokio::test]
+async fn single_tasks_spread_over_idle_workers_and_a_backlog_fills_them() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    let tasks = atomix.task_queue::<u32>("/tasks", QueueSettings::default()).await?;
+    let (begun, mut begins) = tokio::sync::mpsc::unbounded_channel();
+    let mut workers = JoinSet::new();
+    for name in 0..4 {
+        let begun = begun.clone();
+        workers.spawn(tasks.worker().concurrency(300).run(async move |_, _| {
+            begun.send(name)?;
+            pending().await
+        }));
+    }
+    sleep(SECOND).await;
+    let mut shares = [0; 4];
+    for (batch, times, expected) in [(1, 8, 2), (1_500, 1, 300)] {
+        for _ in 0..times {
+            tasks.submit_all(0..batch).await?;
+            sleep(SECOND).await;
+        }
+        std::iter::from_fn(|| begins.try_recv().ok()).for_each(|name: usize| shares[name] += 1);
+        assert_eq!(shares, [expected; 4]);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_delayed_task_wakes_a_worker_that_waits() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    let tasks = atomix.task_queue::<u32>("/tasks", QueueSettings::default()).await?;
+    let (begin, takes) = (Instant::now(), [tasks.take(), tasks.take()]);
+    let delayed = |(task, delay)| (task, TaskOptions::new().delay(delay).priority(task as i8));
+    tasks.submit_all_with([(3, Duration::MAX), (2, 20 * SECOND), (1, 10 * SECOND)].map(delayed)).await?;
+    for (task, take) in (1..).zip(takes) {
+        let taken = timeout(60 * SECOND, take).await??;
+        assert!(*taken == task && begin.elapsed() >= task * 10 * SECOND && taken.done().await?);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_clock_that_was_a_year_ahead_does_not_stop_a_schedule() {
+    Simulation::seeds(0..1).check(|world| {
+        world.cluster(1);
+        let ticks = Rc::new(RefCell::new(Vec::new()));
+        let seen = ticks.clone();
+        world.processes(["service"], async move |process| {
+            let atomix = process.client().recover().connect(process.servers()).await?;
+            let tasks = atomix.task_queue::<()>("/tasks", QueueSettings::default()).await?;
+            let worker = tasks.worker().run(async |(), attempt| {
+                seen.borrow_mut()
+                    .push(attempt.tick().ok_or("no tick")?.duration_since(SystemTime::UNIX_EPOCH)?.as_secs());
+                Ok(())
+            });
+            match tokio::try_join!(worker, tasks.schedule("poll", Schedule::every(10 * SECOND), &()))? {}
+        });
+        for ahead in [Duration::ZERO, 8_760 * HOUR, Duration::ZERO] {
+            world.set_wall_clock_ahead("service", ahead);
+            world.run_for(25 * SECOND);
+        }
+        let ticks = ticks.take();
+        let right = ticks.iter().map(|tick| tick - ticks[0]).filter(|since| *since < 3_600);
+        assert!(right.eq((0..70).step_by(10)), "{ticks:?}");
+    });
+}
