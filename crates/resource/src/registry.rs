@@ -178,6 +178,14 @@ impl Registry {
                 self.state.close(instance);
                 return Reply::ok(&());
             }
+        } else if let Some(kind) = self.state.deleted_kinds.get(&resource)
+            && number <= cx.level(kind)
+        {
+            self.expect_known(cx.index(), kind, cx.level(kind), number);
+            if self.closes(kind, number) {
+                self.state.close(instance);
+                return Reply::ok(&());
+            }
         }
         let caller = Caller { session, instance, sequence: cx.sequence() };
         let reply = self.state.change(cx, resource, |machine, mut context| {

@@ -44,7 +44,7 @@ pub(crate) struct State {
     /// can look up others while it is changed.
     pub(crate) alive: OrdSet<ResourceId>,
     /// All instances: which session has opened which resource. The instance of a deleted resource stays until
-    /// its session ends, so that it never leads to a later resource at the same path.
+    /// it is closed or its session ends, so that it never leads to a later resource at the same path.
     pub(crate) instances: OrdMap<InstanceId, Instance>,
     /// The instances, ordered by session and resource. Invariant: derived from `instances`, one to one.
     pub(crate) opened: OrdSet<(SessionId, ResourceId, InstanceId)>,
@@ -72,6 +72,11 @@ pub(crate) struct State {
     pub(crate) tokens: Tokens,
     /// What the registry keeps to remove unwritten resources.
     pub(crate) unwritten: Unwritten,
+    /// The kind of each deleted resource that still has instances. It tells which operation closes them.
+    ///
+    /// Earlier servers keep such instances until the session ends. So only deletions after the announcement of `unwritten` are listed,
+    /// because those servers stop there.
+    pub(crate) deleted_kinds: OrdMap<ResourceId, String>,
     /// What servers compare. Not replicated.
     pub(crate) tracer: Tracer,
 }
@@ -130,6 +135,9 @@ impl State {
             self.stopped.remove(&resource);
             self.tokens.forget(resource);
             self.unwritten.forget(resource);
+            if self.unwritten.is_announced() && self.users.contains_key(&resource) {
+                self.deleted_kinds.insert(resource, slot.kind.into());
+            }
             self.tracer.forget(resource);
         }
     }
@@ -155,6 +163,7 @@ impl State {
         }
         count_down(&mut self.handles, session);
         if count_down(&mut self.users, resource) == 0 {
+            self.deleted_kinds.remove(&resource);
             self.remove_idle(resource);
         }
     }
@@ -281,6 +290,7 @@ const OPENINGS: &str = "openings";
 const STOPPED: &str = "stopped";
 const TOKENS: &str = "tokens";
 const UNWRITTEN: &str = "unwritten";
+const DELETED_KINDS: &str = "deleted kinds";
 /// Version of all parts but `resource`, which has the version of the resource's state.
 const VERSION: u16 = 1;
 
@@ -324,6 +334,9 @@ impl SnapshotSource for State {
         if self.unwritten != Unwritten::default() {
             write_one(UNWRITTEN, &self.unwritten, out)?;
         }
+        if !self.deleted_kinds.is_empty() {
+            write_one(DELETED_KINDS, &Ordered(self.deleted_kinds.clone()), out)?;
+        }
         Ok(())
     }
 }
@@ -350,6 +363,9 @@ impl State {
         }
         if has_next(UNWRITTEN, &bytes) {
             state.unwritten = read_one(UNWRITTEN, &mut bytes)?;
+        }
+        if has_next(DELETED_KINDS, &bytes) {
+            Ordered(state.deleted_kinds) = read_one(DELETED_KINDS, &mut bytes)?;
         }
         if !bytes.is_empty() {
             return Err(RestoreError("bytes are left over after the last part".into()));

@@ -779,10 +779,12 @@ impl Registry {
             permissions: _,
             tokens: _,
             unwritten: _,
+            deleted_kinds,
         } = &self.state;
         instances.is_empty()
             && openings.is_empty()
             && users.is_empty()
+            && deleted_kinds.is_empty()
             && handles.is_empty()
             && opened.is_empty()
             && shared.is_empty()

@@ -54,6 +54,11 @@ pub(crate) struct Unwritten {
 }
 
 impl Unwritten {
+    /// Returns whether the log has the announcement, at which servers of earlier versions stop.
+    pub(crate) fn is_announced(&self) -> bool {
+        self.is_announced
+    }
+
     pub(crate) fn contains(&self, resource: ResourceId) -> bool {
         self.resources.contains_key(&resource)
     }

@@ -96,3 +96,41 @@ fn earlier_servers_keep_a_map_and_its_handles() {
     drop(map);
     assert!(is_there(&loopback));
 }
+
+/// Returns how many instances a snapshot has, and whether it lists kinds of deleted resources.
+fn left_at_the_servers(loopback: &Loopback) -> (u8, bool) {
+    let snapshot = loopback.snapshot_and_restore(register(Registry::new()));
+    let behind = |head: &[u8]| Some(snapshot.windows(head.len()).position(|at| at == head)? + head.len());
+    let instances = behind(b"\x09instances\x01").expect("each snapshot has this part");
+    let kinds = behind(b"\x0ddeleted kinds\x01");
+    if let Some(kinds) = kinds {
+        assert_eq!(snapshot[kinds..][..10], *b"\x01\x03\x07std/map", "one resource, its id and its kind");
+    }
+    (snapshot[instances], kinds.is_some())
+}
+
+#[test]
+fn the_instances_of_a_deleted_map_go_with_their_last_handles() {
+    let loopback = Loopback::new(register(Registry::new()));
+    let (ada, bob) = (loopback.session(), loopback.session());
+    let (first, second, other) = (open(&ada), open(&ada), open(&bob));
+    ready(delete(&bob, "/map", false)).unwrap();
+    drop(first);
+    assert_eq!(left_at_the_servers(&loopback), (2, true));
+    assert_eq!(ready(second.put(&0, &0)), Err(MapError::Resource(ResourceError::Deleted)));
+    drop(second);
+    assert_eq!(left_at_the_servers(&loopback), (1, true));
+    drop(other);
+    assert_eq!(left_at_the_servers(&loopback), (0, false));
+}
+
+#[test]
+fn before_the_announcement_the_instances_of_a_deleted_map_stay_as_at_earlier_servers() {
+    let loopback = Loopback::new(register(Registry::new()));
+    let session = loopback.session();
+    open_unmarked(&session);
+    let map = open(&loopback.session());
+    ready(delete(&session, "/map", false)).unwrap();
+    drop(map);
+    assert_eq!(left_at_the_servers(&loopback), (2, false));
+}
