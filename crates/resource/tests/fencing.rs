@@ -1,10 +1,12 @@
-//! Writes that carry the fencing token of a lock.
+//! Writes that carry the fencing token of a lock, and guards of own resources.
 
 mod desk;
 
+use std::sync::Arc;
+
 use atomix_resource::fencing::{FenceRefusal, Fenced, FencingToken};
 use atomix_resource::management::delete;
-use atomix_resource::{Consistency, Handle, Index, ResourceId};
+use atomix_resource::{Consistency, Handle, Index, ResourceId, Session};
 use atomix_testkit::loopback::{Loopback, ready};
 use desk::{Desk, Look, Note, Sit, handle, registry};
 
@@ -63,4 +65,16 @@ fn m1_tokens_of_a_deleted_lock_are_refused_even_if_its_path_has_a_new_lock() {
     handle(&session, "/lock");
     assert_eq!(note(&guarded, lock.resource(), token), Err(FenceRefusal::NoSuchLock));
     assert_eq!(notes(&guarded), 1);
+}
+
+#[test]
+fn a_handle_holds_back_a_recovery_under_its_path_and_the_line_of_the_caller() {
+    let loopback = Loopback::new(registry());
+    assert!(handle(&loopback.session(), "/desk").hold_back_recovery().is_none(), "it does not recover");
+    let client = loopback.recovering();
+    let guard = handle(&(client.clone() as Arc<dyn Session>), "/desk").hold_back_recovery();
+    let names = client.guard_names().expect("the client has a guard");
+    assert!(names.contains("/desk") && names.contains(file!()), "{names}");
+    drop(guard);
+    assert!(!client.holds_guards());
 }

@@ -134,6 +134,36 @@ async fn another_client_is_tried_if_one_is_not_reached() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn another_process_at_the_address_of_a_consumer_gets_none_of_its_requests() {
+    let world = World::new();
+    let caller = world.open("caller").await;
+    let elsewhere = DistributedMessageBus::find(&world.loopback.session(), "other", world.network.clone());
+    let stranger = elsewhere.await.unwrap();
+    stranger.open("reused").await.unwrap();
+    answer(&stranger, "stranger").await;
+    // The process that had the address before is gone, and its session has not ended yet.
+    let gone = world.loopback.session();
+    let handle = atomix_resource::Handle::<Bus>::open(&gone, "bus", &(), atomix_resource::Sharing::Shared);
+    let handle = handle.await.unwrap();
+    let place = Place { address: "reused".into(), identity: 7, names: BTreeSet::from(["greet".into()]) };
+    handle.command(&Show { place }).await.unwrap();
+    assert!(greet(&caller).await.unwrap_err().is_not_done());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_finished_request_frees_its_room_in_the_buffer() {
+    let world = World::new();
+    let (one, caller) = (world.open("one").await, world.open("caller").await);
+    answer(&one, "one").await;
+    let producer = caller.producer("greet").with_buffer(1);
+    let greet = || producer.send::<_, String>("hello");
+    for _ in 0..3 {
+        let (first, second) = (greet(), greet());
+        assert_eq!((first.await, second.await), (Ok("hello from one".into()), Err(BusError::Busy)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_request_without_an_answer_ends_with_the_reason() {
     let world = World::new();
     let (one, two) = (world.open("one").await, world.open("two").await);

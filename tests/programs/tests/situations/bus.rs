@@ -201,7 +201,7 @@ async fn a_handler_learns_that_its_caller_has_given_up() -> Result {
     client.close().await?;
     sleep(SECOND).await;
     assert!(!one_way.is_abandoned());
-    assert!(consumer.next().await?.is_abandoned(), "an idle consumer still gets it");
+    assert!(timeout(SECOND, consumer.next()).await??.is_abandoned(), "an idle consumer still gets it");
     Ok(())
 }
 

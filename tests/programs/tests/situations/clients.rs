@@ -186,6 +186,41 @@ fn a_call_waits_for_the_next_session_only_within_its_time_limit() {
 }
 
 #[test]
+fn a_short_time_limit_ends_a_call_before_the_next_keep_alive() {
+    const LIMIT: Duration = Duration::from_millis(50);
+    with_outage(
+        SECOND,
+        |builder| builder.operation_timeout(LIMIT),
+        async |atomix| {
+            let map = atomix.map::<u8, u32>("/map").await?;
+            sleep(2 * SECOND).await;
+            for _ in 0..3 {
+                let begun = Instant::now();
+                assert!(map.get(&0).await.is_err());
+                assert!(begun.elapsed() < 2 * LIMIT, "{:?} of simulated time", begun.elapsed());
+            }
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn a_write_that_is_sent_again_counts_as_a_retry() {
+    with_outage(
+        20 * SECOND,
+        |builder| builder.session_timeout(MINUTE / 2),
+        async |atomix| {
+            let number = atomix.long("/number").await?;
+            sleep(2 * SECOND).await;
+            let before = atomix.retries();
+            assert_eq!(number.increment_and_get().await?, 1);
+            assert_eq!(atomix.retries(), before + 1);
+            Ok(())
+        },
+    );
+}
+
+#[test]
 fn a_write_under_a_lost_lock_does_not_wait_for_the_next_session() {
     with_outage(6 * SECOND, AtomixBuilder::wait_for_recovery, async |atomix| {
         let map = atomix.map::<u8, u32>("/map").await?;

@@ -255,6 +255,21 @@ fn a_large_frame_is_not_kept_alive_by_a_small_entry() {
 }
 
 #[test]
+fn each_read_has_the_consistency_of_its_handle() {
+    let slow = slow::Slow::new(&loopback(), false);
+    let map = slow.ready(DistributedMap::<u8, u8>::open(&slow.session(), "/map")).unwrap();
+    let replica = map.with_consistency(Consistency::Sequential);
+    for (map, expected) in [(replica, Consistency::Sequential), (map, Consistency::Linearizable)] {
+        slow.ready(map.get(&0)).unwrap();
+        assert_eq!(slow.consistency(), Some(expected));
+        slow.ready(map.contains_key(&0)).unwrap();
+        assert_eq!(slow.consistency(), Some(expected));
+        slow.ready(map.len()).unwrap();
+        assert_eq!(slow.consistency(), Some(expected));
+    }
+}
+
+#[test]
 fn handles_and_futures_can_be_sent_between_threads() {
     fn shared<T: Clone + Send + Sync + 'static>(_: &T) {}
     fn sent<T: Send + 'static>(_: T) {}

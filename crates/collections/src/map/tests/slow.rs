@@ -25,6 +25,8 @@ pub(super) struct Slow {
 struct Network {
     submitted: u64,
     arrivals: VecDeque<Arrival>,
+    /// Consistency of the latest query.
+    consistency: Option<Consistency>,
 }
 
 impl Slow {
@@ -57,6 +59,11 @@ impl Slow {
             }
             assert!(self.arrive(), "the future waits for something that is not on its way");
         }
+    }
+
+    /// Returns the consistency of the latest query.
+    pub(super) fn consistency(&self) -> Option<Consistency> {
+        self.with(|network| network.consistency)
     }
 
     fn with<T>(&self, change: impl FnOnce(&mut Network) -> T) -> T {
@@ -104,6 +111,7 @@ impl Session for Slow {
     }
 
     fn query(&self, query: Bytes, consistency: Consistency) -> Completion {
+        self.with(|network| network.consistency = Some(consistency));
         self.delay(self.inner.query(query, consistency))
     }
 

@@ -126,6 +126,22 @@ fn a_silent_client_that_does_not_follow_the_members_delays_nothing() {
     }
 }
 
+#[tokio::test]
+async fn a_view_for_each_request_shares_one_copy_until_the_second_ends() {
+    let loopback = loopback();
+    let (session, service) = (loopback.session(), open(&loopback.session()));
+    let group = open(&session);
+    for request in 1..=20 {
+        let before = loopback.applied().0;
+        drop(group.view().await.unwrap());
+        assert_eq!(loopback.applied().0 > before, request <= 8, "request {request}");
+    }
+    loopback.advance(Duration::from_secs(1));
+    tokio::task::yield_now().await;
+    loopback.mute(session.id());
+    ready(service.join()).unwrap();
+}
+
 #[test]
 fn each_copy_of_the_members_remembers_a_change() {
     let loopback = loopback();

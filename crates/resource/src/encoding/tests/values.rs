@@ -10,7 +10,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::check;
-use crate::encoding::{decode_value, encode_key, encode_readable_value, encode_value};
+use crate::encoding::{Any, decode_value, encode_key, encode_readable_value, encode_value};
 
 macro_rules! types {
     ($($item:item)*) => {
@@ -206,4 +206,10 @@ fn depth_is_limited() {
     assert_eq!(encode_key(&nested(129)).unwrap_err().to_string(), refusal);
     let too_deep = [vec![0x91; 129], vec![1]].concat();
     assert_eq!(decode_value::<serde_json::Value>(&too_deep).unwrap_err().to_string(), refusal);
+}
+
+#[test]
+fn a_tool_writes_only_text_as_postcard() {
+    assert_eq!(postcard::to_allocvec(&Any::Text("a".into())), postcard::to_allocvec("a"));
+    assert!(postcard::to_allocvec(&Any::Unsigned(1)).is_err(), "it would be read as some text");
 }
