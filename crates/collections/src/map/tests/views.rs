@@ -108,3 +108,16 @@ fn the_changes_of_a_clearing_come_one_by_one_and_end_with_the_view() {
     }
     assert_eq!(ready(changes.next()), Err(StreamEnd::Ended));
 }
+
+#[test]
+fn a_stream_of_a_view_has_the_changes_of_each_write() {
+    let session = loopback().session();
+    let map = table::<u8>(&session);
+    let handle = ready(Handle::<Table>::open(&session, "/map", &(), Sharing::Shared)).unwrap();
+    let view = ready(View::new(handle)).unwrap();
+    let mut changes = view.changes();
+    for value in 0..3 {
+        ready(map.put("k", &value)).unwrap();
+        assert_eq!(ready(changes.next()).map(|change| change.before.is_some()), Ok(value > 0));
+    }
+}
