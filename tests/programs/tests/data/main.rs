@@ -6,6 +6,7 @@
 //! | [`bulk`] | Calls that take several steps: pages, current entries, copies, removal of ranges. |
 //! | [`expiry`] | Entries with a time to live are not gone early, and are gone in the end. |
 //! | [`delivery`] | Each item of a queue has one holder, and each task is done or dead. |
+//! | [`tasks`] | Through a rolling deployment, each task has one valid owner and one end, and each tick has one task. |
 //! | [`management`] | Creating, listing and deleting resources, closing a client, and ids. |
 
 mod bulk;
@@ -16,3 +17,4 @@ mod linearizability;
 mod management;
 mod program;
 mod subjects;
+mod tasks;

@@ -105,6 +105,15 @@ async fn impatient_client(process: &Process) -> Step<Atomix> {
 
 /// Runs `program` on each machine under faults. Then waits until each has completed some steps in a row.
 pub(crate) fn run(world: &mut World, program: impl AsyncFn(&Program) -> Step + 'static) {
+    run_during(world, Duration::from_secs(20), program);
+}
+
+/// As [`run`], with faults during this time.
+pub(crate) fn run_during(
+    world: &mut World,
+    faults: Duration,
+    program: impl AsyncFn(&Program) -> Step + 'static,
+) {
     let (shared, program) = (Rc::new(Shared::default()), Rc::new(program));
     let of_programs = shared.clone();
     deploy_with(
@@ -117,7 +126,7 @@ pub(crate) fn run(world: &mut World, program: impl AsyncFn(&Program) -> Step + '
             Ok(program(&started).await.inspect_err(excuse)?)
         },
     );
-    world.run_with_faults(Duration::from_secs(20));
+    world.run_with_faults(faults);
     // A server notices only after a while that its disk has room again.
     world.complete("writer", PATIENCE, async |process| {
         let write = async || Step::Ok(process.atomix().await?.long("/writer").await?.set(1).await?);
