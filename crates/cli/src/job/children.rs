@@ -6,6 +6,7 @@
 use std::ops::Range;
 use std::thread;
 
+use nix::sys::wait::{self, Id, WaitPidFlag};
 use nix::unistd;
 use rustix::io::Errno;
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
@@ -20,6 +21,12 @@ pub(super) fn exist() -> bool {
 
 pub(super) fn contain(pid: Pid) -> bool {
     has(WaitId::Pid(pid))
+}
+
+/// Returns a child that has ended, without waiting for it.
+pub(super) fn first_ended() -> Option<Pid> {
+    let only_look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+    Pid::from_raw(wait::waitid(Id::All, only_look).ok()?.pid()?.as_raw())
 }
 
 fn has(id: WaitId<'_>) -> bool {

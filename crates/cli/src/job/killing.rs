@@ -7,10 +7,13 @@ use std::collections::{HashSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, setpgid, wait};
+use rustix::process::{
+    Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, setpgid, wait, waitpid,
+};
 
 use super::children::{self, ID_LIMIT};
 use super::processes::{Started, own_group};
+use super::siblings;
 
 /// Number of ids that one round searches. All ids together take seconds.
 const SLICE: i32 = 1 << 12;
@@ -81,7 +84,7 @@ impl Killing {
             return Some(Duration::ZERO);
         }
         // With other children, the kernel never reports that none is left.
-        if found == 0 && !has_reaped && !self.started.strangers.is_empty() {
+        if found == 0 && !has_reaped && self.started.has_foreign_children() {
             return None;
         }
         self.pause = if has_reaped { PAUSE.0 } else { (self.pause * 2).min(PAUSE.1) };
@@ -101,7 +104,15 @@ impl Killing {
     /// caught by the id of its last parent.
     fn reap(&mut self) -> bool {
         for reaped in 0..REAPED {
-            let Ok(Some((ended, _))) = wait(WaitOptions::NOHANG) else { return reaped > 0 };
+            // The runtime waits for the supervisors of other commands, and needs their exit codes.
+            let next = match siblings::exist_beside(self.started.supervisor) {
+                true => match children::first_ended().filter(|ended| !siblings::contain(*ended)) {
+                    Some(ended) => waitpid(Some(ended), WaitOptions::NOHANG),
+                    None => Ok(None),
+                },
+                false => wait(WaitOptions::NOHANG),
+            };
+            let Ok(Some((ended, _))) = next else { return reaped > 0 };
             self.started.strangers.retain(|stranger| *stranger != ended);
             self.kill_children(children::ids(ended.as_raw_pid()..ended.as_raw_pid() + OFFSPRING));
         }

@@ -32,6 +32,8 @@ pub(super) enum Report {
     Expired,
     /// The signal with this number has stopped the command.
     Stopped(i32),
+    /// The command has failed, and the supervisor got the signal with this number. So the command probably got it too.
+    Signalled(i32),
     /// All processes have ended or were released. After an exit without this report, the parent has to kill them.
     Done,
     /// The supervisor has exited, with the exit code of the command.

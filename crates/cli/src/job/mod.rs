@@ -18,22 +18,24 @@ mod grant;
 mod killing;
 mod link;
 mod processes;
+mod siblings;
 mod supervised;
 pub(crate) mod supervisor;
 mod table;
 mod terminal;
 mod watch;
 
+use std::io;
 use std::time::Duration;
 
 use atomix::Atomix;
 
 pub(crate) use self::grant::Grant;
-use self::supervised::{Environment, Job};
+pub(crate) use self::supervised::{Environment, Job};
 pub(crate) use self::table::own_status;
-use self::watch::Ended;
+pub(crate) use self::watch::{Ended, Interrupt, Status, run as watch};
 use crate::args::{self, At};
-use crate::exit::{Exit, Result, bail, failure};
+use crate::exit::{Exit, Failure, Result, bail, failure};
 use crate::signals::Listening;
 use crate::{session, stderr};
 
@@ -63,35 +65,38 @@ pub(crate) async fn run_with<G: Grant>(
     let grace = grace(args.grace, args.session_timeout)?;
     let atomix = signals.interrupt(session::connect(&at.cluster, args.session_timeout, G::RECOVERS)).await?;
     let result = match signals.interrupt(request(&atomix)).await {
-        Ok((grant, environment)) => hold(grant, &Job { at, args, grace, environment }, signals).await,
+        Ok((grant, environment)) => hold(grant, &Job::new(at, args, grace, environment), signals).await,
         Err(failure) => Err(failure),
     };
-    let result = session::explained(&atomix, result);
+    close(&atomix, at, result).await
+}
+
+/// Closes the session of a command that has ended with this result.
+pub(crate) async fn close(atomix: &Atomix, at: &At, result: Result<u8>) -> Result<u8> {
+    let result = session::explained(atomix, result);
     let is_lost = matches!(&result, Err(failure) if failure.exit == Exit::LockLost);
-    session::close(&atomix, if is_lost { session::COURTESY } else { at.cluster.timeout }).await;
+    session::close(atomix, if is_lost { session::COURTESY } else { at.cluster.timeout }).await;
     result
 }
 
 /// Runs the command until it has ended with all processes that it started. With `--command-only`, those may continue. Then gives the grant
 /// back. A lost grant is only dropped: the cluster may be out of reach, and an answer could take long.
-async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Listening) -> Result<u8> {
+pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Listening) -> Result<u8> {
     let path = &job.at.path;
     let lost = |when: &str| Err(failure!(LockLost, "{path} was lost {when}"));
     // The grant may have expired unnoticed while this process was paused.
     if grant.valid_for() <= job.grace {
         return lost("before the command was started: try again");
     }
-    let result = match watch::run(job, &grant, signals).await {
-        Err(error) => {
-            let advice = "is a limit of processes or open files reached?";
-            bail!("can't start a process to supervise the command: {error}; {advice}")
-        }
+    let interrupt = async || Interrupt::PassOn(signals.next().await);
+    let result = match watch(job, || grant.valid_for(), grant.lost(), interrupt).await {
+        Err(error) => return Err(unsupervised(&error)),
         Ok(Ended::Lost) => return lost(&format!("and the command ended: {}", G::LOSS)),
         Ok(_) if grant.valid_for().is_zero() => {
             return lost("before the command ended by itself: check what it has done");
         }
         Ok(Ended::Interrupted) => Err(failure!(Interrupted, "interrupted")),
-        Ok(Ended::Code(code)) => Ok(code),
+        Ok(Ended::Exited(status)) => Ok(status.code),
     };
     if let Err(error) = grant.give_back(result == Ok(0)).await {
         // The exit code of the command stays.
@@ -102,8 +107,14 @@ async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Listening) -> Res
     result
 }
 
+/// Returns the failure for an error of [`watch()`].
+pub(crate) fn unsupervised(error: &io::Error) -> Failure {
+    let advice = "is a limit of processes or open files reached?";
+    failure!("can't start a process to supervise the command: {error}; {advice}")
+}
+
 /// Returns the grace period. Fails if it is too long for the session timeout.
-fn grace(wanted: Option<Duration>, session_timeout: Duration) -> Result<Duration> {
+pub(crate) fn grace(wanted: Option<Duration>, session_timeout: Duration) -> Result<Duration> {
     let longest = session_timeout / LONGEST_GRACE_PART;
     if wanted.is_some_and(|grace| grace > longest) {
         let advice = format!("choose at most {} ms, or a longer --session-timeout", longest.as_millis());

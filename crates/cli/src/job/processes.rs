@@ -4,10 +4,12 @@
 
 use std::collections::{HashMap, HashSet};
 
-use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group, set_child_subreaper};
+use rustix::process::{
+    Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper, waitpid,
+};
 
-use super::children;
 use super::table::{self, Process};
+use super::{children, siblings};
 
 /// Most searches for processes that started while others were stopped.
 const STOP_ROUNDS: usize = 16;
@@ -26,7 +28,8 @@ pub(super) struct Started {
 }
 
 impl Started {
-    /// Returns the children that this process has before it starts a supervisor.
+    /// Returns the children that this process has before it starts a supervisor, except other supervisors. Waits for those that have ended:
+    /// the processes that `--command-only` has released would otherwise stay as zombies.
     pub(super) fn strangers() -> Vec<Pid> {
         if !children::exist() {
             return Vec::new();
@@ -37,7 +40,8 @@ impl Started {
             (None, Some(newest)) if newest > own => Vec::from_iter(children::ids(own..newest)),
             (None, _) => children::ids(1..children::ID_LIMIT).collect(),
         };
-        candidates.into_iter().filter(|pid| children::contain(*pid)).collect()
+        let runs = |pid: &Pid| matches!(waitpid(Some(*pid), WaitOptions::NOHANG), Ok(None));
+        candidates.into_iter().filter(|pid| !siblings::contain(*pid)).filter(runs).collect()
     }
 
     /// Returns the processes of a supervisor, which is this process or its child. From now on this process adopts orphans.
@@ -109,13 +113,23 @@ impl Started {
 
     /// Returns whether a process is a child of this one, and belongs to the command.
     pub(super) fn is_child(&self, pid: Pid) -> bool {
-        children::contain(pid) && !self.strangers.contains(&pid)
+        children::contain(pid) && !self.is_foreign(pid)
+    }
+
+    /// Returns whether a process is a stranger, or the supervisor of another command.
+    fn is_foreign(&self, pid: Pid) -> bool {
+        self.strangers.contains(&pid) || pid != self.supervisor && siblings::contain(pid)
+    }
+
+    /// Returns whether this process has children that do not belong to the command.
+    pub(super) fn has_foreign_children(&self) -> bool {
+        !self.strangers.is_empty() || siblings::exist_beside(self.supervisor)
     }
 
     /// Returns the processes that `/proc` lists, parents before their children.
     fn list(&self) -> Option<Vec<Process>> {
         let mut children: HashMap<i32, Vec<Process>> = HashMap::new();
-        for process in table::all()?.into_iter().filter(|process| !self.strangers.contains(&process.pid)) {
+        for process in table::all()?.into_iter().filter(|process| !self.is_foreign(process.pid)) {
             children.entry(process.parent).or_default().push(process);
         }
         let mut found = children.remove(&self.ancestor.as_raw_pid()).unwrap_or_default();

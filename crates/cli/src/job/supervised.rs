@@ -1,5 +1,6 @@
 //! A command with its supervisor, from the view of the parent.
 
+use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use super::deadline::{Deadline, now};
 use super::killing::Killing;
 use super::link::{Link, Order, Report};
 use super::processes::Started;
+use super::siblings::Sibling;
 use crate::{args, signals, stderr};
 
 /// The running program, even if an upgrade has replaced its file.
@@ -26,12 +28,30 @@ const FINISH: [Duration; 4] =
 pub(crate) type Environment = Vec<(&'static str, Option<String>)>;
 
 /// A command with its settings.
-pub(super) struct Job<'a> {
+pub(crate) struct Job<'a> {
     /// The resource that the grant belongs to.
-    pub(super) at: &'a args::At,
-    pub(super) args: &'a args::Job,
-    pub(super) grace: Duration,
-    pub(super) environment: Environment,
+    pub(crate) at: &'a args::At,
+    pub(crate) args: &'a args::Job,
+    pub(crate) grace: Duration,
+    pub(crate) environment: Environment,
+    /// Whether this process runs no other command. Only then the command gets standard input, and stops at Ctrl-Z.
+    pub(crate) is_alone: bool,
+    /// Whether the first SIGTERM lets the command finish.
+    pub(crate) finishes_at_sigterm: bool,
+    /// Standard error of the command, in place of that of this process.
+    pub(crate) stderr: Option<OwnedFd>,
+}
+
+impl<'a> Job<'a> {
+    /// Returns the only command of this process.
+    pub(crate) fn new(
+        at: &'a args::At,
+        args: &'a args::Job,
+        grace: Duration,
+        environment: Environment,
+    ) -> Self {
+        Job { at, args, grace, environment, is_alone: true, finishes_at_sigterm: false, stderr: None }
+    }
 }
 
 /// A running command. When this is dropped, the supervisor kills the command and all processes that it started.
@@ -47,12 +67,13 @@ pub(super) struct Supervised {
     is_done: bool,
     /// Set when the supervisor has exited without that report.
     killing: Option<Killing>,
+    _sibling: Sibling,
 }
 
 impl Supervised {
     /// Starts a command that may run until the deadline.
     pub(super) fn start(job: &Job<'_>, deadline: Deadline) -> io::Result<Self> {
-        let (mut link, stdin) = Link::new(!job.at.cluster.exit_with_stdin)?;
+        let (mut link, stdin) = Link::new(job.is_alone && !job.at.cluster.exit_with_stdin)?;
         link.send(Order::Until(deadline));
         let mut supervisor = match env::args_os().next() {
             Some(name) if !Path::new(OWN_PROGRAM).exists() => Command::new(name),
@@ -67,6 +88,9 @@ impl Supervised {
             };
         }
         supervisor.args(["supervise", "--"]).args(&job.args.command);
+        if let Some(stderr) = &job.stderr {
+            supervisor.stderr(stderr.try_clone()?);
+        }
         let strangers = Started::strangers();
         let supervisor = supervisor.stdin(stdin).process_group(0).spawn()?;
         let pid = signals::pid(&supervisor)?;
@@ -77,6 +101,7 @@ impl Supervised {
             started: Started::by(pid, strangers),
             is_done: false,
             killing: None,
+            _sibling: Sibling::register(pid),
         })
     }
 

@@ -14,7 +14,7 @@ use rustix::process::{
 };
 use tokio::signal::unix;
 use tokio::task::yield_now;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::children::group_of;
 use super::deadline::{Alarm, Deadline, now};
@@ -30,6 +30,8 @@ use crate::signals::Listening;
 const REAPED: usize = 64;
 /// Longest time between two checks of the deadline. Timers stop while the machine is suspended, but the clock of the deadline does not.
 const LOOK: Duration = Duration::from_secs(1);
+/// Time for the runtime to notice a signal that has arrived.
+const NOTICE: Duration = Duration::from_millis(1);
 
 /// A command with the processes that outlive it.
 struct Supervisor {
@@ -64,10 +66,10 @@ pub(crate) async fn run(command: &[OsString]) -> Result<u8> {
     // Name of the process in `ps`. With the name "atomix", `killall -9 atomix` would kill both processes, and the command would continue.
     let _ = fs::write("/proc/self/comm", "supervise");
     // Signals to the process group are for the command. By default they would end or stop this process.
-    let ending = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
+    let mut endings = Listening::to(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT])?;
     // The kernel does not repeat an alarm whose signal is ignored.
     let stopping = [Signal::TSTP, Signal::TTIN, Signal::TTOU, Signal::CONT];
-    let _caught = (Listening::to(&ending)?, Listening::to(&stopping)?);
+    let _caught = (Listening::to(&[Signal::USR1, Signal::USR2])?, Listening::to(&stopping)?);
     let _ = set_parent_process_death_signal(Some(Signal::CONT));
     // Both come before the start of the command, to notice its end and to adopt all orphans.
     let children = unix::signal(unix::SignalKind::child())?;
@@ -93,6 +95,10 @@ pub(crate) async fn run(command: &[OsString]) -> Result<u8> {
     let end = supervisor.supervise().await;
     if !matches!(end, Ok(End::Done)) {
         supervisor.kill();
+    } else if supervisor.code != Some(0)
+        && let Ok(signal) = timeout(NOTICE, endings.next()).await
+    {
+        supervisor.link.send(Report::Signalled(signal.as_raw()));
     }
     supervisor.link.send(Report::Done);
     match end? {

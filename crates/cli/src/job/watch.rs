@@ -8,7 +8,6 @@ use rustix::process::{Signal, kill_current_process_group};
 use tokio::time::{sleep, timeout};
 
 use super::deadline::{Deadline, now};
-use super::grant::Grant;
 use super::link::{Order, Report};
 use super::supervised::{Job, Supervised};
 use super::terminal;
@@ -24,13 +23,33 @@ const NAME_AFTER: Duration = Duration::from_millis(500);
 const STOP: Duration = Duration::from_millis(100);
 
 /// How a command ended.
-pub(super) enum Ended {
-    /// By itself, with this exit code.
-    Code(u8),
-    /// After a signal that this process passed on.
+pub(crate) enum Ended {
+    /// Without an [`Interrupt`].
+    Exited(Status),
+    /// After an [`Interrupt`].
     Interrupted,
     /// Because the grant was lost or about to expire.
     Lost,
+}
+
+/// What is known about a command that has exited.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Status {
+    /// Its exit code, or 128 and the signal that ended it.
+    pub(crate) code: u8,
+    /// Whether it was started. Otherwise the code is that of the supervisor.
+    pub(crate) is_started: bool,
+    /// A signal that its supervisor got, if the command has failed. Terminals and service managers signal both.
+    pub(crate) group_signal: Option<Signal>,
+}
+
+/// A request to end a command.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Interrupt {
+    /// The command's process group gets this signal.
+    PassOn(Signal),
+    /// All processes get SIGTERM, and SIGKILL within the grace period.
+    End,
 }
 
 /// A running command, and the signals that it got.
@@ -48,49 +67,64 @@ struct Watch<'a> {
 }
 
 /// Runs a command until it ends, or until it has to end because the grant is about to expire.
-pub(super) async fn run(job: &Job<'_>, grant: &impl Grant, signals: &mut Listening) -> io::Result<Ended> {
-    let mut asides = Listening::to(&[Signal::TSTP, Signal::USR1, Signal::USR2])?;
+///
+/// `valid_for` and `lost` are those of a [`Grant`](super::Grant). `interrupt` must be cancel-safe.
+pub(crate) async fn run(
+    job: &Job<'_>,
+    valid_for: impl Fn() -> Duration,
+    lost: impl Future<Output = ()>,
+    mut interrupt: impl AsyncFnMut() -> Interrupt,
+) -> io::Result<Ended> {
+    let asides: &[Signal] = if job.is_alone {
+        &[Signal::TSTP, Signal::USR1, Signal::USR2]
+    } else {
+        &[Signal::USR1, Signal::USR2]
+    };
+    let mut asides = Listening::to(asides)?;
     // No other client can have the grant before. If it is revoked, the servers wait until this process has released it.
-    let mut sure_until = now() + grant.valid_for();
+    let mut sure_until = now() + valid_for();
     let supervised = Supervised::start(job, Deadline::new(sure_until, job.grace))?;
     let mut watch =
         Watch { job, supervised, is_interrupted: false, is_left: false, name_at: None, is_suspended: false };
-    // The command runs, and can get signals.
-    let mut is_started = false;
-    let mut lost = pin!(grant.lost());
-    loop {
-        let left = grant.valid_for();
+    let mut status = Status::default();
+    let mut lost = pin!(lost);
+    let ended = loop {
+        let left = valid_for();
         if !left.is_zero() {
             sure_until = now() + left;
         }
         if left <= job.grace {
-            break;
+            break Ended::Lost;
         }
         watch.supervised.link.send(Order::Until(Deadline::new(sure_until, job.grace)));
         watch.go_on();
         tokio::select! {
             biased;
-            () = &mut lost => break,
+            () = &mut lost => break Ended::Lost,
             report = watch.supervised.next() => match report? {
                 Report::Ended(_) if watch.is_interrupted => return Ok(Ended::Interrupted),
-                Report::Ended(code) => return Ok(Ended::Code(code)),
-                Report::Started => is_started = true,
+                Report::Ended(code) => return Ok(Ended::Exited(Status { code, ..status })),
+                Report::Started => status.is_started = true,
+                Report::Signalled(signal) => status.group_signal = Signal::from_named_raw(signal),
                 Report::Done => {}
                 Report::Left => watch.left(),
-                Report::Expired => break,
+                Report::Expired => break Ended::Lost,
                 Report::Stopped(signal) => watch.stopped(signal).await,
             },
-            signal = signals.next(), if is_started => watch.interrupt(signal),
-            signal = asides.next(), if is_started => match signal {
+            interrupt = interrupt(), if status.is_started => match interrupt {
+                Interrupt::PassOn(signal) => watch.interrupt(signal),
+                Interrupt::End => break Ended::Interrupted,
+            },
+            signal = asides.next(), if status.is_started => match signal {
                 Signal::TSTP => _ = watch.suspend().await,
                 signal => watch.supervised.signal_group(signal),
             },
             // The supervisor has to get a later deadline before the present one.
             () = sleep(((left - job.grace) / 2).clamp(LOOK.0, LOOK.1)) => {}
         }
-    }
+    };
     watch.supervised.end(Deadline::new(sure_until.min(now() + job.grace), job.grace).kill).await?;
-    Ok(Ended::Lost)
+    Ok(ended)
 }
 
 impl Watch<'_> {
@@ -103,9 +137,10 @@ impl Watch<'_> {
             let names = self.supervised.started.names().unwrap_or_else(|| "/proc does not list them".into());
             if !names.is_empty() {
                 let held = &self.job.at.path;
+                let signal = if self.job.finishes_at_sigterm { "A second SIGTERM" } else { "SIGTERM" };
                 stderr::tell(format_args!(
                     "the command has ended, but it started processes that still run: {names}; {held} stays held until they end. \
-                     SIGTERM ends them, and with --command-only they continue"
+                     {signal} ends them, and with --command-only they continue"
                 ));
             }
         }
