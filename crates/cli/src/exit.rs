@@ -253,6 +253,9 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
         ResourceError::NotDone(NotDone::Full) => {
             "nothing was changed; make room on the disks of the servers, and they accept commands again"
         }
+        ResourceError::NotUnderstood { .. } => {
+            "all servers need this version of Atomix for that: upgrade them"
+        }
         ResourceError::InUse(_) => "use --force to revoke what clients hold of it",
         ResourceError::NotDone(NotDone::Forbidden | NotDone::TooManyResources | NotDone::TooManyHandles) => {
             "nothing was changed"

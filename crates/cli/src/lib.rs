@@ -12,6 +12,7 @@
 //! | `config`, `sources` | the layers of a server's settings, `atomix config`, and the reading of variables and files |
 //! | `permit`, `cert`, `credentials` | `atomix permit`, `atomix cert`, and the certificate and token of a command |
 //! | `map`, `set`, `queue`, `variable`, `topic` | commands for collections, variables and topics |
+//! | `tasks` | `atomix tasks` |
 //! | `coordination`, `group` | commands for locks, semaphores, elections, barriers, latches and groups |
 //! | `job` | a command that runs while this process holds a lock or another grant |
 //! | `management` | `atomix delete`, `resume`, `exists` and `list` |
@@ -66,6 +67,7 @@ mod sources;
 pub mod status;
 mod stderr;
 pub mod table;
+mod tasks;
 mod text;
 mod topic;
 mod variable;

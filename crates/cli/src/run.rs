@@ -11,7 +11,7 @@ use crate::args::Command;
 use crate::exit::{Exit, Failure, Result, complain, failure};
 use crate::{
     backup, cert, cluster, config, coordination, demo, dev, group, job, log, management, map, member, permit,
-    queue, serve, set, signals, status, stderr, topic, variable,
+    queue, serve, set, signals, status, stderr, tasks, topic, variable,
 };
 
 /// Runs the binary `atomix` inside a program that adds its own resources to the servers. It has all commands of `atomix`.
@@ -105,7 +105,7 @@ async fn execute(
         Command::Long(args) => variable::run_long(args).await?,
         Command::Ids(args) => variable::run_ids(args).await?,
         Command::Queue(args) => queue::run(args).await?,
-        Command::Tasks(args) => return queue::run_tasks(args).await,
+        Command::Tasks(args) => return tasks::run(args).await,
         Command::Lock(args) => return coordination::run_lock(args).await,
         Command::Election(args) => return coordination::run_election(args).await,
         Command::Group(args) => return group::run(args).await,

@@ -15,6 +15,8 @@ use crate::{signals, stderr};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time to close a session that has probably ended already.
 pub(crate) const COURTESY: Duration = Duration::from_secs(1);
+/// Filter for the log lines that say why a TLS handshake has failed.
+pub(crate) const TLS_WARNINGS: &str = "atomix_transport_tls=warn";
 
 impl At {
     /// Opens the resource, and creates it if there is none. Then runs a command.
@@ -82,18 +84,17 @@ pub(crate) async fn connect(cluster: &Cluster, session_timeout: Duration, recove
     let builder = if recovers { builder.recover() } else { builder };
     let atomix = builder.connect(cluster.cluster.iter().map(String::as_str)).await?;
     if cluster.identity.tls()?.is_some() {
-        print_tls_warnings();
+        // Otherwise a running command would not report that its certificate has expired.
+        print_warnings(TLS_WARNINGS);
     }
     Ok(atomix)
 }
 
-/// Prints why later TLS handshakes fail. Otherwise a running command would not report that its certificate has expired.
-fn print_tls_warnings() {
+/// Prints the log lines that a filter selects. Only the first call has an effect.
+pub(crate) fn print_warnings(filter: &str) {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {
-        let log = tracing_subscriber::fmt()
-            .with_env_filter("atomix_transport_tls=warn")
-            .with_writer(|| stderr::Writer);
+        let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| stderr::Writer);
         // A program that embeds the command line may have its own log.
         let _ = log.with_ansi(false).try_init();
     });

@@ -100,10 +100,10 @@ async fn queues_and_tasks() {
         (&["queue", "pop", "/jobs"], 0, "[2]\n"),
         (&["tasks", "run", "/mails", "--no-wait", "--", "true"], 1, ""),
         (&["tasks", "submit", "/mails", "ada", "--attempts", "2"], 0, ""),
-        (&["tasks", "submit", "/mails", "bob"], 0, ""),
         (&["tasks", "submit", "/mails", "eve", "--attempts", "3"], 1, ""),
         (&["tasks", "run", "/mails", "--", "sh", "-c", &format!("{echo}; exit 7")], 7, "ada, 1\n"),
         (&["tasks", "run", "/mails", "--", "false"], 1, ""),
+        (&["tasks", "submit", "/mails", "bob"], 0, ""),
         (&["tasks", "run", "/mails", "--", "sh", "-c", echo], 0, "bob, 1\n"),
         (&["queue", "status", "/mails"], 0, "0 ready, 0 in hand, 1 dead\n"),
     ];
@@ -130,7 +130,7 @@ async fn a_worker_sets_the_attempts_and_names_a_task_that_it_can_not_pass_on() {
     let (cluster, all) = cluster(1).await;
     let worker = start(&["tasks", "run", "/t", "--attempts", "1", "--cluster", &all, "--", "true"]);
     check(&all, &[(&["tasks", "submit", "/t", r#""a\u0000""#, "--json", "--attempts", "1"], 0, "")]).await;
-    worker.ended().await.check(1, &["does not fit into ATOMIX_TASK", "atomix queue pop"]);
+    worker.ended().await.check(1, &["does not fit into ATOMIX_TASK", "atomix tasks cancel"]);
     let steps: &[(&[&str], i32, &str)] = &[
         (&["queue", "status", "/t", "--json"], 0, "{\"ready\":0,\"in_hand\":0,\"dead\":1}\n"),
         (&["multimap", "put", "/m", "k", "v", "--ttl", "1h"], 0, ""),

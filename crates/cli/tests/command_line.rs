@@ -21,6 +21,8 @@ async fn help_has_examples() {
         (&["set", "--help"], &["Examples:", "add", "contains"]),
         (&["queue", "--help"], &["Examples:", "push", "pop"]),
         (&["tasks", "run", "--help"], &["Example:", "ATOMIX_TASK", "ATOMIX_TASK_ATTEMPT"]),
+        (&["tasks", "work", "--help"], &["Examples:", "--concurrency", "SIGTERM"]),
+        (&["tasks", "schedule", "--help"], &["Examples:", "--cron", "--missed"]),
         (&["list", "--help"], &["Examples:"]),
         (&["map", "watch", "--help"], &["Examples:", "--current", "--json", "deleted"]),
         (&["lock", "--help"], &["Examples:", "run", "status"]),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::values::duration;
-use super::{At, Job, Look, Patience};
+use super::{At, Look};
 
 /// A key of a map or multimap.
 #[derive(Debug, Args)]
@@ -286,71 +286,6 @@ pub(crate) enum Queue {
     Clear(Look),
     /// Prints every change from now on, one a line: its kind (added, removed), a tab, and the item
     Watch(Look),
-}
-
-#[derive(Debug, Subcommand)]
-#[command(after_help = "\
-Examples:
-  atomix tasks submit /mails ada@example.org --attempts 3 --cluster 127.0.0.1:8701
-  while atomix tasks run /mails --cluster 127.0.0.1:8701 -- ./send.sh; do :; done
-  atomix tasks dead /mails --cluster 127.0.0.1:8701")]
-pub(crate) enum Tasks {
-    /// Adds a task
-    #[command(after_help = "\
-The task is done at least once, or ends as dead. --attempts and --patience are settings of the queue. The call that creates the queue
-sets them, and an empty, unused queue is removed. So give the same ones to each `tasks submit` and `tasks run`.")]
-    Submit {
-        #[command(flatten)]
-        value: ValueAt,
-        /// Wait for the task, and print its outcome; exits with 1 if it was not done
-        #[arg(long)]
-        outcome: bool,
-        #[command(flatten)]
-        settings: TaskSettings,
-    },
-    /// Waits for a task, and runs a command for it
-    #[command(after_help = "\
-Example:
-  atomix tasks run /mails --cluster 127.0.0.1:8701 -- sh -c 'echo \"a mail to $ATOMIX_TASK\"'
-
-The command gets ATOMIX_TASK: text, or JSON if the task is not text. ATOMIX_TASK_ATTEMPT is the number of this attempt. If the command
-exits with 0, the task is done. Otherwise a worker gets it again. All else is as with `atomix lock run`.")]
-    Run {
-        #[command(flatten)]
-        at: At,
-        #[command(flatten)]
-        patience: Patience,
-        #[command(flatten)]
-        settings: TaskSettings,
-        #[command(flatten)]
-        job: Job,
-    },
-    /// Prints the dead tasks, whose attempts are used up, one a line: id, attempts, reason of the last return, task
-    Dead(Look),
-    /// Returns a dead task to the queue
-    Revive(TaskAt),
-    /// Removes a dead task
-    Discard(TaskAt),
-}
-
-/// Settings of a task queue.
-#[derive(Debug, Args)]
-pub(crate) struct TaskSettings {
-    /// How many workers get a task before it is dead [default: any number]
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
-    pub(crate) attempts: Option<u32>,
-    /// How long a worker may take before another worker gets the task [default: any time]
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
-    pub(crate) patience: Option<Duration>,
-}
-
-/// A dead task.
-#[derive(Debug, Args)]
-pub(crate) struct TaskAt {
-    #[command(flatten)]
-    pub(crate) at: At,
-    /// The id, as `atomix tasks dead` prints it
-    pub(crate) id: u64,
 }
 
 #[derive(Debug, Subcommand)]

@@ -6,6 +6,7 @@ mod data;
 mod log;
 mod member;
 mod serve;
+mod tasks;
 mod values;
 
 use std::path::PathBuf;
@@ -14,7 +15,7 @@ use std::time::Duration;
 use clap::{Args, Parser};
 
 use self::values::{addresses, duration};
-pub(crate) use self::{access::*, coordination::*, data::*, log::*, member::*, serve::*};
+pub(crate) use self::{access::*, coordination::*, data::*, log::*, member::*, serve::*, tasks::*};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -77,7 +78,7 @@ Exits with 0 only if every check held.")]
     /// Adds, removes or watches items of a queue
     #[command(subcommand)]
     Queue(Queue),
-    /// Submits tasks, or runs a command for each task
+    /// Submits, schedules or lists tasks, or runs a command for each task
     #[command(subcommand)]
     Tasks(Tasks),
     /// Runs a command while a lock is held, or prints its holder

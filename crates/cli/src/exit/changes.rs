@@ -29,7 +29,10 @@ fn changes(command: &Command) -> bool {
         Command::Value(value) => !matches!(value, Value::Get(_) | Value::Watch(_)),
         Command::Long(long) => !matches!(long, Long::Get(_) | Long::Watch(_)),
         Command::Queue(queue) => !matches!(queue, Queue::Peek(_) | Queue::Status(_) | Queue::Watch(_)),
-        Command::Tasks(tasks) => !matches!(tasks, Tasks::Dead(_)),
+        Command::Tasks(tasks) => !matches!(
+            tasks,
+            Tasks::Dead { .. } | Tasks::List(_) | Tasks::Show { .. } | Tasks::Status(_) | Tasks::Schedules(_)
+        ),
         Command::Group(group) => !matches!(group, Group::List(_) | Group::Watch(_)),
         Command::Latch(latch) => !matches!(latch, Latch::Wait { .. } | Latch::Status(_)),
         Command::Semaphore(semaphore) => !matches!(semaphore, Semaphore::Run { .. } | Semaphore::Status(_)),

@@ -1,0 +1,151 @@
+//! Options that several commands for task queues have.
+
+use std::time::Duration;
+
+use atomix::collections::queue::QueueSettings;
+use atomix::collections::queue::op::NAME_BYTES;
+use clap::Args;
+
+use crate::args::Job;
+use crate::args::values::duration;
+
+/// The value of a setting. `None` is no limit.
+pub(crate) type Bound<T> = Option<T>;
+
+/// Settings of a task queue.
+#[derive(Debug, Default, PartialEq, Args)]
+#[command(next_help_heading = "Settings of the queue")]
+pub(crate) struct TaskSettings {
+    /// How many workers get a task before it is dead, or `none` [default: any number]
+    #[arg(long, value_name = "NUMBER", value_parser = |text: &str| bound(text, attempts))]
+    pub(crate) attempts: Option<Bound<u32>>,
+    /// How long a worker may take before another worker gets the task, or `none` [default: any time]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| bound(text, duration))]
+    pub(crate) patience: Option<Bound<Duration>>,
+    /// How long an attempt may take before it is ended, even with --extend, or `none` [default: any time]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| bound(text, positive_duration))]
+    pub(crate) time_limit: Option<Bound<Duration>>,
+    /// Wait after a failed attempt, which doubles up to the longest; one duration is a constant wait [default: 250ms..5m]
+    #[arg(long, value_name = "FIRST..LONGEST", value_parser = backoff)]
+    pub(crate) backoff: Option<(Duration, Duration)>,
+    /// How many tasks the queue may have, including dead ones, or `none` [default: any number]
+    #[arg(long, value_name = "NUMBER", value_parser = |text: &str| bound(text, capacity))]
+    pub(crate) capacity: Option<Bound<u64>>,
+}
+
+/// Options of a new task.
+#[derive(Debug, Default, PartialEq, Args)]
+pub(crate) struct Submission {
+    /// No worker gets the task before this time has passed
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) delay: Option<Duration>,
+    /// From -128 to 127; workers get tasks with a higher priority first [default: 0]
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    pub(crate) priority: Option<i8>,
+    /// Do not add the task while another one with this key waits or is in hand
+    #[arg(long, value_parser = key)]
+    pub(crate) key: Option<String>,
+}
+
+/// The command that does a task, and the meaning of its exit codes.
+#[derive(Debug, Args)]
+pub(crate) struct Handler {
+    /// After the signal to stop, wait at most this long for the command [default: any time]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) stop_timeout: Option<Duration>,
+    /// After these exit codes, the task is dead at once
+    #[arg(long, value_name = "CODE,...", value_delimiter = ',', value_parser = exit_code)]
+    pub(crate) dead_on: Vec<u8>,
+    /// After this exit code, the task waits this long in place of the backoff
+    #[arg(long, value_name = "CODE=DURATION,...", value_delimiter = ',', value_parser = code_with_delay)]
+    pub(crate) retry_on: Vec<(u8, Duration)>,
+    /// As --retry-on, but the attempt does not count
+    #[arg(long, value_name = "CODE=DURATION,...", value_delimiter = ',', value_parser = code_with_delay)]
+    pub(crate) postpone_on: Vec<(u8, Duration)>,
+    /// Each time the command touches the file $ATOMIX_TASK_PROGRESS, keep its task for this long, beyond the patience
+    #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
+    pub(crate) extend: Option<Duration>,
+    /// Keep the end of the command's standard error in the error of a failed attempt
+    #[arg(long, conflicts_with = "command_only")]
+    pub(crate) keep_stderr: bool,
+    #[command(flatten)]
+    pub(crate) job: Job,
+}
+
+fn bound<T>(text: &str, parse: fn(&str) -> Result<T, String>) -> Result<Bound<T>, String> {
+    if text.trim().eq_ignore_ascii_case("none") { Ok(None) } else { parse(text).map(Some) }
+}
+
+fn attempts(text: &str) -> Result<u32, String> {
+    let attempts = text.parse().ok().filter(|attempts| *attempts > 0);
+    attempts.ok_or_else(|| format!("write a number from 1 to {}, or `none`", u32::MAX))
+}
+
+fn capacity(text: &str) -> Result<u64, String> {
+    text.parse().map_err(|_| "write a whole number such as 1000, or `none`".into())
+}
+
+pub(super) fn positive_duration(text: &str) -> Result<Duration, String> {
+    Some(duration(text)?).filter(|time| !time.is_zero()).ok_or_else(|| "it must be longer than zero".into())
+}
+
+/// Parses `1s..5m`, `10s` or `default`.
+fn backoff(text: &str) -> Result<(Duration, Duration), String> {
+    match text.trim() {
+        "default" => return Ok(QueueSettings::default().get_backoff()),
+        "none" => return Ok((Duration::ZERO, Duration::ZERO)),
+        _ => {}
+    }
+    let (first, longest) = text.split_once("..").unwrap_or((text, text));
+    match (duration(first)?, duration(longest)?) {
+        (first, longest) if first > longest => Err("write the shorter wait first, as in 1s..5m".into()),
+        (first, longest) if first.is_zero() && !longest.is_zero() => {
+            Err("a wait of zero never grows: begin with a longer one, as in 10ms..5m".into())
+        }
+        waits => Ok(waits),
+    }
+}
+
+fn key(text: &str) -> Result<String, String> {
+    match text.len() {
+        // An unset variable of a script would give all its tasks the same key.
+        0 => Err("it is empty".into()),
+        1..=NAME_BYTES => Ok(text.into()),
+        _ => Err(format!("a key has at most {NAME_BYTES} bytes")),
+    }
+}
+
+fn exit_code(text: &str) -> Result<u8, String> {
+    text.trim().parse().ok().filter(|code| *code > 0).ok_or_else(|| "write an exit code from 1 to 255".into())
+}
+
+/// Parses `75=30s`.
+fn code_with_delay(text: &str) -> Result<(u8, Duration), String> {
+    let (code, delay) = text.split_once('=').ok_or("write an exit code and a time, as in 75=30s")?;
+    Ok((exit_code(code)?, duration(delay)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backoff_is_a_range_or_one_wait() {
+        let seconds = Duration::from_secs;
+        assert_eq!(backoff("1s..1m"), Ok((seconds(1), seconds(60))));
+        assert_eq!(backoff("5s"), Ok((seconds(5), seconds(5))));
+        assert_eq!(backoff("none"), backoff("0s"));
+        assert_eq!(backoff("default"), backoff("250ms..5m"));
+        for wrong in ["", "1m..1s", "0s..1m", "1..2", "1s.."] {
+            assert!(backoff(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn success_has_no_other_meaning() {
+        assert_eq!(code_with_delay("75=30s"), Ok((75, Duration::from_secs(30))));
+        for wrong in ["0=1s", "256=1s", "75", "75=", "=1s"] {
+            assert!(code_with_delay(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! A file with a task in each line, as editors and other systems save it.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use crate::exit::{Result, bail, failure};
+
+/// Most bytes of a file. It is read whole, so that a fault in a late line is found before the first task is added.
+const FILE_BYTES: u64 = 256 << 20;
+
+/// Reads a text from a file, or from standard input if the file is `-`.
+pub(super) fn read(file: &Path) -> Result<String> {
+    let mut bytes = Vec::new();
+    let mut read_all = |source: &mut dyn Read| source.take(FILE_BYTES + 1).read_to_end(&mut bytes);
+    let (length, source) = match file == Path::new("-") {
+        true => (read_all(&mut io::stdin()), "standard input".into()),
+        false => (File::open(file).and_then(|mut file| read_all(&mut file)), file.to_string_lossy()),
+    };
+    if length.map_err(|error| failure!("can't read {source}: {error}"))? as u64 > FILE_BYTES {
+        bail!("not done: {source} has more than {} MiB: split it", FILE_BYTES >> 20);
+    }
+    decode(bytes)
+        .map_err(|line| failure!(Usage, "line {line} of {source} is not text in UTF-8: save it as UTF-8"))
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark. The error is the number of the first line that is not text.
+fn decode(bytes: Vec<u8>) -> Result<String, usize> {
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, odd) = rest.as_chunks();
+        let characters = char::decode_utf16(pairs.iter().copied().map(unit));
+        characters.map(|character| character.unwrap_or('\0')).chain(odd.iter().map(|_| '\0')).collect()
+    };
+    // A zero stands for the first fault. A real zero is one too: it shows UTF-16 without a mark, or a binary file.
+    let text: String = match &bytes[..] {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        _ => String::from_utf8(bytes).unwrap_or_else(|error| {
+            String::from_utf8_lossy(&error.as_bytes()[..error.utf8_error().valid_up_to()]).into_owned() + "\0"
+        }),
+    };
+    let fault = lines(&text).find(|(_, line)| line.contains('\0')).map(|(number, _)| number);
+    fault.map_or(Ok(text), Err)
+}
+
+/// Returns the lines that are not blank, with their numbers. A line ends with LF, CRLF or CR.
+pub(super) fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    // DOS ends a file with Ctrl-Z. Files that were joined have a byte order mark at each beginning.
+    let lines =
+        text.trim_end_matches('\x1a').split('\n').flat_map(|line| line.trim_end_matches('\r').split('\r'));
+    (1..)
+        .zip(lines.map(|line| line.trim_start_matches('\u{feff}')))
+        .filter(|(_, line)| !line.trim().is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_way_in_which_a_file_was_saved_changes_no_task() {
+        let utf16 =
+            |unit: fn(u16) -> [u8; 2]| "\u{feff}ada\r\nzoë b\r\n".encode_utf16().flat_map(unit).collect();
+        let texts = [
+            "ada\nzoë b",
+            "ada\r\nzoë b\r\n\x1a",
+            "ada\rzoë b\r",
+            "\u{feff}ada\n\u{feff}zoë b\n",
+            "\nada\n \t\r\n\nzoë b\n\n",
+        ];
+        for bytes in
+            texts.map(Vec::from).into_iter().chain([utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)])
+        {
+            let text = decode(bytes).unwrap();
+            assert_eq!(Vec::from_iter(lines(&text).map(|(_, line)| line)), ["ada", "zoë b"], "{text:?}");
+        }
+    }
+
+    #[test]
+    fn the_first_line_that_is_not_text_is_named() {
+        for (bytes, line) in [(&b"ada\r\n\r\nzo\xeb\r\n"[..], 3), (b"a\0\n\0", 1), (b"\xff\xfea\0\n\0b", 2)] {
+            assert_eq!(decode(bytes.into()), Err(line));
+        }
+    }
+}

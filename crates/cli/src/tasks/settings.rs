@@ -1,0 +1,102 @@
+//! The settings of a task queue. Flags that are not given leave the queue's settings as they are.
+
+use std::time::Duration;
+
+use atomix::collections::queue::QueueSettings;
+use atomix::{Atomix, Error, ResourceError};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::AnyTasks;
+use super::forms::{exact, milliseconds};
+use crate::args::{Look, TaskSettings};
+use crate::exit::{Result, bail, say};
+
+/// Pauses before further tries to replace the settings of an empty queue. Another command may have it open to read them.
+const PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(100)];
+
+/// Opens a task queue that has the given settings. They replace those of a queue that is empty and unused.
+pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> Result<AnyTasks> {
+    if *given == TaskSettings::default() {
+        return Ok(atomix.get(path).await?);
+    }
+    let mut pauses = PAUSES.into_iter();
+    loop {
+        let mut found = QueueSettings::default();
+        if atomix.exists(path).await?.is_some() {
+            let tasks: AnyTasks = atomix.get(path).await?;
+            found = tasks.inspect().await?.settings;
+            if changed(found, given) == found {
+                return Ok(tasks);
+            }
+        }
+        match atomix.task_queue(path, changed(found, given)).await {
+            Err(Error::Resource(error @ ResourceError::OtherConfiguration { .. })) => match pauses.next() {
+                Some(pause) => sleep(pause).await,
+                None => {
+                    bail!("{error}; leave the settings out, or change them with `atomix tasks configure`")
+                }
+            },
+            tasks => return Ok(tasks?),
+        }
+    }
+}
+
+/// Runs `atomix tasks configure`.
+pub(super) async fn configure(Look { at, json }: &Look, given: &TaskSettings) -> Result {
+    let settings = at.open(async |tasks: AnyTasks| {
+        let settings = changed(tasks.inspect().await?.settings, given);
+        tasks.configure(settings).await?;
+        Ok(settings)
+    });
+    let settings = settings.await?;
+    match json {
+        true => say!("{}", as_json(&settings)),
+        false => say!("{}", as_text(&settings)),
+    }
+    Ok(())
+}
+
+/// Returns the settings of a queue, with the given ones in their places.
+fn changed(found: QueueSettings, given: &TaskSettings) -> QueueSettings {
+    let (first, longest) = given.backoff.unwrap_or(found.get_backoff());
+    let mut settings = QueueSettings::default().backoff(first, longest);
+    if let Some(attempts) = given.attempts.unwrap_or(found.get_attempts()) {
+        settings = settings.attempts(attempts);
+    }
+    if let Some(patience) = given.patience.unwrap_or(found.get_patience()) {
+        settings = settings.patience(patience);
+    }
+    if let Some(limit) = given.time_limit.unwrap_or(found.get_time_limit()) {
+        settings = settings.time_limit(limit);
+    }
+    if let Some(capacity) = given.capacity.unwrap_or(found.get_capacity()) {
+        settings = settings.capacity(capacity);
+    }
+    settings
+}
+
+/// Returns a line for each setting, with the name and the value that its flag takes.
+pub(super) fn as_text(settings: &QueueSettings) -> String {
+    let (first, longest) = settings.get_backoff();
+    let lines = [
+        ("attempts", settings.get_attempts().map(|attempts| attempts.to_string())),
+        ("patience", settings.get_patience().map(exact)),
+        ("time-limit", settings.get_time_limit().map(exact)),
+        ("backoff", Some(format!("{}..{}", exact(first), exact(longest)))),
+        ("capacity", settings.get_capacity().map(|capacity| capacity.to_string())),
+    ];
+    lines.map(|(name, value)| format!("{name:12}{}", value.as_deref().unwrap_or("none"))).join("\n")
+}
+
+pub(super) fn as_json(settings: &QueueSettings) -> Value {
+    let (first, longest) = settings.get_backoff();
+    json!({
+        "attempts": settings.get_attempts(),
+        "patience_ms": settings.get_patience().map(milliseconds),
+        "time_limit_ms": settings.get_time_limit().map(milliseconds),
+        "backoff_first_ms": milliseconds(first),
+        "backoff_longest_ms": milliseconds(longest),
+        "capacity": settings.get_capacity(),
+    })
+}
