@@ -32,7 +32,6 @@ pub(crate) trait Applying: fmt::Debug {
     fn is_congested(&self, session: SessionId) -> bool;
     /// Returns the bytes of all events of the entry. Zero before the level [`EVENT_ROOM`].
     fn entry_event_bytes(&mut self) -> u64;
-    fn is_closing(&self) -> bool;
     fn hold_reply(&mut self);
     fn confirm_delivery(&mut self);
     fn random(&mut self) -> &mut Xoshiro256PlusPlus;
@@ -69,10 +68,6 @@ impl Applying for atomix_session::Context<'_> {
 
     fn entry_event_bytes(&mut self) -> u64 {
         if self.level(EVENT_ROOM) > 0 { self.published_bytes() } else { 0 }
-    }
-
-    fn is_closing(&self) -> bool {
-        atomix_session::Context::is_closing(self)
     }
 
     fn hold_reply(&mut self) {
@@ -262,13 +257,6 @@ impl Context<'_> {
     #[must_use]
     pub fn has_ended(&self, session: SessionId) -> bool {
         self.ending.contains_key(&session)
-    }
-
-    /// In [`Resource::session_ended`](crate::Resource::session_ended), returns whether the client has closed its session with this entry.
-    /// It is `false` after an expiry, and if the clean-up goes on in a later entry.
-    #[must_use]
-    pub fn is_closing(&self) -> bool {
-        self.entry.is_closing()
     }
 }
 

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::ops::Deref;
 use std::sync::Arc;
 
+use atomix_protocol::SessionId;
 use atomix_protocol::access::Right;
 use atomix_session::{RestoreError, Slice};
 use bytes::Bytes;
@@ -65,6 +66,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn judge_token(&self, token: crate::Index) -> Option<Result<(), FenceRefusal>>;
     /// Ignores a configuration that does not decode.
     fn opened_unused(&mut self, configuration: &Bytes);
+    fn session_closes(&mut self, session: SessionId);
     fn version(&self) -> u16;
     fn encoding(&self) -> Encoding;
     fn write(&self, out: &mut dyn Write) -> io::Result<()>;
@@ -117,6 +119,10 @@ impl<R: Resource> Machine for R {
         }
     }
 
+    fn session_closes(&mut self, session: SessionId) {
+        Resource::session_closes(self, session);
+    }
+
     fn version(&self) -> u16 {
         R::VERSION
     }
@@ -160,6 +166,7 @@ pub(crate) struct Kind {
     pub(crate) is_removed_unused: bool,
     pub(crate) is_removed_unwritten: bool,
     pub(crate) keeps_configuration: bool,
+    pub(crate) notes_closing: bool,
     /// Whether the client that creates a resource has a configuration to choose.
     pub(crate) has_settings: bool,
     pub(crate) confirms_delivery: bool,
@@ -192,6 +199,7 @@ impl Kind {
             is_removed_unused,
             is_removed_unwritten: R::IS_REMOVED_UNWRITTEN,
             keeps_configuration: R::KEEPS_CONFIGURATION,
+            notes_closing: R::NOTES_CLOSING,
             has_settings: size_of::<R::Configuration>() > 0,
             confirms_delivery: R::CONFIRMS_DELIVERY,
             admits: admits::<R>,

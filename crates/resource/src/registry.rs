@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use crate::context::{Caller, CommandContext, QueryContext};
 use crate::fencing::{Checked, wire};
-use crate::machine::Kind;
+use crate::machine::{Kind, unshared};
 use crate::operation::Reply;
 use crate::path::is_valid_path;
 use crate::resource::{Deletion, Resource, kind_name};
@@ -275,6 +275,19 @@ impl Registry {
         }
     }
 
+    /// Tells the resources of a session that its client has closed it. Later entries of the clean-up don't know why a session has ended.
+    fn note_closing(&mut self, session: SessionId) {
+        let opened = self.state.opened.range((session, ResourceId(0), InstanceId(0))..);
+        for (_, resource, _) in opened.take_while(|(owner, ..)| *owner == session) {
+            let kind = self.state.resources.get(resource).and_then(|slot| self.kinds.get(slot.kind));
+            if kind.is_some_and(|kind| kind.notes_closing)
+                && let Some(slot) = self.state.resources.get_mut(resource)
+            {
+                unshared(&mut slot.machine).session_closes(session);
+            }
+        }
+    }
+
     /// Resumes a stopped resource, if all servers have later code. `None` if none has stopped at the path.
     fn resume(&mut self, cx: &mut EntryContext<'_>, resume: &Resume) -> Option<ResumeReply> {
         let resource = *self.state.paths.get(resume.path.as_str())?;
@@ -348,6 +361,9 @@ impl StateMachine for Registry {
     }
 
     fn session_ended(&mut self, cx: &mut EntryContext<'_>, session: SessionId) -> Slice {
+        if cx.is_closing() {
+            self.note_closing(session);
+        }
         // From now on, `Context::has_ended` returns `true` for this session in every resource.
         let mut cleaned = self.state.ending.get(&session).copied().flatten();
         self.state.ending.insert(session, cleaned);

@@ -58,6 +58,10 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     #[doc(hidden)]
     const KEEPS_CONFIGURATION: bool = false;
 
+    /// Whether servers call [`Resource::session_closes`].
+    #[doc(hidden)]
+    const NOTES_CLOSING: bool = false;
+
     /// The right that creates the resource and sends its commands, in a cluster with [rules](crate::permissions). Queries need
     /// [`Right::Read`].
     const RIGHT: Right = Right::Write;
@@ -147,6 +151,10 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// Gets the configuration of a client that opens the resource while no session has it open. The recovery of a client does not count.
     #[doc(hidden)]
     fn opened_unused(&mut self, _configuration: Self::Configuration) {}
+
+    /// Learns that a client has closed its session, before [`Resource::session_ended`]. It is not called after an expiry.
+    #[doc(hidden)]
+    fn session_closes(&mut self, _session: SessionId) {}
 
     /// Reads a state from a snapshot that has it in the form `version`.
     ///

@@ -16,7 +16,8 @@
 //! | returns an error, panics, or its session expires | fails | waits for its [backoff](QueueSettings::backoff), or as the [`Failure`] says |
 //! | exceeds the [patience](QueueSettings::patience) | fails | waits for its backoff; the handler goes on until the task is handed out again or dead |
 //! | exceeds the [time limit](QueueSettings::time_limit) | fails | waits for its backoff; the handler is cancelled |
-//! | is dropped with its worker, or its client closes | does not count | returns to its place |
+//! | is cancelled by a [graceful stop](Worker::run_until) | does not count | returns to its place |
+//! | is dropped with its worker, or its client closes | does not count, three times for each task | returns to its place |
 //! | is not called, because the task does not decode | does not count | goes to a worker that can decode it |
 //!
 //! A task has one valid owner at a time. The worker cancels a handler when it hears that the task is lost, and that takes a moment. Until

@@ -56,6 +56,7 @@ operations! {
         /// Removes a task that waits. Replies whether there was one.
         24: Cancel(task: Selector) -> bool,
         /// Covers a span of a schedule. Adds the task unless the end of the span, which is its tick, was covered before.
+        /// Without a task, it also sets the schedule's text.
         25: Tick(name: String, text: String, span: Span, task: Option<NewTask>) -> Result<ScheduleRecord, Rejected>,
         /// Removes the record of a schedule. Replies whether there was one.
         26: Unschedule(name: String) -> bool,
@@ -109,7 +110,7 @@ pub struct Item {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Returned {
-    /// The program has dropped it, or a worker has stopped or postponed it.
+    /// The program has dropped it, or a handler has postponed it.
     GivenBack,
     /// The worker has returned an error.
     Failed,
@@ -119,7 +120,7 @@ pub enum Returned {
     SessionEnded,
     /// The patience or the time limit of the queue was over.
     TooSlow,
-    /// The program stopped waiting before it saw the item. That does not count as an attempt.
+    /// The program stopped waiting before it saw the item, or a worker has stopped gracefully. That does not count as an attempt.
     Cancelled,
 }
 

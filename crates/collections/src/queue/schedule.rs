@@ -21,11 +21,11 @@ pub use self::cron::ScheduleError;
 use self::plan::Step;
 use self::wall_clock::{END_OF_TIME, WallTime, from_millis, to_millis};
 use super::error::QueueError;
-use super::op::{NewTask, Rejected, ScheduleRecord, Schedules, Span, Tick, Unschedule};
+use super::op::{NewTask, Rejected, ScheduleRecord, Schedules, Tick, Unschedule};
 use super::settings::milliseconds;
 use super::state::Queue;
 use super::tasks::{DistributedTaskQueue, TaskOptions};
-use super::worker::{pause, persist};
+use super::worker::{outlast, pause, persist};
 
 /// Longest sleep between two readings of the wall clock, which may jump.
 const LONGEST_SLEEP: Duration = Duration::from_secs(5);
@@ -119,9 +119,9 @@ impl Schedule {
     }
 
     /// Sets how late a tick may be before it counts as missed. The default is a minute, which covers a change of leader, a restart, and
-    /// clocks that differ by less.
+    /// clocks that differ by less. The least is a second, because no tick is exactly on time.
     pub fn tolerance(self, tolerance: Duration) -> Self {
-        Schedule { tolerance_ms: milliseconds(tolerance), ..self }
+        Schedule { tolerance_ms: milliseconds(tolerance).max(1_000), ..self }
     }
 
     /// Sets the options of the tasks. With a [key](TaskOptions::key), a tick adds no task while the last one waits or is in hand.
@@ -225,28 +225,36 @@ async fn run(
     schedule: &Schedule,
     task: &NewTask,
 ) -> Result<Infallible, QueueError> {
-    let (handle, read) = (queue.handle(), Schedules { name: Some(name.into()) });
-    let found = persist(queue, || handle.query(&read, Consistency::Linearizable).reply::<Denied>()).await?;
-    let mut record = found.into_iter().next().map(|(_, record)| record).unwrap_or_default();
+    let handle = queue.handle();
+    let mut record = read(queue, name).await?.unwrap_or_default();
+    let mut change = schedule.change(&record, wall_clock::now());
     loop {
-        let now = wall_clock::now();
-        let (span, task) = match schedule.plan(&record, now) {
-            Step::Wait(tick) => {
-                let left = tick.map_or(LONGEST_SLEEP, |tick| Duration::from_millis(tick - now));
-                sleep(&**handle.session(), left.min(LONGEST_SLEEP)).await;
-                if !handle.recovered().await {
-                    return Err(handle.session_ended().into());
+        let (span, task) = match change.unwrap_or_else(|| schedule.plan(&record, wall_clock::now())) {
+            Step::Tick(span) => (span, Some(task.clone())),
+            Step::Pass(span) => (span, None),
+            Step::Wait(_) => {
+                wait(queue, schedule, &record).await?;
+                // The read returns only when the cluster serves. Then the plan decides whether the tick was missed.
+                match read(queue, name).await? {
+                    Some(present) => record = present,
+                    None if schedule.is_covered_ahead(&record, wall_clock::now()) => {
+                        record = ScheduleRecord::default()
+                    }
+                    None => {}
                 }
                 continue;
             }
-            Step::Tick(span) => (span, Some(task.clone())),
-            Step::Begin(now) => (Span { from: now, to: now }, None),
         };
-        let tick = Tick { name: name.into(), text: schedule.to_string(), span, task };
-        // A second command for a tick adds nothing, so an unknown outcome does no harm.
-        match persist(queue, || handle.command(&tick).reply::<Denied>()).await? {
-            Ok(present) => record = present,
-            Err(Rejected::Full) => {
+        match handle
+            .command(&Tick { name: name.into(), text: schedule.to_string(), span, task })
+            .reply()
+            .await
+        {
+            Ok(Ok(present)) => {
+                (record, change) = (present, None);
+                continue;
+            }
+            Ok(Err(Rejected::Full)) => {
                 tracing::warn!(
                     queue = handle.path(),
                     schedule = name,
@@ -254,7 +262,37 @@ async fn run(
                 );
                 pause(queue).await;
             }
-            Err(rejected) => return Err(rejected.into()),
+            Ok(Err(rejected)) => return Err(rejected.into()),
+            // A second command for a tick adds nothing, so an unknown outcome does no harm.
+            Err(denied) => outlast(queue, denied).await?,
+        }
+        record = read(queue, name).await?.unwrap_or(record);
+    }
+}
+
+async fn read(queue: &Requests<Queue>, name: &str) -> Result<Option<ScheduleRecord>, QueueError> {
+    let read = Schedules { name: Some(name.into()) };
+    let found =
+        persist(queue, || queue.handle().query(&read, Consistency::Linearizable).reply::<Denied>()).await?;
+    Ok(found.into_iter().next().map(|(_, record)| record))
+}
+
+/// Waits until a tick is due. If the next ticks are covered by mistake, it returns earlier, because an operator may reset the schedule.
+async fn wait(
+    queue: &Requests<Queue>,
+    schedule: &Schedule,
+    record: &ScheduleRecord,
+) -> Result<(), QueueError> {
+    loop {
+        let now = wall_clock::now();
+        let Step::Wait(tick) = schedule.plan(record, now) else { return Ok(()) };
+        let left = tick.map_or(LONGEST_SLEEP, |tick| Duration::from_millis(tick - now));
+        sleep(&**queue.handle().session(), left.min(LONGEST_SLEEP)).await;
+        if !queue.handle().recovered().await {
+            return Err(queue.handle().session_ended().into());
+        }
+        if schedule.is_covered_ahead(record, now) {
+            return Ok(());
         }
     }
 }

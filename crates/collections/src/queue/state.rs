@@ -81,6 +81,11 @@ struct Extension {
     last_number: Option<Index>,
     /// Whether a client has declared the timing that belongs to the present limits.
     is_timing_declared: bool,
+    /// Whether a call has set the settings, and no opening since.
+    is_configured: bool,
+    /// The sessions with leases that their clients have closed, until their clean-up is done.
+    #[serde(with = "atomix_resource::ordered")]
+    closed: OrdMap<SessionId, ()>,
     /// The takers that are workers.
     #[serde(with = "atomix_resource::ordered")]
     claims: OrdMap<Caller, Reader>,
@@ -94,6 +99,7 @@ impl Resource for Queue {
     const KIND: &'static str = "std/queue";
     const IS_REMOVED_UNUSED: bool = true;
     const KEEPS_CONFIGURATION: bool = true;
+    const NOTES_CLOSING: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] =
         &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER, Done::NUMBER, Fail::NUMBER];
     type Operations = QueueOperations;
@@ -107,7 +113,13 @@ impl Resource for Queue {
     fn opened_unused(&mut self, settings: Option<QueueSettings>) {
         if let Some(settings) = settings.filter(|_| self.is_extended() && self.len() == 0) {
             self.settings.limits = settings.limits;
-            self.extension.is_timing_declared = false;
+            (self.extension.is_timing_declared, self.extension.is_configured) = (false, false);
+        }
+    }
+
+    fn session_closes(&mut self, session: SessionId) {
+        if self.is_extended() && !of_session(&self.grants, session).is_empty() {
+            self.extension.closed.insert(session, ());
         }
     }
 
@@ -115,9 +127,13 @@ impl Resource for Queue {
         let owners = of_session(&self.grants, session);
         let submitters = of_session(&self.submitted, session);
         let claims = of_session(&self.extension.claims, session);
+        let is_closed = self.extension.closed.contains_key(&session);
+        if owners.len() < PER_SLICE {
+            self.extension.closed.remove(&session);
+        }
         for owner in &owners {
             // A worker whose client closes has stopped in good order.
-            let is_orderly = cx.is_closing() && self.grants.get(owner).is_some_and(Grant::is_claim);
+            let is_orderly = is_closed && self.grants.get(owner).is_some_and(Grant::is_claim);
             self.take_back(cx, *owner, if is_orderly { Returned::GivenBack } else { Returned::SessionEnded });
         }
         for submitter in &submitters {
@@ -163,7 +179,8 @@ impl Resource for Queue {
     }
 
     fn is_idle(&self) -> bool {
-        let keeps_settings = self.is_extended() && self.settings != QueueSettings::default();
+        let keeps_settings =
+            self.extension.is_configured || self.is_extended() && self.settings != QueueSettings::default();
         self.len() == 0 && self.takers.is_empty() && !keeps_settings && self.extension.schedules.is_empty()
     }
 

@@ -113,10 +113,10 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// gracefully, and tells the handler about its attempt.
     ///
     /// A task is done when `worker` has returned `Ok`. After an error or a panic, the task waits for its next attempt, and this worker goes
-    /// on. The handler is dropped when its task is lost. If this future is dropped, the task returns, and the attempt does not count.
+    /// on. The handler is dropped when its task is lost. If this future is dropped, the task returns: see [the module](crate::queue).
     /// A client that recovers goes on with the next task. While the client or the servers have no room, the worker waits.
     ///
-    /// The error may have any type. The task keeps the text of a [`Failure`](super::Failure), a string, an `io::Error` or a `Box<dyn Error>`.
+    /// The error may have any type. The task keeps the text of a [`Failure`](super::Failure), a string, an `io::Error`, a `Box<dyn Error>` or an error of this crate.
     /// Of other errors it keeps the name of their type.
     ///
     /// # Errors
@@ -135,8 +135,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         Worker::new(self.clone(), Location::caller())
     }
 
-    /// Replaces the settings while the queue is in use. Handles that were opened with the old ones go on. An attempt that is under way
-    /// keeps its patience and its time limit, and a task that waits keeps its time.
+    /// Replaces the settings while the queue is in use. Handles that were opened with other settings go on, and later openings with
+    /// other settings succeed with a warning in the log. An attempt that is under way keeps its patience and its time limit, and a task that waits keeps its time.
     ///
     /// A new release with other settings opens the queue without any, and then calls this:
     ///

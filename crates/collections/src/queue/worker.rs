@@ -16,21 +16,29 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use atomix_resource::{ResourceError, Sequence};
-use futures_util::future::{OptionFuture, join, select};
+use futures_util::future::{BoxFuture, OptionFuture, join, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 pub use self::attempt::Attempt;
+use self::attempt::Phase;
 use self::calling::{call_mut, call_shared};
 use self::claim::{Claimant, Claimed, Report};
-pub(super) use self::claim::{pause, persist};
+pub(super) use self::claim::{outlast, pause, persist};
 pub use self::failure::Failure;
 pub use self::taken::TakenTask;
 use super::error::QueueError;
 use super::op::Leave;
 use super::tasks::DistributedTaskQueue;
+
+/// Most open requests of a worker. A queue has room for 10,000 of all its workers.
+const MOST_REQUESTS: usize = 128;
+/// Longest time for which a worker runs a suspect task alone.
+const QUARANTINE: Duration = Duration::from_secs(30);
+/// Time that a stopping worker gives the cluster for its last commands.
+const LAST_WAIT: Duration = Duration::from_secs(1);
 
 /// Does tasks one after the other, until the queue or the client has ended. `location` is the program's call.
 pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
@@ -38,7 +46,7 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
     location: &'static Location<'static>,
     mut handler: impl AsyncFnMut(T) -> Result<(), E>,
 ) -> Result<Infallible, QueueError> {
-    let claimant = Claimant { location, is_stopping: None };
+    let claimant = Claimant { location, phase: None };
     let mut report = None;
     loop {
         // The report and the next request share one round trip. If the report fails, that request shows whether the client can go on.
@@ -64,7 +72,11 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
 /// has lost the task: see [the module](crate::queue). It goes on through the recoveries of its client.
 ///
 /// All handlers run within the worker's future, as with `join!`. So they may borrow, and the future can be spawned if they are `Send`.
-/// A handler that computes for long passes that work to `spawn_blocking`, because it would hold up the others.
+/// A handler that computes for long passes that work to `spawn_blocking`, because it would hold up the others, and the tasks
+/// that the worker has requested.
+///
+/// If a task was in hand at two crashes in a row, it may have caused them. Its worker then begins no other task until this one has ended, for
+/// 30 s at most. So a task that ends its process does not use up all attempts of the tasks beside it.
 ///
 /// ```
 /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -106,7 +118,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         Worker { grace, ..self }
     }
 
-    /// Does tasks until this future is dropped. The tasks that are under way then return, and their attempts do not count.
+    /// Does tasks until this future is dropped. The tasks that are under way then return: see [the module](crate::queue).
     ///
     /// # Errors
     /// As [`Worker::run_until`].
@@ -119,33 +131,41 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
     }
 
     /// Does tasks until `stop` resolves, and then stops gracefully. The worker takes no new task, and finishes those that it has begun.
-    /// When this returns, the cluster has all results, unless it can't be reached.
+    /// When this returns `Ok`, the cluster has their results. It waits for that until a second after the grace period.
     ///
     /// # Errors
-    /// [`ResourceError::Deleted`]; [`ResourceError::NotDone`] if the session has ended and the client opens no other;
+    /// *unknown* if a last result may not have reached the cluster; [`ResourceError::Deleted`];
+    /// [`ResourceError::NotDone`] if the session has ended and the client opens no other;
     /// [`ResourceError::NotUnderstood`] while a server has an earlier version. The worker stops gracefully before it returns an error.
     pub async fn run_until(
         self,
         stop: impl Future,
         handler: impl AsyncFn(T, Attempt) -> Result<(), Failure>,
     ) -> Result<(), QueueError> {
-        let (is_stopping, receiver) = watch::channel(false);
-        let claimant = Claimant { location: self.location, is_stopping: Some(receiver) };
+        let (phase, receiver) = watch::channel(Phase::Running);
+        let claimant = Claimant { location: self.location, phase: Some(receiver) };
         let (mut stop, mut window) = (pin!(stop), Window { size: 1, most: self.concurrency });
         let (mut claims, mut running) = (FuturesUnordered::new(), Running::new());
+        let mut quarantine = None::<BoxFuture<'_, ()>>;
         let end = poll_fn(|cx| {
             if stop.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(Ok(()));
             }
-            let _ = running.poll(cx);
-            while claims.len() < window.size && claims.len() + running.handlers.len() < self.concurrency {
+            running.poll(cx);
+            quarantine.take_if(|time| running.handlers.is_empty() || time.as_mut().poll(cx).is_ready());
+            let most = if quarantine.is_some() { 0 } else { self.concurrency };
+            while claims.len() < window.size && claims.len() + running.handlers.len() < most {
                 claims.push(self.tasks.next_claim(&claimant));
             }
             while let Poll::Ready(Some(claimed)) = claims.poll_next_unpin(cx) {
                 let claimed: Claimed = claimed?;
                 window.follow(claimed.attempt.0.ticket.has_more);
+                if claimed.attempt.0.ticket.is_suspect {
+                    (window.size, quarantine) = (1, Some(self.sleep(QUARANTINE)));
+                    claims.clear();
+                }
                 running.handlers.push(handle(&self.tasks, &handler, claimed));
-                let _ = running.poll(cx);
+                running.poll(cx);
                 // The next poll looks at `stop`, and makes further requests.
                 cx.waker().wake_by_ref();
             }
@@ -153,21 +173,39 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         })
         .await;
         drop(claims);
-        is_stopping.send_replace(true);
-        self.wind_down(running).await;
-        end
+        let has_reported = self.wind_down(running, &phase).await;
+        end.and(has_reported)
     }
 
     /// Waits for the handlers within the grace period, and until the cluster knows what has become of each task.
-    async fn wind_down<H: Future<Output = Option<Report>>>(&self, mut running: Running<H>) {
-        let queue = self.tasks.handle().pinned();
-        let grace_is_over = queue.session().sleep_until(queue.session().now() + self.grace);
-        select(poll_fn(|cx| running.poll(cx)), grace_is_over).await;
-        running.handlers.clear();
-        // This command changes nothing. Its reply follows the commands with which the dropped claims have given their tasks back.
-        let last = queue.reserved().command(&Leave::from(Sequence::ZERO));
-        poll_fn(|cx| running.poll(cx)).await;
-        let _ = last.await;
+    async fn wind_down<H: Future<Output = Option<Report>>>(
+        &self,
+        mut running: Running<H>,
+        phase: &watch::Sender<Phase>,
+    ) -> Result<(), QueueError> {
+        // This command changes nothing. Its reply follows the commands that have withdrawn the requests.
+        let withdrawn = self.tasks.handle().pinned().reserved().command(&Leave::from(Sequence::ZERO));
+        let withdrawn = select(withdrawn, self.sleep(LAST_WAIT));
+        let mut give_up = self.sleep(self.grace.saturating_add(LAST_WAIT));
+        running.failed_report = None;
+        phase.send_replace(Phase::Stopping);
+        select(poll_fn(|cx| running.poll_end(cx)), self.sleep(self.grace)).await;
+        phase.send_replace(Phase::Cancelling);
+        select(poll_fn(|cx| running.poll_end(cx)), &mut give_up).await;
+        withdrawn.await;
+        let cause = match running.failed_report {
+            Some(error) => error.to_string(),
+            None if running.reports.is_empty() => return Ok(()),
+            None => "the cluster has not answered within the grace period".into(),
+        };
+        Err(ResourceError::Unknown(format!("the worker has stopped, but a last result may be lost: {cause}"))
+            .into())
+    }
+
+    /// Returns a future that ends this long after the call.
+    fn sleep(&self, time: Duration) -> BoxFuture<'_, ()> {
+        let session = self.tasks.handle().session();
+        session.sleep_until(session.now() + time)
     }
 }
 
@@ -190,19 +228,27 @@ async fn handle<T: DeserializeOwned, H: AsyncFn(T, Attempt) -> Result<(), Failur
 struct Running<H> {
     handlers: FuturesUnordered<H>,
     reports: FuturesUnordered<Report>,
+    /// The error of the last report that has failed. While the worker runs, its next request shows whether the client can go on.
+    failed_report: Option<QueueError>,
 }
 
 impl<H: Future<Output = Option<Report>>> Running<H> {
     fn new() -> Self {
-        Running { handlers: FuturesUnordered::new(), reports: FuturesUnordered::new() }
+        Running { handlers: FuturesUnordered::new(), reports: FuturesUnordered::new(), failed_report: None }
     }
 
-    /// Is ready when nothing is left. After a failed report, the next request shows whether the client can go on.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll(&mut self, cx: &mut Context<'_>) {
         while let Poll::Ready(Some(report)) = self.handlers.poll_next_unpin(cx) {
             self.reports.extend(report);
         }
-        while let Poll::Ready(Some(_)) = self.reports.poll_next_unpin(cx) {}
+        while let Poll::Ready(Some(reported)) = self.reports.poll_next_unpin(cx) {
+            self.failed_report = reported.err().or(self.failed_report.take());
+        }
+    }
+
+    /// Is ready when nothing is left.
+    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.poll(cx);
         if self.handlers.is_empty() && self.reports.is_empty() { Poll::Ready(()) } else { Poll::Pending }
     }
 }
@@ -220,9 +266,6 @@ impl Window {
             if has_more { self.size + 1 } else { self.size - 1 }.clamp(1, self.most.min(MOST_REQUESTS));
     }
 }
-
-/// Most open requests of a worker. A queue has room for 10,000 of all its workers.
-const MOST_REQUESTS: usize = 128;
 
 impl<T> fmt::Debug for Worker<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

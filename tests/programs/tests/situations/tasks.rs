@@ -9,8 +9,9 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use atomix::collections::queue::Outcome;
-use atomix::{DistributedTaskQueue, QueueSettings, Schedule, TaskOptions, TaskState};
-use atomix_sim::{Result, Simulation};
+use atomix::queue::{Missed, Schedule, TaskOptions, TaskState};
+use atomix::{DistributedTaskQueue, QueueSettings};
+use atomix_sim::{Fault, Result, Simulation};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -172,4 +173,53 @@ fn a_clock_that_was_a_year_ahead_does_not_stop_a_schedule() {
         let right = ticks.iter().map(|tick| tick - ticks[0]).filter(|since| *since < 3_600);
         assert!(right.eq((0..70).step_by(10)), "{ticks:?}");
     });
+}
+
+#[test]
+fn missed_ticks_follow_their_policy_after_an_outage_and_after_a_change() {
+    Simulation::seeds(0..1).must_reach(["checked"]).check(|world| {
+        world.cluster(1);
+        world.processes(["service"], async |process| {
+            let atomix = process.client().wait_for_recovery().connect(process.servers()).await?;
+            let check = async |missed: Missed, expected: &[u64]| -> Result {
+                let tasks =
+                    atomix.task_queue::<()>(&format!("/{missed:?}"), QueueSettings::default()).await?;
+                // The former times have no tick in this test. The new ones have ticks before the change, and during the outage.
+                let _ = timeout(12 * SECOND, tasks.schedule("job", Schedule::every(1_000 * HOUR), &())).await;
+                let changed = Schedule::every(10 * SECOND).missed(missed).tolerance(SECOND);
+                let _ = timeout(43 * SECOND, tasks.schedule("job", changed, &())).await;
+                let mut ticks = Vec::new();
+                for task in tasks.list(TaskState::Waiting, None).await? {
+                    ticks.push(
+                        task.tick.ok_or("no tick")?.duration_since(SystemTime::UNIX_EPOCH)?.as_secs() % 100,
+                    );
+                }
+                assert_eq!(ticks, expected, "{missed:?}");
+                Ok(())
+            };
+            tokio::try_join!(
+                check(Missed::All, &[20, 30, 40, 50]),
+                check(Missed::Latest, &[40, 50]),
+                check(Missed::Skip, &[50])
+            )?;
+            atomix_sim::mark("checked");
+            pending().await
+        });
+        world.run_for(17 * SECOND);
+        world.inject("server-1", Fault::Pause, 26 * SECOND);
+        world.run_for(45 * SECOND);
+    });
+}
+
+#[tokio::test]
+async fn a_worker_stops_within_its_grace_period_while_the_cluster_is_away() -> Result {
+    let mut cluster = atomix_sim::cluster(1).await?;
+    let tasks = cluster.client().await?.task_queue::<u32>("/tasks", QueueSettings::default()).await?;
+    tasks.submit(&1).await?;
+    let worker = tasks.worker().grace(SECOND).run_until(sleep(SECOND), async |_, _| pending().await);
+    let worker = tokio::spawn(timeout(3_100 * MS, worker));
+    sleep(500 * MS).await;
+    cluster.kill(0).await?;
+    assert!(worker.await??.is_err_and(|error| error.is_unknown()));
+    Ok(())
 }

@@ -85,6 +85,8 @@ pub struct Ticket {
     pub is_last: bool,
     /// Whether a further task was due.
     pub has_more: bool,
+    /// Whether the sessions of the last two attempts have expired. The task may have ended their processes.
+    pub is_suspect: bool,
     /// The task's key.
     pub key: Option<String>,
     /// The tick that has made the task, in milliseconds since 1970.
@@ -139,6 +141,8 @@ pub struct Overview {
     pub is_extended: bool,
     /// Whether a client has declared the backoff and the time limit.
     pub is_timing_declared: bool,
+    /// Whether [`Configure`](super::Configure) has set the settings.
+    pub is_configured: bool,
     /// Numbers of the tasks that wait, are in hand, and are dead.
     pub tasks: [u64; 3],
 }
@@ -209,7 +213,7 @@ pub struct Span {
 /// What a queue knows of a schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleRecord {
-    /// The schedule as the last client has described it.
+    /// The schedule as the client that began it last has described it.
     pub text: String,
     /// The times whose ticks get no further task. Invariant: ascending, with gaps between them.
     pub covered: Vec<Span>,

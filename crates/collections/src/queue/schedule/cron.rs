@@ -47,9 +47,13 @@ impl Cron {
     pub(super) fn parse(expression: &str, zone: &str) -> Result<Self, ScheduleError> {
         let expression = expression.split_whitespace().collect::<Vec<_>>().join(" ");
         let invalid = |reason: String| ScheduleError::Expression { expression: expression.clone(), reason };
-        // As in crontab, "0 2,14 * * *" has fixed times, and "0/15" is a step.
-        let parser =
-            CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).sloppy_ranges(true).build();
+        let fields: Vec<&str> = expression.split(' ').collect();
+        let day = if fields.len() > 5 { 3 } else { 2 };
+        let needs_both =
+            [day, day + 2].iter().any(|at| fields.get(*at).is_some_and(|field| field.starts_with("*/")));
+        // As in crontab, "0 2,14 * * *" has fixed times, "0/15" is a step, and "0 9 */2 * MON" needs both the day and the weekday.
+        let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).sloppy_ranges(true);
+        let parser = parser.dom_and_dow(needs_both).build();
         let pattern = parser.parse(&expression).map_err(|error| invalid(error.to_string()))?;
         let found = TimeZone::get(zone.trim()).ok().filter(|zone| !zone.is_unknown());
         let found = found.ok_or_else(|| ScheduleError::TimeZone(zone.into()))?;
@@ -115,6 +119,14 @@ mod tests {
         );
         assert_eq!(ticks("0 0 * * 7", "UTC", "2026-01-01T00:00:00.5Z", 1), ["04. 00:00+00:00"]);
         assert_eq!(ticks("0/20 0 * * *", "UTC", "2026-01-01T00:00:00Z", 1), ["01. 00:20+00:00"]);
+        assert_eq!(
+            ticks("0 9 */2 * MON", "UTC", "2026-01-01T00:00:00Z", 2),
+            ["05. 09:00+00:00", "19. 09:00+00:00"]
+        );
+        assert_eq!(
+            ticks("0 9 2 * MON", "UTC", "2026-01-01T00:00:00Z", 2),
+            ["02. 09:00+00:00", "05. 09:00+00:00"]
+        );
         for expression in ["", "* * *", "61 * * * *", "0 0 30 2 *", "*/0 * * * *", "@reboot", "é é é é é"]
         {
             let error = Cron::parse(expression, "UTC").unwrap_err().to_string();

@@ -10,25 +10,41 @@ pub(super) enum Step {
     Wait(Option<u64>),
     /// Cover the span, with a task for the tick at its end.
     Tick(Span),
-    /// Begin anew at this time, without a task.
-    Begin(u64),
+    /// Cover the span, without a task.
+    Pass(Span),
+}
+
+impl Step {
+    /// Begins anew at a time.
+    fn begin(now: u64) -> Self {
+        Step::Pass(Span { from: now, to: now })
+    }
 }
 
 impl Schedule {
     pub(super) fn plan(&self, record: &ScheduleRecord, now: u64) -> Step {
-        let Some(from) = self.last_covered(&record.covered, now) else { return Step::Begin(now) };
+        let Some(from) = self.last_covered(&record.covered, now) else { return Step::begin(now) };
         let next = self.tick_after(from);
         let Some(next) = next.filter(|next| *next <= now) else { return Step::Wait(next) };
-        // The times of a changed schedule were no ticks before the change.
-        let missed = if record.text == self.to_string() { self.missed } else { Missed::Skip };
-        if !self.is_missed(next, now) || missed == Missed::All {
+        if !self.is_missed(next, now) || self.missed == Missed::All {
             return Step::Tick(Span { from, to: next });
         }
         let latest = self.latest_tick(next, now);
-        if missed == Missed::Skip && self.is_missed(latest, now) {
-            return Step::Begin(now);
+        if self.missed == Missed::Skip && self.is_missed(latest, now) {
+            return Step::begin(now);
         }
         Step::Tick(Span { from: latest - 1, to: latest })
+    }
+
+    /// Returns the first step of a schedule whose times have changed. The new times have no ticks before the change.
+    pub(super) fn change(&self, record: &ScheduleRecord, now: u64) -> Option<Step> {
+        let from = self.last_covered(&record.covered, now).filter(|_| record.text != self.to_string())?;
+        Some(Step::Pass(Span { from: from.min(now), to: now }))
+    }
+
+    /// Returns whether a client whose clock is far ahead has covered the next ticks.
+    pub(super) fn is_covered_ahead(&self, record: &ScheduleRecord, now: u64) -> bool {
+        self.last_covered(&record.covered, now).is_some_and(|end| self.is_missed(now, end))
     }
 
     fn is_missed(&self, tick: u64, now: u64) -> bool {
@@ -77,7 +93,7 @@ mod tests {
         };
         let tick = |from, to| Step::Tick(Span { from, to });
         for missed in [Missed::Latest, Missed::All, Missed::Skip] {
-            assert_eq!(plan(missed, &[], 5), Step::Begin(5));
+            assert_eq!(plan(missed, &[], 5), Step::begin(5));
             assert_eq!(plan(missed, &[(5, 5)], HOUR - 1), Step::Wait(Some(HOUR)));
             assert_eq!(plan(missed, &[(5, 5)], HOUR), tick(5, HOUR));
             assert_eq!(plan(missed, &[(5, 5)], HOUR + 60_000), tick(5, HOUR), "late, but not missed");
@@ -101,11 +117,11 @@ mod tests {
         let late = YEAR + HOUR / 2;
         assert_eq!(plan(Missed::Latest, &[(5, 5)], late), tick(YEAR - 1, YEAR));
         assert_eq!(plan(Missed::All, &[(5, 5)], late), tick(5, HOUR));
-        assert_eq!(plan(Missed::Skip, &[(5, 5)], late), Step::Begin(late));
+        assert_eq!(plan(Missed::Skip, &[(5, 5)], late), Step::begin(late));
         assert_eq!(plan(Missed::Skip, &[(5, 5)], YEAR + 1), tick(YEAR - 1, YEAR));
         let changed =
             ScheduleRecord { text: "other".into(), covered: vec![Span { from: 5, to: 5 }], last_tick: None };
-        assert_eq!(hourly.plan(&changed, late), Step::Begin(late));
+        assert_eq!(hourly.change(&changed, late), Some(Step::Pass(Span { from: 5, to: late })));
         assert_eq!(Schedule::every(Duration::MAX).plan(&changed, late), Step::Wait(None));
     }
 }

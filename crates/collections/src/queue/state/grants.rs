@@ -17,6 +17,10 @@ use crate::queue::settings::Timing;
 /// Pause before the queue checks again whether a congested session can get items.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(50);
 
+/// How often a task may be interrupted before that counts as an attempt. Otherwise a task that hangs would return for ever to a program
+/// that drops its worker after a timeout.
+const FREE_INTERRUPTIONS: u32 = 3;
+
 /// The right of a request to a task.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Grant {
@@ -142,7 +146,16 @@ impl Queue {
             let (is_last, has_more) =
                 (self.has_no_attempt_left(&task), self.waiting.next(reader, now).is_some());
             let (key, tick) = (task.key().map(str::to_owned), task.tick());
-            let ticket = Ticket { id, token, is_last, has_more, key, tick, value: item.value };
+            let ticket = Ticket {
+                id,
+                token,
+                is_last,
+                has_more,
+                is_suspect: task.is_suspect(),
+                key,
+                tick,
+                value: item.value,
+            };
             item.value = postcard::to_allocvec(&ticket).expect("a ticket can be encoded").into();
         }
         self.in_hand.insert(id, task);
@@ -186,7 +199,8 @@ impl Queue {
         // The task of a late owner has returned already.
         let Some(mut task) = self.in_hand.remove(&grant.task) else { return true };
         task.item.returned = Some(because);
-        if because == Returned::Cancelled || because == Returned::GivenBack && grant.is_claim() {
+        let is_interrupted = because == Returned::GivenBack && grant.is_claim();
+        if because == Returned::Cancelled || is_interrupted && task.interrupt() <= FREE_INTERRUPTIONS {
             task.item.attempts = task.item.attempts.saturating_sub(1);
             self.waiting.insert(grant.task, task);
         } else if grant.is_claim() {

@@ -1,7 +1,7 @@
 //! The ticks that have their tasks. Clients decide when a tick is due. The state only makes its task unique.
 //!
-//! A schedule keeps spans of time, and not only its last tick. So a client whose clock is a year ahead covers one tick in the future, and
-//! does not stop the schedule for a year.
+//! A schedule keeps spans of time, and not only its last tick. So a client whose clock is a year ahead can cover one tick in the future, and
+//! leave the ticks before it to the other clients.
 
 use atomix_resource::{Answer, Apply, CommandContext, QueryContext};
 
@@ -48,13 +48,15 @@ impl Apply<Tick> for Queue {
             None if self.extension.schedules.len() >= SCHEDULES => return Err(Rejected::TooManySchedules),
             None => ScheduleRecord::default(),
         };
+        if task.is_none() || record.covered.is_empty() {
+            record.text = text;
+        }
         if let Some(task) = task.filter(|_| span.from < span.to && !record.covers(span.to)) {
             let submitted = self.enqueue(cx, vec![task], Some(span.to))?;
             if submitted.iter().any(|task| task.is_new) {
                 record.last_tick = Some(span.to);
             }
         }
-        record.text = text;
         record.cover(span);
         self.extension.schedules.insert(name, record.clone());
         Ok(record)

@@ -35,6 +35,8 @@ struct Rare {
     decliners: Decliners,
     /// How often workers could not decode the task, since the last one could.
     declines: u32,
+    /// How often a worker was dropped or closed while it had the task.
+    interruptions: u32,
 }
 
 /// The readers that could not decode a task. Unused places hold [`Reader::ANY`].
@@ -120,6 +122,19 @@ impl Task {
     /// Removes the last error, because its attempt goes on.
     pub(super) fn pardon(&mut self) {
         self.rare().errors.pop();
+    }
+
+    /// Notes that a worker was dropped or closed while it had the task. Returns how often that has happened.
+    pub(super) fn interrupt(&mut self) -> u32 {
+        let rare = self.rare();
+        rare.interruptions = rare.interruptions.saturating_add(1);
+        rare.interruptions
+    }
+
+    /// Returns whether the sessions of the last two attempts have expired.
+    pub(super) fn is_suspect(&self) -> bool {
+        let last_two = self.errors().last_chunk::<2>();
+        last_two.is_some_and(|errors| errors.iter().all(|(_, error)| error.reason == Returned::SessionEnded))
     }
 
     /// Notes that a reader could not decode the task. Returns how often that has happened in a row.

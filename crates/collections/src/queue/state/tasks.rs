@@ -97,7 +97,8 @@ impl Apply<Declare> for Queue {
 impl Apply<Configure> for Queue {
     fn apply(&mut self, _: &mut CommandContext<'_>, Configure { settings }: Configure) {
         self.extend();
-        (self.settings, self.extension.is_timing_declared) = (settings.into(), true);
+        self.settings = settings.into();
+        (self.extension.is_timing_declared, self.extension.is_configured) = (true, true);
     }
 }
 
@@ -159,6 +160,7 @@ impl Answer<Survey> for Queue {
             settings: self.settings.into(),
             is_extended: self.is_extended(),
             is_timing_declared: self.extension.is_timing_declared,
+            is_configured: self.extension.is_configured,
             tasks: self.lengths(),
         }
     }

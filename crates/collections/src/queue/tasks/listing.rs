@@ -72,6 +72,9 @@ impl AttemptError {
                 "the attempt took longer than the patience or the time limit of the queue".into()
             }
             Returned::SessionEnded => "the session of the worker has ended".into(),
+            Returned::GivenBack if text.is_empty() => {
+                "the worker was dropped or closed once more while it had the task".into()
+            }
             _ => text,
         };
         AttemptError { attempt, age: Duration::from_millis(age_ms), reason, text }

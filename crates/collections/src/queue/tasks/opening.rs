@@ -22,27 +22,39 @@ pub(super) fn open(
             ResourceError::BadConfiguration(path) if wanted.is_none() => ResourceError::NotConfigured(path),
             other => other,
         })?;
-        let found = declare(&handle, wanted).await?;
-        if let Some(wanted) = wanted.filter(|wanted| *wanted != found) {
-            let (path, wanted, found) = (handle.path().into(), brief(wanted), brief(found));
-            return Err(ResourceError::OtherConfiguration { path, wanted, found });
-        }
+        agree(&handle, wanted).await?;
         handle.check_again(move |later| {
             Box::pin(async move {
-                let found = declare(&later, wanted).await?;
-                Ok(wanted.is_none_or(|wanted| wanted == found))
+                match agree(&later, wanted).await {
+                    Err(ResourceError::OtherConfiguration { .. }) => Ok(false),
+                    agreed => agreed.map(|()| true),
+                }
             })
         });
         Ok(handle)
     }
 }
 
+/// Fails unless this client can use the queue with the settings that it wants.
+async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<(), ResourceError> {
+    let overview = survey(handle).await?;
+    let found = declare(handle, overview, wanted).await?;
+    let Some(wanted) = wanted.filter(|wanted| *wanted != found) else { return Ok(()) };
+    let (path, wanted, found) = (handle.path().to_owned(), brief(wanted), brief(found));
+    if !overview.is_configured {
+        return Err(ResourceError::OtherConfiguration { path, wanted, found });
+    }
+    // An instance of the former release must be able to restart in the middle of a deployment.
+    tracing::warn!(queue = path, wanted, found, "the queue keeps the settings that `configure` has set");
+    Ok(())
+}
+
 /// Extends the queue, and tells it the settings that an opening can't carry. Returns the settings that the queue has afterwards.
 async fn declare(
     handle: &Handle<Queue>,
+    overview: Overview,
     wanted: Option<QueueSettings>,
 ) -> Result<QueueSettings, ResourceError> {
-    let overview = survey(handle).await?;
     let found = QueueSettings::from(overview.settings);
     if overview.is_extended && (overview.is_timing_declared || wanted.is_none()) {
         return Ok(found);
@@ -75,6 +87,7 @@ pub(in crate::queue) fn survey(
                     settings: found.settings.into(),
                     is_extended: false,
                     is_timing_declared: false,
+                    is_configured: false,
                     tasks,
                 })
             }

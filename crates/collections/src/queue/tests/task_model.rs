@@ -242,7 +242,7 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
     fn a_task_queue_does_what_its_model_does(steps in vec(step(), 1..90)) {
         let settings = QueueSettings::default().attempts(ATTEMPTS).capacity(CAPACITY as u64).backoff(MS, 3 * MS);

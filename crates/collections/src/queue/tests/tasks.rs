@@ -228,10 +228,11 @@ fn settings_outlast_an_empty_queue_until_an_opening_or_a_call_replaces_them() {
             "{error}"
         );
     }
-    ready(ready(open::<Numbers>(&session, "/q", &None, Sharing::Shared)).unwrap().configure(three)).unwrap();
     ready(tasks.submit(&1)).unwrap();
     drop(tasks);
-    ready(Numbers::open(&session, "/q", five)).expect_err("the queue has a task");
+    ready(Numbers::open(&session, "/q", three)).expect_err("the queue has a task");
+    ready(ready(open::<Numbers>(&session, "/q", &None, Sharing::Shared)).unwrap().configure(three)).unwrap();
+    assert_eq!(found(), three);
     assert!(ready(take(&numbers(&loopback, three)).unwrap().done()).unwrap());
     // A client of an earlier version only opens the queue.
     drop(ready(Handle::<Queue>::open(&session, "/q", &Some(defaults().attempts(9)), Sharing::Shared)));
@@ -245,12 +246,69 @@ fn a_recovery_does_not_undo_a_change_of_the_settings() {
     let loopback = loopback();
     let client = loopback.recovering();
     let tasks = ready(Numbers::open(&(client.clone() as _), "/q", defaults().attempts(3))).unwrap();
-    let five = defaults().attempts(5).time_limit(SECOND);
-    ready(tasks.configure(five)).unwrap();
-    loopback.expire(client.present().id());
+    for settings in [defaults().attempts(5).time_limit(SECOND), defaults()] {
+        ready(tasks.configure(settings)).unwrap();
+        loopback.expire(client.present().id());
+        loopback.settle();
+        loopback.recover(&client);
+        assert_eq!(ready(tasks.inspect()).unwrap().settings, settings);
+        // An instance of the former release restarts.
+        assert_eq!(ready(numbers(&loopback, defaults().attempts(3)).inspect()).unwrap().settings, settings);
+    }
+}
+
+#[test]
+fn a_client_that_closes_gives_back_all_tasks_behind_any_number_of_resources() {
+    let loopback = loopback();
+    let session = loopback.session();
+    let open = |number| ready(DistributedQueue::<u8>::open(&session, &format!("/other/{number}"))).unwrap();
+    let _others: Vec<_> = (0..200).map(open).collect();
+    let worker = ready(Numbers::open(&session, "/q", defaults().attempts(1))).unwrap();
+    ready(worker.submit_all([7; 300])).unwrap();
+    let _taken: Vec<_> = (0..300).map(|_| take(&worker)).collect();
+    loopback.close(session.id());
+    loopback.snapshot_and_restore(register(Registry::new()));
     loopback.settle();
-    loopback.recover(&client);
-    assert_eq!(ready(tasks.inspect()).unwrap().settings, five);
+    assert_eq!(ready(numbers(&loopback, defaults().attempts(1)).counts()).unwrap().due, 300);
+}
+
+#[test]
+fn a_task_that_hangs_dies_in_a_program_that_keeps_dropping_its_worker() {
+    let loopback = loopback();
+    let tasks = numbers(&loopback, defaults().attempts(1));
+    ready(tasks.submit_all([1, 2])).unwrap();
+    let begun = RefCell::new(Vec::new());
+    for _ in 0..5 {
+        let handler = async |task| {
+            begun.borrow_mut().push(task);
+            pending::<Result<(), ()>>().await
+        };
+        assert!(poll(&mut pin!(tasks.work(handler))).is_pending());
+    }
+    assert_eq!(begun.take(), [1, 1, 1, 1, 2]);
+    assert!(only(&tasks, TaskState::Dead).errors[0].text.contains("dropped or closed"));
+}
+
+#[test]
+fn a_task_that_ends_its_process_dies_alone() {
+    let loopback = loopback();
+    let tasks = numbers(&loopback, defaults().attempts(3).backoff(MS, MS));
+    ready(tasks.submit_all(0..8)).unwrap();
+    for _ in 0..3 {
+        let (session, has_crashed, finish) = (loopback.session(), Cell::new(false), Notify::new());
+        let restarted = ready(Numbers::open(&session, "/q", defaults().attempts(3).backoff(MS, MS))).unwrap();
+        let mut worker = pin!(restarted.worker().concurrency(8).run(async |task, _| {
+            has_crashed.set(has_crashed.get() || task == 3);
+            finish.notified().await;
+            Ok(())
+        }));
+        while (0..20).all(|_| poll(&mut worker).is_pending()) && !has_crashed.get() {
+            finish.notify_waiters();
+        }
+        loopback.expire(session.id());
+        loopback.advance(SECOND);
+    }
+    assert_eq!(only(&tasks, TaskState::Dead).task, Ok(3));
 }
 
 #[test]
@@ -379,6 +437,7 @@ fn the_bytes_of_task_operations_never_change() {
         token: Index(6),
         is_last: true,
         has_more: false,
+        is_suspect: true,
         key,
         tick: Some(2),
         value: task.value,
@@ -388,7 +447,7 @@ fn the_bytes_of_task_operations_never_change() {
     let bytes = postcard::to_allocvec(&(commands, ticket, rejections)).unwrap();
     assert_eq!(
         bytes.escape_ascii().to_string(),
-        r"\x01\x01\x03\x00\x00\x01\x02\x01\x05\x01\x01v\x04\xff\x01\x01k\x00\t\x07\x08\x07\x01e\x02\x00\x01\x01\x02\x03\x02\x04\x03\x00\x05\x01\x01k\x01n\x01t\x01\x02\x00\x02\x05\x05\x06\x01\x00\x01\x01k\x01\x02\x01v\x00\x01\x02\x03"
+        r"\x01\x01\x03\x00\x00\x01\x02\x01\x05\x01\x01v\x04\xff\x01\x01k\x00\t\x07\x08\x07\x01e\x02\x00\x01\x01\x02\x03\x02\x04\x03\x00\x05\x01\x01k\x01n\x01t\x01\x02\x00\x02\x05\x05\x06\x01\x00\x01\x01\x01k\x01\x02\x01v\x00\x01\x02\x03"
     );
 
     // Replies and the snapshot of a queue that has something of everything.
@@ -411,12 +470,12 @@ fn the_bytes_of_task_operations_never_change() {
     );
     assert_eq!(
         postcard::to_allocvec(&replies).unwrap().escape_ascii().to_string(),
-        r"\x03\xa0\x1f\x01\xa1\x1f\x01\xa2\x1f\x01\x00\x01t\x01\x01\x02\x00\x01\x03\x01\x01\x00\x01\x02\x01\x05\x01\x01\x01\x01\x01\x00\x01\x00\x01\x01\x01\xa1\x1f\x00\x01\x01\x01\x01\x04\x01\x01\x01\x01\x01\x00\x01\x011\x00\x00\x01\x00\x01\x04\x00"
+        r"\x03\xa0\x1f\x01\xa1\x1f\x01\xa2\x1f\x01\x00\x01t\x01\x01\x02\x00\x01\x03\x01\x01\x00\x01\x02\x01\x05\x01\x01\x00\x01\x01\x01\x00\x01\x00\x01\x01\x01\xa1\x1f\x00\x01\x01\x01\x01\x04\x01\x01\x01\x01\x01\x00\x01\x011\x00\x00\x01\x00\x01\x04\x00"
     );
     let snapshot = loopback.snapshot();
     let state = snapshot.windows(9).rposition(|kind| kind == b"std/queue").unwrap() + 9;
     assert_eq!(
         snapshot[state..].escape_ascii().to_string(),
-        r"\x01\x03\x01\x01\x00\x01\xa1\x1f\x01\x01\x01\x01\x04\x01\x01\x02\x07\xa2\x1f\x01\x02\x01\x00\x01\xa0\x1f\x01\x00\x01\x01\x01\x00\x00\x00\x00\x02\x01\x02\x06\x05\x01\x02\x07\x02\x01\x03\x02\x00\x00\x00\x00\x01\x01\x02\x01\x05\x01\xa8F\x01\x00\x00\x00\x00\x01\x01n\x01t\x01\x01\x02\x00\x02\x01\x02\x06\xa1\x1f\x01\xd86\x00\x01\x05\x01\x02\x07\xa2\x1f\x01\xa8F\x01\x01\x06\x01\x01\x00\x02\x00\x01\x01\x011\x00\x01\x01\x01\x04\x00\x00\x00\x00\x00\x01\x01\x00\x00\x00\x01\x01\x012\x00\x00\x00\x00\x00\x00\x01\x01\x00\x00\x00\x01\x01\x010\x00\x01\x00\x01\x01\x01e\x00\x00\x00\x00\x06\x01\x00\x00\x00\x00\x00\x00"
+        r"\x01\x03\x01\x01\x00\x01\xa1\x1f\x01\x01\x01\x01\x04\x01\x01\x02\x07\xa2\x1f\x01\x02\x01\x00\x01\xa0\x1f\x01\x00\x01\x01\x01\x00\x00\x00\x00\x02\x01\x02\x06\x05\x01\x02\x07\x02\x01\x03\x02\x00\x00\x00\x00\x01\x01\x02\x01\x05\x01\xa8F\x01\x00\x00\x00\x00\x00\x00\x01\x01n\x01t\x01\x01\x02\x00\x02\x01\x02\x06\xa1\x1f\x01\xd86\x00\x01\x05\x01\x02\x07\xa2\x1f\x01\xa8F\x01\x01\x06\x01\x01\x00\x02\x00\x01\x01\x011\x00\x01\x01\x01\x04\x00\x00\x00\x00\x00\x00\x01\x01\x00\x00\x00\x01\x01\x012\x00\x00\x00\x00\x00\x00\x00\x01\x01\x00\x00\x00\x01\x01\x010\x00\x01\x00\x01\x01\x01e\x00\x00\x00\x00\x00\x0b\x01\x00\x00\x00\x00\x00\x00"
     );
 }

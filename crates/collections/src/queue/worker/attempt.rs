@@ -41,8 +41,18 @@ pub(super) struct Inner {
     pub(super) request: Sequence,
     pub(super) number: u32,
     pub(super) ticket: Ticket,
-    /// Becomes `true` when the worker is asked to stop.
-    pub(super) is_stopping: Option<watch::Receiver<bool>>,
+    /// `None` if no [`Worker`](super::Worker) runs the attempt.
+    pub(super) phase: Option<watch::Receiver<Phase>>,
+}
+
+/// How far a worker is on its way to a stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    Running,
+    /// It waits for its handlers.
+    Stopping,
+    /// Its grace period is over.
+    Cancelling,
 }
 
 impl Attempt {
@@ -88,20 +98,24 @@ impl Attempt {
     /// Returns whether the worker was asked to [stop](crate::queue::Worker::run_until).
     #[must_use]
     pub fn is_stopping(&self) -> bool {
-        self.0.is_stopping.as_ref().is_some_and(|is_stopping| *is_stopping.borrow())
+        self.0.phase.as_ref().is_some_and(|phase| *phase.borrow() >= Phase::Stopping)
     }
 
     /// Resolves when the worker is asked to stop. A long handler can then save its progress, and
     /// [postpone](crate::queue::Failure::postpone) its task.
     pub fn stopping(&self) -> Joinable<impl Future<Output = ()> + Send + use<>> {
-        let is_stopping = self.0.is_stopping.clone();
-        Joinable::new(async move {
-            match is_stopping {
+        Joinable::new(self.reaches(Phase::Stopping))
+    }
+
+    pub(super) fn reaches(&self, wanted: Phase) -> impl Future<Output = ()> + Send + use<> {
+        let phase = self.0.phase.clone();
+        async move {
+            match phase {
                 // An error means that the worker has gone.
-                Some(mut is_stopping) => drop(is_stopping.wait_for(|is_stopping| *is_stopping).await),
+                Some(mut phase) => drop(phase.wait_for(|phase| *phase >= wanted).await),
                 None => pending().await,
             }
-        })
+        }
     }
 }
 

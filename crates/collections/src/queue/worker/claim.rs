@@ -2,6 +2,7 @@
 
 use std::any::type_name;
 use std::panic::{Location, catch_unwind};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,11 +10,11 @@ use atomix_resource::encoding::decode_value;
 use atomix_resource::generated::Outline;
 use atomix_resource::grant::{Denied, Hold, Refusal, Requests, Wait};
 use atomix_resource::{Call, LocalTime, ResourceError};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Either, select};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use super::attempt::{Attempt, Inner};
+use super::attempt::{Attempt, Inner, Phase};
 use super::calling::unless_panic;
 use super::failure::Failure;
 use crate::queue::error::QueueError;
@@ -24,7 +25,7 @@ use crate::queue::tasks::DistributedTaskQueue;
 /// Pause before a request is made again that the queue had no room for.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A task that the queue has handed to this client. Dropping it gives the task back, and the attempt does not count.
+/// A task that the queue has handed to this client. Dropping it returns the task, as an interruption.
 pub(super) struct Claimed {
     pub(super) hold: Hold,
     pub(super) attempt: Attempt,
@@ -38,7 +39,7 @@ pub(super) type Report = BoxFuture<'static, Result<bool, QueueError>>;
 pub(super) struct Claimant {
     /// The program's call, by which logs and errors name the guard.
     pub(super) location: &'static Location<'static>,
-    pub(super) is_stopping: Option<watch::Receiver<bool>>,
+    pub(super) phase: Option<watch::Receiver<Phase>>,
 }
 
 impl<T: DeserializeOwned> DistributedTaskQueue<T> {
@@ -49,7 +50,7 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
         wait: Wait,
         until: Option<LocalTime>,
     ) -> impl Future<Output = Result<Claimed, Denied>> + Send + use<T> {
-        let (queue, is_stopping) = (self.requests().clone(), claimant.is_stopping.clone());
+        let (queue, phase) = (self.requests().clone(), claimant.phase.clone());
         let reader = self.reader.get().copied().unwrap_or(Reader::ANY);
         let request = queue.request_from(claimant.location, &Claim { wait, reader }, until);
         async move {
@@ -62,7 +63,7 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
                 return Err(queue.handle().session_ended().into());
             }
             let inner =
-                Inner { queue: present, request: hold.request(), number: item.attempts, ticket, is_stopping };
+                Inner { queue: present, request: hold.request(), number: item.attempts, ticket, phase };
             Ok(Claimed { hold, attempt: Attempt(Arc::new(inner)) })
         }
     }
@@ -99,23 +100,28 @@ where
     F: Future<Output = Result<G, Denied>>,
 {
     loop {
-        let denied = match request().await {
+        match request().await {
             Ok(granted) => return Ok(granted),
-            Err(denied) => denied,
-        };
-        if queue.recover_from(&denied).await {
-            continue;
+            Err(denied) => outlast(queue, denied).await?,
         }
-        let passes = match &denied {
-            Denied::Refused(refusal) => *refusal == Refusal::QueueFull,
-            // The request has missed its time limit, and was withdrawn.
-            Denied::Resource(error) => error.is_unknown() && !queue.handle().session().state().is_final(),
-        };
-        if !passes {
-            return Err(denied.into());
-        }
-        pause(queue).await;
     }
+}
+
+/// Waits until a request that was denied can be made again. Fails if it can't.
+pub(in crate::queue) async fn outlast(queue: &Requests<Queue>, denied: Denied) -> Result<(), QueueError> {
+    if queue.recover_from(&denied).await {
+        return Ok(());
+    }
+    let passes = match &denied {
+        Denied::Refused(refusal) => *refusal == Refusal::QueueFull,
+        // The request has missed its time limit, and was withdrawn.
+        Denied::Resource(error) => error.is_unknown() && !queue.handle().session().state().is_final(),
+    };
+    if !passes {
+        return Err(denied.into());
+    }
+    pause(queue).await;
+    Ok(())
 }
 
 pub(in crate::queue) async fn pause(queue: &Requests<Queue>) {
@@ -127,8 +133,14 @@ impl Claimed {
     /// Runs a handler while this client owns the task, and immediately reports its result.
     /// `None` if the task was lost, which has dropped the handler.
     pub(super) async fn run(self, handler: impl Future<Output = Result<(), Failure>>) -> Option<Report> {
+        let handling = async {
+            match select(pin!(unless_panic(handler)), pin!(self.attempt.reaches(Phase::Cancelling))).await {
+                Either::Left((result, _)) => Some(result.flatten()),
+                Either::Right(_) => None,
+            }
+        };
         // The loss drops the handler, whose destructors may panic too.
-        let Ok(Ok(result)) = unless_panic(self.hold.run(unless_panic(handler))).await else {
+        let Ok(Ok(result)) = unless_panic(self.hold.run(handling)).await else {
             let (queue, task) = (self.attempt.0.queue.path(), self.attempt.id().0);
             tracing::warn!(
                 queue,
@@ -138,7 +150,10 @@ impl Claimed {
             );
             return None;
         };
-        Some(self.report(result.flatten()))
+        Some(match result {
+            Some(result) => self.report(result),
+            None => self.give_back(),
+        })
     }
 
     /// Immediately reports a result.
@@ -151,10 +166,10 @@ impl Claimed {
         self.end_with(call)
     }
 
-    /// Immediately gives the task back.
+    /// Immediately gives the task back. The attempt does not count.
     pub(super) fn give_back(self) -> Report {
         let Inner { queue, request, .. } = &*self.attempt.0;
-        let call = queue.reserved().command(&Leave { request: *request, because: Returned::GivenBack });
+        let call = queue.reserved().command(&Leave { request: *request, because: Returned::Cancelled });
         self.end_with(call)
     }
 

@@ -9,6 +9,8 @@ use std::{io, ptr};
 
 use atomix_resource::ResourceError;
 
+use crate::map::MapError;
+use crate::queue::error::QueueError;
 use crate::queue::op::{ERROR_BYTES, Retry};
 use crate::queue::settings::milliseconds;
 
@@ -96,6 +98,8 @@ impl Failure {
                 .or_else(|| if_is(error, |text: &&str| Failure::new(text)))
                 .or_else(|| if_is(error, |text: &String| Failure::new(text)))
                 .or_else(|| if_is(error, |error: &io::Error| Failure::with_sources(error)))
+                .or_else(|| if_is(error, |error: &MapError| Failure::with_sources(error)))
+                .or_else(|| if_is(error, |error: &QueueError| Failure::with_sources(error)))
                 .or_else(|| if_is(error, |error: &ResourceError| Failure::with_sources(error)))
                 .or_else(|| if_is::<E, Box<dyn Error>>(error, |error| Failure::with_sources(&**error)))
                 .or_else(|| {

@@ -1,12 +1,9 @@
 //! Workers, options and schedules of the task queue.
 
-use std::cell::Cell;
-use std::future::pending;
 use std::time::Duration;
 
-use atomix::{
-    DistributedTaskQueue, Failure, Index, QueueSettings, Schedule, TakenTask, TaskOptions, TaskState,
-};
+use atomix::queue::{Failure, Schedule, TakenTask, TaskOptions, TaskState};
+use atomix::{DistributedTaskQueue, Index, QueueSettings};
 use tokio::sync::Notify;
 
 use crate::frame::{Input, Item, Step, Table, TableOf, user_code};
@@ -44,19 +41,19 @@ pub(super) fn tasks() -> Table {
             calls schedules: tasks.schedules().await?;
             calls forget_schedule: tasks.forget_schedule("hourly").await?;
             waits schedule: tasks.schedule("hourly", Schedule::every(x.time()).tolerance(x.time()), &x.value()).await?;
-            calls take: tasks.take().await?;
-            calls take_for: tasks.take_for(x.time()).await?;
+            calls take: taken(tasks).await?;
+            calls take_for: { tasks.submit(&x.value()).await?; tasks.take_for(x.time()).await? };
             waits take_for: x.atomix.get::<Tasks>(&format!("{}-empty", x.path)).await?.take_for(x.time()).await?;
         }
         TakenTask {
             calls done: submitted_and_taken(tasks, x).await?.done().await?;
-            calls fail: tasks.take().await?.fail(Failure::retry_after(x.time(), "later")).await?;
-            calls give_back: tasks.take().await?.give_back().await?;
-            calls run: tasks.take().await?.run(async { user_code("a future") }).await?;
-            waits lost: tasks.take().await?.lost().await;
+            calls fail: taken(tasks).await?.fail(Failure::retry_after(x.time(), "later")).await?;
+            calls give_back: taken(tasks).await?.give_back().await?;
+            calls run: taken(tasks).await?.run(async { user_code("a future") }).await?;
+            waits lost: taken(tasks).await?.lost().await;
         }
         Attempt {
-            calls extend: tasks.take().await?.attempt().extend(x.time()).await?;
+            calls extend: taken(tasks).await?.attempt().extend(x.time()).await?;
         }
         Worker {
             waits run: tasks.worker().concurrency(2).run(async |_, _| { user_code("a handler"); Ok(()) }).await?;
@@ -69,6 +66,11 @@ async fn old(tasks: &Tasks) -> Step<Index> {
     Ok(tasks.get_by_key(KEY).await?.map_or(Index(0), |task| task.id))
 }
 
+async fn taken(tasks: &Tasks) -> Step<TakenTask<Item>> {
+    tasks.submit(&Item::default()).await?;
+    Ok(tasks.take().await?)
+}
+
 async fn submitted_and_taken(tasks: &Tasks, x: &Input) -> Step<TakenTask<Item>> {
     tasks.submit_with(&x.value(), TaskOptions::new().priority(1)).await?;
     Ok(tasks.take().await?)
@@ -76,12 +78,10 @@ async fn submitted_and_taken(tasks: &Tasks, x: &Input) -> Step<TakenTask<Item>> 
 
 /// Stops a worker whose handler waits for that.
 async fn stop_during_a_task(tasks: &Tasks, grace: Duration) -> Step {
-    let (has_begun, is_first) = (Notify::new(), Cell::new(true));
-    let handler = async |_, attempt: atomix::Attempt| {
+    tasks.submit(&Item::default()).await?;
+    let has_begun = Notify::new();
+    let handler = async |_, attempt: atomix::queue::Attempt| {
         has_begun.notify_one();
-        if !is_first.replace(false) {
-            return pending().await;
-        }
         attempt.stopping().await;
         user_code("a handler");
         Ok(())

@@ -3,8 +3,9 @@
 use std::future::pending;
 use std::time::Duration;
 
+use atomix::queue::{Attempt, Failure};
 use atomix::resource::fencing::Fencing;
-use atomix::{Attempt, DistributedMap, DistributedTaskQueue, Error, Failure, MapError};
+use atomix::{DistributedMap, DistributedTaskQueue, Error, MapError};
 use atomix_sim::{mark, now};
 use tokio::time::sleep;
 

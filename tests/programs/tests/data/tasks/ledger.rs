@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use atomix::TaskState;
 use atomix::collections::queue::{Returned, TaskInfo};
+use atomix::queue::TaskState;
 use atomix::resource::Index;
 use atomix::resource::fencing::FencingToken;
 use atomix_sim::{mark, now};

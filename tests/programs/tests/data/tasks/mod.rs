@@ -19,7 +19,8 @@ mod workers;
 use std::rc::Rc;
 use std::time::Duration;
 
-use atomix::{Atomix, DistributedTaskQueue, TaskState};
+use atomix::queue::TaskState;
+use atomix::{Atomix, DistributedTaskQueue};
 use atomix_sim::now;
 use tokio::time::sleep;
 

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use atomix::collections::queue::{Outcome, Submitted};
-use atomix::{DistributedTaskQueue, QueueError, TaskOptions, TaskState};
+use atomix::queue::{TaskOptions, TaskState};
+use atomix::{DistributedTaskQueue, QueueError};
 use atomix_sim::{mark, now};
 use tokio::time::timeout;
 

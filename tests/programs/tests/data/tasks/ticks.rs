@@ -4,8 +4,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use atomix::DistributedTaskQueue;
+use atomix::queue::{Attempt, Failure, Missed, Schedule};
 use atomix::resource::Index;
-use atomix::{Attempt, DistributedTaskQueue, Failure, Missed, Schedule};
 use atomix_programs::PROGRAMS;
 use atomix_sim::{World, mark, now};
 use tokio::time::sleep;

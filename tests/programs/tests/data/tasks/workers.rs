@@ -4,7 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use atomix::{Attempt, DistributedTaskQueue, Error, QueueError, TakenTask};
+use atomix::queue::{Attempt, TakenTask};
+use atomix::{DistributedTaskQueue, Error, QueueError};
 use atomix_sim::{mark, now};
 use tokio::time::sleep;
 

@@ -1,7 +1,8 @@
 use std::io;
 use std::time::Duration;
 
-use atomix::{Atomix, Error, Failure, QueueSettings, Schedule};
+use atomix::queue::{Failure, Schedule};
+use atomix::{Atomix, Error, QueueSettings};
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]
