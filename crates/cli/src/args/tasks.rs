@@ -28,8 +28,8 @@ Examples:
 
 The task is done at least once, or ends as dead. If a task with its key waits or is in hand, nothing is added, and the exit code is 0.
 
---lines skips blank lines, and checks all lines before it adds the first task. If it fails later, it exits with 4 and names the line at
-which to go on.
+--lines skips blank lines, and spaces at the end of a line. It checks all lines before it adds the first task. If it fails later, it exits
+with 4 and names the line at which to go on.
 
 The given settings must be those of the queue, unless the queue is new, or empty and unused. `atomix tasks configure` changes them.")]
     Submit(Submit),

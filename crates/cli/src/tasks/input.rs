@@ -44,12 +44,13 @@ fn decode(bytes: Vec<u8>) -> Result<String, usize> {
 }
 
 /// Returns the lines that are not blank, with their numbers. A line ends with LF, CRLF or CR.
+/// Spaces at its end are dropped, since editors do not show them. Tabs stay: they may separate empty fields.
 pub(super) fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     // DOS ends a file with Ctrl-Z. Files that were joined have a byte order mark at each beginning.
     let lines =
         text.trim_end_matches('\x1a').split('\n').flat_map(|line| line.trim_end_matches('\r').split('\r'));
     (1..)
-        .zip(lines.map(|line| line.trim_start_matches('\u{feff}')))
+        .zip(lines.map(|line| line.trim_start_matches('\u{feff}').trim_end_matches(' ')))
         .filter(|(_, line)| !line.trim().is_empty())
 }
 
@@ -65,6 +66,7 @@ mod tests {
             "ada\nzoë b",
             "ada\r\nzoë b\r\n\x1a",
             "ada\rzoë b\r",
+            "ada \r\nzoë b  \n",
             "\u{feff}ada\n\u{feff}zoë b\n",
             "\nada\n \t\r\n\nzoë b\n\n",
         ];

@@ -66,6 +66,9 @@ async fn submit_lines(args: &Submit, file: &Path) -> Result {
     let at = &args.value.at;
     let text = input::read(file)?;
     let lines = Vec::from_iter(input::lines(&text));
+    if lines.is_empty() {
+        note("the input has no task");
+    }
     lines.iter().try_for_each(|line| task(args, *line).map(drop))?;
     session::with(&at.cluster, async |atomix| {
         let tasks = settings::open(atomix, &at.path, &args.settings).await?;
