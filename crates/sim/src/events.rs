@@ -9,6 +9,7 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::{LookupSpan, Registry};
 
 use crate::Source;
+use crate::heap;
 use crate::shared::{Life, State, state};
 
 /// The crates of Atomix that log.
@@ -59,11 +60,8 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Timeline {
             return;
         }
         let source = if is_library(event.metadata()) { Source::Library } else { Source::Program };
-        state.say(
-            life.map(|life| life.machine),
-            source,
-            format!("{spans}{}{}", fields.message, fields.others),
-        );
+        let line = || format!("{spans}{}{}", fields.message, fields.others);
+        heap::uncounted(|| state.say(life.map(|life| life.machine), source, line()));
         if let (Source::Library, Some(life)) = (source, life) {
             state.learn(life, &fields);
         }

@@ -19,7 +19,7 @@ thread_local! {
 
 /// An allocator that counts the heap of each simulated machine, for [`Process::heap_bytes`](crate::Process::heap_bytes).
 ///
-/// A block counts for the machine whose task has allocated it, until it is freed. Jobs of `spawn_blocking` are not counted.
+/// A block counts for the machine whose task has allocated it, until it is freed. Jobs of `spawn_blocking` and the timeline are not counted.
 ///
 /// ```standalone_crate
 /// #[global_allocator]
@@ -42,6 +42,14 @@ pub struct CountedHeap;
 /// Counts the next blocks of this thread for a machine, or for none.
 pub(crate) fn set_owner(machine: Option<usize>) {
     OWNER.set(machine.unwrap_or(NO_MACHINE));
+}
+
+/// Runs code of the simulator on a machine's thread, so that its blocks don't count for the machine.
+pub(crate) fn uncounted<T>(code: impl FnOnce() -> T) -> T {
+    let owner = OWNER.replace(NO_MACHINE);
+    let result = code();
+    OWNER.set(owner);
+    result
 }
 
 #[track_caller]
