@@ -34,7 +34,8 @@ async fn only_the_given_settings_are_compared_or_changed() {
     shell.run("tasks submit /t third").await.check(1, &["full"]);
     let settings = "attempts    3\npatience    none\ntime-limit  90s\nbackoff     1s..1h\ncapacity    none\n";
     assert_eq!(shell.out("tasks configure /t --capacity none").await, settings);
-    let counts = "2 due, 0 delayed, 0 unreadable, 0 in hand, 0 dead";
+    shell.run("tasks submit /t yields --attempts 4").await.check(0, &["keeps the settings"]);
+    let counts = "3 due, 0 delayed, 0 unreadable, 0 in hand, 0 dead";
     assert_eq!(shell.out("tasks status /t").await, format!("{counts}\n\n{settings}"));
 }
 

@@ -31,7 +31,8 @@ The task is done at least once, or ends as dead. If a task with its key waits or
 --lines skips blank lines, and spaces at the end of a line. It checks all lines before it adds the first task. If it fails later, it exits
 with 4 and names the line at which to go on.
 
-The given settings must be those of the queue, unless the queue is new, or empty and unused. `atomix tasks configure` changes them.")]
+The given settings must be those of the queue, unless the queue is new, or empty and unused. After `atomix tasks configure` has changed
+them, other settings only cause a warning.")]
     Submit(Submit),
     /// Waits for a task, and runs a command for it
     #[command(after_help = "\

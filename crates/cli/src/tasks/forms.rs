@@ -51,11 +51,10 @@ pub(super) fn utc(time: SystemTime) -> String {
 
 pub(super) fn reason(returned: Option<Returned>) -> &'static str {
     match returned {
-        Some(Returned::GivenBack) => "given back",
+        Some(Returned::GivenBack | Returned::Cancelled) => "given back",
         Some(Returned::Failed) => "failed",
         Some(Returned::SessionEnded) => "session ended",
         Some(Returned::TooSlow) => "too slow",
-        Some(Returned::Cancelled) => "cancelled",
         _ => "unreadable",
     }
 }
