@@ -185,7 +185,10 @@ fn a_task_that_does_not_decode_waits_for_a_worker_that_can() {
     let old = [(); 6]
         .map(|()| ready(DistributedTaskQueue::<Old>::open(&loopback.session(), "/q", settings)).unwrap());
     let mails = Cell::new(0);
-    let handler = async |Old::Mail| Ok::<(), ()>(mails.set(mails.get() + 1));
+    let handler = async |Old::Mail| {
+        mails.set(mails.get() + 1);
+        Ok::<(), ()>(())
+    };
     let mut workers = old.each_ref().map(|old| Box::pin(old.work(&handler)));
     let mut run = || {
         (0..9).for_each(|_| workers.iter_mut().for_each(|old| assert!(poll(&mut old.as_mut()).is_pending())))

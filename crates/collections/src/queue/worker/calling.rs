@@ -60,19 +60,18 @@ pub(super) fn call_shared<'h, H, T, A, R>(
     handler: &'h H,
     task: T,
     attempt: A,
-) -> Call<impl Future<Output = R> + use<'h, H, T, A, R>, (&'h H, impl Sized + use<H, T, A, R>)>
+) -> Call<impl Future<Output = R> + use<'h, H, T, A, R>, impl Sized + use<'h, H, T, A, R>>
 where
     H: AsyncFn(T, A) -> R,
 {
-    async fn by_value<T, A, R>(
-        (handler, task, attempt): (impl AsyncFnOnce(T, A) -> R, fn() -> T, fn() -> A),
-    ) -> R {
-        handler(task(), attempt()).await
+    async fn by_value<T, A, R>((handler, arguments): (impl AsyncFnOnce(T, A) -> R, fn() -> (T, A))) -> R {
+        let (task, attempt) = arguments();
+        handler(task, attempt).await
     }
     fn with_reference<'h, H, W>(_: PhantomData<W>) -> PhantomData<(&'h H, W)> {
         PhantomData
     }
-    let witness = with_reference(result_of::<(H, fn() -> T, fn() -> A), _>(by_value));
+    let witness = with_reference::<H, _>(result_of::<(H, fn() -> (T, A)), _>(by_value));
     Call { future: handler(task, attempt), witness }
 }
 
