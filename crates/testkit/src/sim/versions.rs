@@ -1,6 +1,7 @@
 //! Versions of the servers.
 
 use atomix_collections::map::MapState;
+use atomix_collections::queue::Queue;
 use atomix_coordination::lock::LockState;
 use atomix_resource::{Registry, Resource};
 use atomix_session::{LEADERSHIPS, StateMachine};
@@ -11,6 +12,8 @@ use super::random::{Component, Random};
 
 /// The kinds of resources of the first release.
 pub(super) const KINDS: [&str; 2] = [MapState::KIND, LockState::KIND];
+/// The highest operation of queues before they had those of task queues.
+const PLAIN_QUEUES: u16 = 17;
 /// Probability that servers begin with an earlier version.
 const EARLIER: f64 = 0.35;
 
@@ -33,13 +36,15 @@ impl Version {
         if version == Version::NEWEST { Version { map: 35, lock } } else { version }
     }
 
-    /// The highest operation of a kind. Only the newest version has the kinds that came after the first release.
+    /// The highest operation of a kind. Only the newest version has the kinds that came after the first release, except that the
+    /// later ones of the others have plain queues.
     pub(super) fn level(self, kind: &str) -> u16 {
         match kind {
             MapState::KIND => self.map,
             LockState::KIND => self.lock,
             LEADERSHIPS => u16::MAX,
             _ if self == Version::NEWEST => u16::MAX,
+            Queue::KIND if self.map >= 35 => PLAIN_QUEUES,
             _ => 0,
         }
     }

@@ -17,6 +17,7 @@ mod meetings;
 mod own_data;
 mod queue;
 mod shares;
+mod tasks;
 mod topic;
 
 use std::cell::RefCell;
@@ -58,6 +59,8 @@ const TEXT: &str = "/sim/current/text";
 const LONG: &str = "/sim/current/long";
 const IDS: &str = "/sim/current/ids";
 const QUEUE: &str = "/sim/current/queue";
+/// A queue that gets only the operations that released servers know.
+const PLAIN_QUEUE: &str = "/sim/current/plain-queue";
 
 /// Path of a program's own resource.
 const OWN: &str = "/sim/own";
@@ -201,6 +204,7 @@ pub(super) fn start(settings: &Settings, mut user: impl FnMut() -> User) -> Vec<
         tasks.push(user().repeat(User::follow));
         tasks.push(user().repeat(User::fence));
         tasks.push(user().repeat(User::end_resource));
+        tasks.push(user().repeat(User::use_task_queue));
     }
     tasks
 }

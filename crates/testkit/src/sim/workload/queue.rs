@@ -1,29 +1,42 @@
-//! Workload of a task queue. Clients submit, process, remove and revive tasks.
+//! Workload of queues, with the operations of released clients. Clients submit, process, remove and revive tasks.
 
 use std::time::Duration;
 
 use atomix_collections::queue::QueueSettings;
 use atomix_collections::{DistributedQueue, DistributedTaskQueue};
+use atomix_resource::{Handle, ResourceError, ResourceHandle, Sharing};
 
 use super::super::check::Broken;
-use super::{Pass, QUEUE, Stop, User};
+use super::{PLAIN_QUEUE, Pass, QUEUE, Stop, User};
 
 /// Number of operations before a client opens the queue again.
-const ROUNDS: usize = 10;
+pub(super) const ROUNDS: usize = 10;
 /// Number of attempts after which a task is dead.
-const ATTEMPTS: u32 = 2;
+pub(super) const ATTEMPTS: u32 = 2;
 /// Capacity of the queue.
-const CAPACITY: u64 = 20;
+pub(super) const CAPACITY: u64 = 20;
 
 impl User {
+    /// Returns the limits of both queues. All clients must use the same.
+    pub(super) fn queue_settings(&self) -> QueueSettings {
+        let patience = Duration::from_micros(4 * self.settings.demand.hold);
+        QueueSettings::default().attempts(ATTEMPTS).capacity(CAPACITY).patience(patience)
+    }
+
+    /// Opens a task queue without any operation, so that it stays a plain queue if it is one.
+    pub(super) async fn open_as_released(
+        &self,
+        path: &str,
+    ) -> Result<DistributedTaskQueue<u64>, ResourceError> {
+        let opening = Handle::open(&self.session, path, &Some(self.queue_settings()), Sharing::Shared);
+        opening.await.map(DistributedTaskQueue::from_handle)
+    }
+
     /// Submits and processes tasks. No task is completed twice, and removed tasks are not completed.
     pub(super) async fn toil(&mut self) -> Pass {
-        // All clients must use the same settings.
-        let patience = Duration::from_micros(4 * self.settings.demand.hold);
-        let settings = QueueSettings::default().attempts(ATTEMPTS).capacity(CAPACITY).patience(patience);
-        let tasks = DistributedTaskQueue::<u64>::open(&self.session, QUEUE, settings).await;
-        let queue = DistributedQueue::<u64>::open(&self.session, QUEUE).await;
-        let (tasks, queue) = (tasks?, queue?);
+        let path = if self.random.chance(0.3) { QUEUE } else { PLAIN_QUEUE };
+        let tasks = self.open_as_released(path).await?;
+        let queue = DistributedQueue::<u64>::open(&self.session, path).await?;
         let watched = if self.random.chance(0.3) { queue.watch().await.ok() } else { None };
         for _ in 0..ROUNDS {
             self.think().await?;
@@ -38,7 +51,7 @@ impl User {
                 _ => ended = self.do_one(&queue).await?,
             }
             if let Some(task) = ended.filter(|_| self.meetings.lock().restores == restores) {
-                self.check_unique(QUEUE, task)?;
+                self.check_unique(path, task)?;
             }
         }
         let Some(mut changes) = watched else { return Ok(()) };
@@ -55,6 +68,10 @@ impl User {
         let (number, attempts) = (*task, task.attempts());
         check!("I12", attempts <= ATTEMPTS, "task {number} was handed out {attempts} times")?;
         self.work_until(task.lost()).await;
+        if self.random.chance(0.2) {
+            // The patience of the queue ends meanwhile.
+            self.sleep(5 * self.settings.demand.hold).await;
+        }
         if self.random.chance(0.4) {
             let _ = task.fail().await;
             return Ok(None);

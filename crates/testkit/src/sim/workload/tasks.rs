@@ -1,0 +1,213 @@
+//! Workload of a task queue: options, leases, settings and schedules. It shares its queue with released clients.
+//!
+//! While a server has an earlier version, most calls are not understood. `work` then uses the released operations.
+
+use std::time::Duration;
+
+use atomix_collections::queue::op::{NewTask, Span, Tick};
+use atomix_collections::queue::{Failure, Queue, TakenTask, TaskOptions, TaskState};
+use atomix_collections::{DistributedQueue, DistributedTaskQueue};
+use atomix_resource::encoding::encode_value;
+use atomix_resource::fencing::Fencing;
+use atomix_resource::{Handle, ResourceError, Sharing};
+
+use super::queue::{ATTEMPTS, CAPACITY, ROUNDS};
+use super::{Pass, QUEUE, Stop, User, before};
+
+/// Names for the uniqueness of fencing tokens and of ticks.
+const TOKENS: &str = "the fencing of the task queue";
+const TICKS: &str = "the schedule of the task queue";
+/// Number of different ticks. It is small, so that clients often send the same.
+const TICK_COUNT: u64 = 24;
+
+type Tasks = DistributedTaskQueue<u64>;
+
+impl User {
+    /// Runs some rounds. After an error it goes on with the next one.
+    pub(super) async fn use_task_queue(&mut self) -> Pass {
+        let tasks = match Tasks::open(&self.session, QUEUE, self.queue_settings()).await {
+            // A client has configured another backoff.
+            Err(ResourceError::OtherConfiguration { .. }) => self.open_as_released(QUEUE).await?,
+            opened => opened?,
+        };
+        for _ in 0..ROUNDS {
+            self.think().await?;
+            let restores = self.meetings.lock().restores;
+            let step = self.round(&tasks, restores).await;
+            // A restore undoes what earlier replies have said.
+            if matches!(step, Err(Stop::Violated(_))) && self.meetings.lock().restores == restores {
+                return step;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes a call of any kind, and then does a task.
+    async fn round(&mut self, tasks: &Tasks, restores: u64) -> Pass {
+        if self.random.chance(0.1) {
+            return self.work_briefly(tasks).await;
+        }
+        match self.random.below(7) {
+            0 | 1 => self.submit_batch(tasks).await?,
+            2 => self.submit_twice(tasks, restores).await?,
+            3 => self.survey(tasks).await?,
+            4 => self.configure(tasks).await?,
+            _ => self.tick(tasks).await?,
+        }
+        self.claim(tasks, restores).await
+    }
+
+    /// Draws a time of about the length of a task.
+    fn task_time(&mut self) -> Duration {
+        Duration::from_micros(self.random.exponential(self.settings.demand.hold))
+    }
+
+    /// As `check_unique`, unless a backup was restored after the request.
+    fn check_once(&self, name: &'static str, number: u64, restores: u64) -> Pass {
+        let is_restored = self.meetings.lock().restores != restores;
+        if is_restored { Ok(()) } else { self.check_unique(name, number) }
+    }
+
+    async fn submit_batch(&mut self, tasks: &Tasks) -> Pass {
+        let mut batch = Vec::new();
+        for _ in 0..=self.random.below(3) {
+            let options = TaskOptions::new().priority(self.random.below(3) as i8);
+            let options = if self.random.chance(0.3) { options.delay(self.task_time()) } else { options };
+            batch.push((self.random.next(), options));
+        }
+        let submitted = tasks.submit_all_with(batch.clone()).await?;
+        let is_right = submitted.len() == batch.len()
+            && submitted.iter().all(|task| task.is_new)
+            && submitted.is_sorted_by(|one, next| one.id < next.id);
+        Ok(check!("I12", is_right, "{batch:?} was submitted as {submitted:?}")?)
+    }
+
+    /// Submits two tasks with one key, finds the first, and cancels or removes it.
+    async fn submit_twice(&mut self, tasks: &Tasks, restores: u64) -> Pass {
+        let task = self.random.next();
+        let options = TaskOptions::new().key(task.to_string()).delay(self.task_time());
+        let both = tasks.submit_all_with([(task, options.clone()), (task, options)]).await?;
+        let is_one =
+            matches!(both[..], [first, second] if first.is_new && !second.is_new && first.id == second.id);
+        check!("I12", is_one, "two tasks with one key were submitted as {both:?}")?;
+        let found = tasks.get_by_key(&task.to_string()).await?;
+        let is_right = found.as_ref().is_none_or(|found| found.id == both[0].id && found.task == Ok(task));
+        check!("I12", is_right, "the key of {both:?} names {found:?}")?;
+        let is_removed = if self.random.chance(0.6) {
+            tasks.cancel(both[0].id).await?
+        } else {
+            let queue = DistributedQueue::<u64>::open(&self.session, QUEUE).await?;
+            queue.contains(&task).await? && queue.remove(&task).await?
+        };
+        if !is_removed {
+            return Ok(());
+        }
+        self.check_once(QUEUE, task, restores)?;
+        let found = tasks.get(both[0].id).await?;
+        Ok(check!("I12", found.is_none(), "{found:?} was removed")?)
+    }
+
+    async fn survey(&mut self, tasks: &Tasks) -> Pass {
+        let counts = tasks.counts().await?;
+        let all = counts.due + counts.delayed + counts.unreadable + counts.in_hand + counts.dead;
+        check!("I12", all <= CAPACITY, "the queue has {counts:?}")?;
+        let states = [TaskState::Waiting, TaskState::InHand, TaskState::Dead];
+        let state = self.random.pick(&states).unwrap_or(TaskState::Waiting);
+        for task in tasks.list(state, None).await? {
+            let is_right = match state {
+                TaskState::Waiting => task.attempts < ATTEMPTS,
+                _ => (1..=ATTEMPTS).contains(&task.attempts),
+            };
+            check!("I12", is_right && task.state == state, "the list of {state:?} has {task:?}")?;
+        }
+        Ok(())
+    }
+
+    /// Changes the backoff and the time limit. The other settings stay.
+    async fn configure(&mut self, tasks: &Tasks) -> Pass {
+        let (limits, wait) = (self.queue_settings(), self.task_time());
+        let settings = limits.backoff(wait, 2 * wait);
+        let settings =
+            if self.random.chance(0.5) { settings.time_limit(8 * self.task_time()) } else { settings };
+        tasks.configure(settings).await?;
+        let found = tasks.inspect().await?.settings;
+        let is_right =
+            (found.get_attempts(), found.get_patience()) == (limits.get_attempts(), limits.get_patience());
+        Ok(check!("I12", is_right, "the queue was configured with {settings}, and has {found}")?)
+    }
+
+    /// Sends a tick with a made-up time, because a real schedule reads the wall clock. Some ticks begin a schedule that is then forgotten.
+    async fn tick(&mut self, tasks: &Tasks) -> Pass {
+        let queue =
+            Handle::<Queue>::open(&self.session, QUEUE, &Some(self.queue_settings()), Sharing::Shared)
+                .await?;
+        let (from, number, is_own) =
+            (self.random.below(TICK_COUNT), self.random.next(), self.random.chance(0.4));
+        let name = if is_own { number.to_string() } else { "shared".into() };
+        let task = NewTask { value: encode_value(&number)?, delay_ms: 0, priority: 0, key: None };
+        let span = Span { from, to: from + 1 };
+        let tick = Tick { name: name.clone(), text: "made up".into(), span, task: (!is_own).then_some(task) };
+        let record = queue.command(&tick).await?.1?;
+        let is_covered =
+            record.covered.iter().any(|covered| covered.from <= span.from && span.to <= covered.to);
+        check!("I12", is_covered, "{span:?} has left {record:?}")?;
+        if is_own {
+            check!("I12", tasks.forget_schedule(&name).await?, "schedule {name} was not kept")?;
+        }
+        let is_listed = tasks.schedules().await?.iter().any(|schedule| schedule.name == name);
+        Ok(check!("I12", is_listed != is_own, "schedule {name} is listed: {is_listed}")?)
+    }
+
+    /// Runs a worker for a short time. Half of the tasks fail.
+    async fn work_briefly(&mut self, tasks: &Tasks) -> Pass {
+        let hold = self.settings.demand.hold;
+        let handler = async |task: u64| {
+            self.sleep(hold / 2).await;
+            if task.is_multiple_of(2) { Ok(()) } else { Err("an odd task") }
+        };
+        before(tasks.work(handler), self.sleep(2 * hold)).await.transpose()?;
+        Ok(())
+    }
+
+    /// Takes a task under a lease. No token is given twice, and no task or tick leaves the queue twice.
+    async fn claim(&mut self, tasks: &Tasks, restores: u64) -> Pass {
+        let Some(task) = tasks.take_for(self.task_time()).await? else { return Ok(()) };
+        let (number, attempt) = (*task, task.attempt().clone());
+        let is_right = attempt.number() <= ATTEMPTS && attempt.is_last() == (attempt.number() == ATTEMPTS);
+        check!("I12", is_right, "task {number} was handed out as {attempt:?}")?;
+        self.check_once(TOKENS, attempt.fencing_token().token.0, restores)?;
+        self.work_until(task.lost()).await;
+        let is_lost = self.random.chance(0.4) && !attempt.extend(self.task_time()).await?;
+        if self.random.chance(0.2) {
+            // This result is often late.
+            self.sleep(4 * self.settings.demand.hold).await;
+        }
+        let is_done = self.random.chance(0.5);
+        let has_counted = if is_done { task.done().await? } else { self.fail(task).await? };
+        check!("I12", !(is_lost && has_counted), "the result of {attempt:?} counts after its loss")?;
+        if !is_done && self.random.chance(0.5) {
+            // Only a dead task is revived.
+            tasks.revive(attempt.id()).await?;
+            return Ok(());
+        }
+        let is_gone = if is_done { has_counted } else { tasks.discard(attempt.id()).await? };
+        if !is_gone {
+            return Ok(());
+        }
+        self.check_once(QUEUE, number, restores)?;
+        let tick = attempt.tick().and_then(|tick| tick.duration_since(std::time::UNIX_EPOCH).ok());
+        tick.map_or(Ok(()), |tick| self.check_once(TICKS, tick.as_millis() as u64, restores))
+    }
+
+    /// Ends an attempt without doing its task. Returns whether this client still owned the task.
+    async fn fail(&mut self, task: TakenTask<u64>) -> Result<bool, Stop> {
+        let failure = match self.random.below(6) {
+            0 => return Ok(task.give_back().await?),
+            1 => Failure::permanent("never"),
+            2 => Failure::retry_after(self.task_time(), "later"),
+            3 => Failure::postpone(self.task_time(), "not yet"),
+            _ => Failure::new("an error"),
+        };
+        Ok(task.fail(failure).await?)
+    }
+}
