@@ -118,6 +118,10 @@ impl Run {
 }
 
 impl Task {
+    pub(super) fn new(serial: i64, attempts: u32) -> Self {
+        Task { serial, attempts, ..Task::default() }
+    }
+
     pub(super) fn id(&self) -> Option<Index> {
         self.id.map(|(id, _)| id)
     }

@@ -19,18 +19,18 @@ mod workers;
 use std::rc::Rc;
 use std::time::Duration;
 
-use atomix::queue::TaskState;
+use atomix::queue::{TaskOptions, TaskState};
 use atomix::{Atomix, DistributedTaskQueue};
-use atomix_sim::now;
+use atomix_sim::{mark, now};
 use tokio::time::sleep;
 
-use self::ledger::Ledger;
-use self::release::{Job, QUEUE, Rollout, new_settings};
+use self::ledger::{Ledger, Task};
+use self::release::{Job, NEW_ATTEMPTS, QUEUE, Rollout, new_settings};
 use self::ticks::Ticks;
 use crate::program::{PATIENCE, Step, check, run_during};
 
 const MARKS: &str = "submit.plain submit.options submit.batch submit.duplicate submit.outcome cancel.id cancel.key \
-    run.Done run.Failed run.RetryAfter run.Permanent run.Postponed run.Panicked run.GivenBack run.Dropped \
+    submit.straggler run.Done run.Failed run.RetryAfter run.Permanent run.Postponed run.Panicked run.GivenBack run.Dropped \
     run.delayed run.backoff run.hang_cancelled run.extended run.late_result run.lost_result \
     worker.work worker.concurrent worker.take worker.at_limit stop.finished stop.postponed stop.gave_back \
     write.accepted write.after_earlier_attempt write.refused key.reused \
@@ -60,32 +60,48 @@ fn each_task_has_one_owner_and_one_end() {
         ledger.is_closed.set(true);
         // The clocks jump, forwards or backwards.
         ticks::draw_clocks(world);
-        world.complete("auditor", 2 * PATIENCE, async move |process| {
+        let has_straggler = world.seed() % 4 == 0;
+        world.complete("auditor", 3 * PATIENCE, async move |process| {
             ticks.audit().await;
-            Ok(audit(&process.atomix().await?, &ledger).await?)
+            Ok(audit(&process.atomix().await?, &ledger, has_straggler).await?)
         });
     });
 }
 
-/// Waits until no task waits and no handler runs. Then checks what has become of each task.
-async fn audit(atomix: &Atomix, ledger: &Ledger) -> Step {
+/// Checks what has become of each task. A straggler is one more task, which becomes due while all workers are idle.
+async fn audit(atomix: &Atomix, ledger: &Ledger, has_straggler: bool) -> Step {
     let tasks: DistributedTaskQueue<Job> = atomix.get(QUEUE).await?;
+    drain(&tasks, ledger).await?;
+    if has_straggler {
+        let job = Job::Mail(-1);
+        ledger.add(Task::new(job.serial(), NEW_ATTEMPTS));
+        tasks.submit_with(&job, TaskOptions::new().delay(LOOK / 4)).await?;
+        ledger.of(job.serial()).is_added = Some(true);
+        mark("submit.straggler");
+        drain(&tasks, ledger).await?;
+    }
+    assert_eq!(tasks.inspect().await?.settings, new_settings(), "the queue has lost its settings");
+    submitter::list(&tasks, ledger, TaskState::Dead).await?;
+    ledger.audit();
+    Ok(())
+}
+
+/// Waits until no task waits and no handler runs.
+async fn drain(tasks: &DistributedTaskQueue<Job>, ledger: &Ledger) -> Step {
     let deadline = now() + DRAINING;
     loop {
+        let is_quiet = ledger.is_quiet();
         let found = tasks.inspect().await?;
         let (left, running) = (found.ready + found.in_hand, ledger.running());
-        if left == 0 && running.is_empty() && ledger.is_quiet() {
-            assert_eq!(found.settings, new_settings(), "the queue has lost its settings");
-            break;
+        if is_quiet && left == 0 && running.is_empty() {
+            return Ok(());
         }
         if now() > deadline {
             let waiting = tasks.list(TaskState::Waiting, None).await?;
-            assert_eq!(left, 0, "a task is neither done nor dead: {found:?}, {waiting:?}");
+            assert!(left == 0, "a task is neither done nor dead: {found:?}, {waiting:?}");
+            assert!(is_quiet, "a call of a submitter does not end");
             panic!("a handler goes on without its task: {running:?}");
         }
         sleep(LOOK).await;
     }
-    submitter::list(&tasks, ledger, TaskState::Dead).await?;
-    ledger.audit();
-    Ok(())
 }

@@ -57,9 +57,7 @@ pub(super) async fn step(service: &Service<'_>) -> Step {
 fn new_job(service: &Service<'_>) -> Job {
     let serial = service.program.serial();
     let attempts = if service.ledger.has_new_settings.get() { NEW_ATTEMPTS } else { OLD_ATTEMPTS };
-    let mut task = Task::default();
-    (task.serial, task.attempts) = (serial, attempts);
-    service.ledger.add(task);
+    service.ledger.add(Task::new(serial, attempts));
     let is_new_release = service.end.is_none();
     if is_new_release && service.program.one_in(2) { Job::Report(serial) } else { Job::Mail(serial) }
 }

@@ -84,7 +84,7 @@ impl Ticks {
             "no clock has reached tick {tick} of `{name}`"
         );
         let first = *self.tasks.borrow_mut()[schedule].entry(tick).or_insert(attempt.id());
-        assert_eq!(first, attempt.id(), "a tick has two tasks: {tick} of `{name}`");
+        assert!(first == attempt.id(), "a tick has two tasks: {tick} of `{name}`");
         mark(&format!("tick.{name}"));
         if tick > millis(SystemTime::now()) {
             mark("tick.before_own_clock");
