@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use atomix::collections::Taken;
-use atomix::collections::queue::{Outcome, QueueSettings};
+use atomix::collections::queue::{Outcome, QueueSettings, TaskState};
 use atomix::{Atomix, DistributedQueue, DistributedTaskQueue, QueueError};
 use atomix_programs::simulate;
 use atomix_sim::{Fault, mark, now};
@@ -42,7 +42,7 @@ struct Record {
     attempts: BTreeSet<u32>,
     /// The present holder surely has the item until then.
     held_until: Duration,
-    /// How often a worker has begun the task.
+    /// How often a worker has begun the task. A run that is cancelled, or whose report is refused, uses up no attempt.
     runs: u32,
     /// How often a program has tried to revive the task.
     revivals: u32,
@@ -213,6 +213,9 @@ async fn use_tasks(program: &Program, tasks: &DistributedTaskQueue<Item>, ledger
         5 => {
             let found = tasks.inspect().await?;
             assert!(found.ready + found.in_hand + found.dead <= CAPACITY, "{found:?}");
+            for task in tasks.list(TaskState::Waiting, None).await? {
+                assert!(task.attempts < ATTEMPTS, "a task waits after its last attempt: {task:?}");
+            }
             mark("tasks.inspect");
         }
         6 => tend_dead(program, tasks, ledger).await?,
@@ -243,12 +246,8 @@ async fn tend_dead(program: &Program, tasks: &DistributedTaskQueue<Item>, ledger
 /// Does tasks. Some fail until they are revived, some fail once, and some take longer than the patience.
 async fn work(program: &Program, tasks: &DistributedTaskQueue<Item>, ledger: &Ledger) -> Step {
     let worker = async |item: Item| {
-        let is_doomed = {
-            let mut record = ledger.of(item);
-            record.runs += 1;
-            assert!(record.runs <= ATTEMPTS * (1 + record.revivals), "{item:?} runs too often: {record:?}");
-            item.id % 7 == 0 && record.revivals == 0
-        };
+        ledger.of(item).runs += 1;
+        let is_doomed = item.id % 7 == 0 && ledger.of(item).revivals == 0;
         sleep(Duration::from_millis(if program.one_in(30) { 1_500 } else { 30 })).await;
         if is_doomed || program.one_in(8) {
             return Err(());
