@@ -24,10 +24,7 @@ impl User {
     }
 
     /// Opens a task queue without any operation, so that it stays a plain queue if it is one.
-    pub(super) async fn open_as_released(
-        &self,
-        path: &str,
-    ) -> Result<DistributedTaskQueue<u64>, ResourceError> {
+    async fn open_as_released(&self, path: &str) -> Result<DistributedTaskQueue<u64>, ResourceError> {
         let opening = Handle::open(&self.session, path, &Some(self.queue_settings()), Sharing::Shared);
         opening.await.map(DistributedTaskQueue::from_handle)
     }

@@ -9,7 +9,7 @@ use atomix_collections::queue::{Failure, Queue, TakenTask, TaskOptions, TaskStat
 use atomix_collections::{DistributedQueue, DistributedTaskQueue};
 use atomix_resource::encoding::encode_value;
 use atomix_resource::fencing::Fencing;
-use atomix_resource::{Handle, ResourceError, Sharing};
+use atomix_resource::{Handle, Sharing};
 
 use super::queue::{ATTEMPTS, CAPACITY, ROUNDS};
 use super::{Pass, QUEUE, Stop, User, before};
@@ -25,11 +25,7 @@ type Tasks = DistributedTaskQueue<u64>;
 impl User {
     /// Runs some rounds. After an error it goes on with the next one.
     pub(super) async fn use_task_queue(&mut self) -> Pass {
-        let tasks = match Tasks::open(&self.session, QUEUE, self.queue_settings()).await {
-            // A client has configured another backoff.
-            Err(ResourceError::OtherConfiguration { .. }) => self.open_as_released(QUEUE).await?,
-            opened => opened?,
-        };
+        let tasks = Tasks::open(&self.session, QUEUE, self.queue_settings()).await?;
         for _ in 0..ROUNDS {
             self.think().await?;
             let restores = self.meetings.lock().restores;

@@ -152,6 +152,10 @@ impl Task {
             let is_explained = error.is_some_and(|error| match error.reason {
                 Returned::TooSlow | Returned::SessionEnded => true,
                 Returned::Failed => self.has_failed(number, &error.text),
+                // The fourth interruption counts. A worker can be interrupted before it calls its handler, so not each has a run.
+                Returned::GivenBack if error.text.contains("dropped or closed") => {
+                    self.runs.iter().filter(|run| run.has_ended_as(End::Dropped)).count() >= 2
+                }
                 _ => false,
             });
             assert!(

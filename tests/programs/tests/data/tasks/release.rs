@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atomix::{DistributedTaskQueue, Error, QueueSettings, ResourceError};
+use atomix::{DistributedTaskQueue, QueueSettings};
 use atomix_programs::PROGRAMS;
 use atomix_sim::{World, mark, now};
 use serde::de::DeserializeOwned;
@@ -91,11 +91,7 @@ impl Rollout {
         let (atomix, upgrade) = (&program.atomix, self.upgrades[machine]);
         if now() < upgrade {
             let _release = ledger.old_release();
-            let old = match atomix.task_queue::<OldJob>(QUEUE, self.old_settings).await {
-                // Another machine has the new release already.
-                Err(Error::Resource(ResourceError::OtherConfiguration { .. })) => atomix.get(QUEUE).await?,
-                opened => opened?,
-            };
+            let old = atomix.task_queue::<OldJob>(QUEUE, self.old_settings).await?;
             run(&Service::open(program, ledger, Some(upgrade)).await?, &old).await?;
         }
         let service = Service::open(program, ledger, None).await?;

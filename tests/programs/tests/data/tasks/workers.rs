@@ -42,11 +42,14 @@ pub(super) async fn pool<J: Decoded>(service: &Service<'_>, queue: &DistributedT
             runs.borrow_mut().push((handler.serial, handler.run));
             handler.handle().await
         };
-        if let Err(end) = queue.worker().concurrency(limit).grace(grace).run_until(stop, handler).await {
-            return Err(ended(program, end).await);
+        let end = queue.worker().concurrency(limit).grace(grace).run_until(stop, handler).await;
+        match (end, session.get()) {
+            (Ok(()), Some((session, stopped))) => check_stop(service, runs.take(), session, stopped).await,
+            (Ok(()), None) => panic!("a worker has ended before its stop"),
+            // A last result may not have reached the cluster.
+            (Err(end), Some(_)) if end.is_unknown() => mark("stop.unknown"),
+            (Err(end), _) => return Err(ended(program, end).await),
         }
-        let (session, stopped) = session.get().expect("a worker has ended before its stop");
-        check_stop(service, runs.take(), session, stopped).await;
     }
     Ok(())
 }
