@@ -68,6 +68,11 @@ pub(crate) fn tell(words: impl fmt::Display) {
     line(format_args!("atomix: {}", crate::text::message(words)));
 }
 
+/// Returns the bytes that wait for the reader.
+pub(crate) fn backlog() -> usize {
+    Queue::lock().bytes
+}
+
 /// Queues a line as it is.
 pub(crate) fn line(words: impl fmt::Display) {
     queue(format!("{words}\n").as_bytes());

@@ -27,7 +27,9 @@ pub(crate) async fn listed(shell: &Shell) -> Vec<Value> {
 #[tokio::test]
 async fn only_the_given_settings_are_compared_or_changed() {
     let (_cluster, shell) = served().await;
-    shell.out("tasks configure /t --attempts 2 --backoff 1s..1h --time-limit 90s --capacity 2").await;
+    shell
+        .out("tasks configure /t --attempts 2 --patience 1s --backoff 1s..1h --time-limit 90s --capacity 2")
+        .await;
     shell.out("tasks submit /t replaces --attempts 3").await;
     shell.out("tasks submit /t agrees --attempts 3").await;
     shell.run("tasks submit /t differs --attempts 4").await.check(1, &["atomix tasks configure"]);
@@ -70,6 +72,8 @@ async fn many_lines_are_submitted_and_listed() {
     let (_cluster, shell) = served().await;
     shell.write("wrong", "1\n\n{2\n");
     shell.run("tasks submit /t --lines wrong --json").await.check(2, &["line 3"]);
+    shell.write("long", format!("1\n\"{}\"\n", "x".repeat(1 << 20)));
+    shell.run("tasks submit /t --lines long --json").await.check(1, &["line 2 is too long"]);
     shell.write("lines", String::from_iter((1..=1_500).map(|number| format!("task {number}\r\n"))));
     let submit = "tasks submit /t --lines lines --unique";
     shell.run(&format!("{submit} --capacity 1200")).await.check(4, &["before line 1001", "full"]);

@@ -102,6 +102,11 @@ async fn a_stopped_run_uses_up_no_attempt() {
         }
         run.ended().await.check(130, &["given back"]);
     }
+    shell.write("deaf", format!("trap '' INT; {JOB}"));
+    let mut run = shell.start("tasks run /t --stop-timeout 10ms -- sh deaf");
+    begun(&mut run).await;
+    run.signal(Signal::INT);
+    run.ended().await.check(130, &["given back"]);
     let mut run = shell.start("tasks run /t -- sh job");
     begun(&mut run).await;
     run.signal(Signal::TERM);
@@ -144,4 +149,23 @@ async fn a_worker_outlives_its_session_but_no_command_outlives_its_worker() {
     let second = begun(&mut worker).await;
     worker.signal(Signal::KILL);
     gone(&second.pid).await;
+}
+
+#[tokio::test]
+async fn a_task_that_was_in_hand_at_two_crashes_runs_alone() {
+    let (_cluster, shell) = with_tasks("a b", "--backoff none").await;
+    let work = "tasks work /t --concurrency 2 --session-timeout 1s -- sh job";
+    for crashes in 1..=2 {
+        let mut worker = shell.start(work);
+        begun(&mut worker).await;
+        begun(&mut worker).await;
+        worker.signal(Signal::KILL);
+        let has_returned = async || listed(&shell).await[1]["errors"].get(crashes - 1).map(drop);
+        until("the end of the session", WAIT, has_returned).await.expect("the tasks return");
+    }
+    let mut worker = shell.start(work);
+    let first = begun(&mut worker).await;
+    assert_eq!(shell.out("queue status /t").await, "1 ready, 1 in hand, 0 dead\n");
+    shell.write(&first.task, "");
+    assert_ne!(begun(&mut worker).await.task, first.task);
 }

@@ -1,4 +1,4 @@
-//! The settings of a task queue. Flags that are not given leave the queue's settings as they are.
+//! The settings of a task queue. Only the settings that flags give are compared with the queue's.
 
 use std::time::Duration;
 
@@ -31,7 +31,9 @@ pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> R
                 return Ok(tasks);
             }
         }
-        match atomix.task_queue(path, changed(found, given)).await {
+        // As in released versions, an unused queue passes on neither its attempts nor its patience.
+        let (attempts, patience) = (given.attempts.or(Some(None)), given.patience.or(Some(None)));
+        match atomix.task_queue(path, changed(found, &TaskSettings { attempts, patience, ..*given })).await {
             Err(Error::Resource(error @ ResourceError::OtherConfiguration { .. })) => match pauses.next() {
                 Some(pause) => sleep(pause).await,
                 None => {

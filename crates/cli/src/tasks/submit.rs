@@ -4,7 +4,7 @@ use std::path::Path;
 
 use atomix::collections::queue::op::{BATCH_TASKS, NAME_BYTES};
 use atomix::collections::queue::{Outcome, Submitted, TaskOptions};
-use atomix::resource::encoding::Any;
+use atomix::resource::encoding::{Any, encode_value};
 use atomix::resource::limits::COMMAND_BYTES;
 
 use super::{AnyTasks, input, settings};
@@ -15,6 +15,8 @@ use crate::text::{read, typed};
 
 /// Most bytes of the lines that are submitted together. They fit into one command, so the queue adds all of them or none.
 const BATCH_BYTES: usize = COMMAND_BYTES / 8;
+/// Most bytes of a command beside its task and key.
+const COMMAND_OVERHEAD: usize = 64;
 
 impl Submission {
     pub(super) fn for_task(&self) -> TaskOptions {
@@ -110,11 +112,14 @@ fn task(args: &Submit, (number, line): (usize, &str)) -> Result<(Any, TaskOption
     if args.unique && line.len() > NAME_BYTES {
         bail!(Usage, "line {number} is too long for --unique: a key has at most {NAME_BYTES} bytes");
     }
-    if !args.value.json && line.len() > COMMAND_BYTES {
-        return Err(failure!("not done: line {number} is too long: a task may have 1 MiB"));
-    }
     let in_line = |failure: Failure| Failure::new(Exit::Usage, format!("line {number}: {failure}"));
     let value = typed(line, args.value.json).map_err(in_line)?;
+    let key = if args.unique { line } else { args.options.key.as_deref().unwrap_or_default() };
+    if !encode_value(&value)
+        .is_ok_and(|encoded| encoded.len() + key.len() + COMMAND_OVERHEAD <= COMMAND_BYTES)
+    {
+        return Err(failure!("not done: line {number} is too long: a task may have 1 MiB"));
+    }
     let options = args.options.for_task();
     Ok((value, if args.unique { options.key(line) } else { options }))
 }

@@ -11,9 +11,10 @@ use std::time::Duration;
 use atomix::collections::queue::TakenTask;
 use atomix::resource::encoding::Any;
 use atomix::{Atomix, NotDone, QueueError, ResourceError, SessionEnd};
+use futures_util::future::OptionFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rustix::process::Signal;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use self::attempt::{Attempts, End};
 use self::shutdown::Shutdown;
@@ -25,6 +26,8 @@ use crate::{job, session, stderr};
 
 /// Time before a worker asks again after an error.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Longest time for which a worker begins no task beside one that may have ended other workers.
+const QUARANTINE: Duration = Duration::from_secs(30);
 
 /// Runs `atomix tasks run`. Returns the exit code.
 pub(super) async fn run_one(
@@ -142,8 +145,9 @@ impl Worker<'_> {
         running: &mut FuturesUnordered<F>,
         attempt: impl Fn(TakenTask<Any>) -> F,
     ) -> Result {
+        let mut quarantine = None;
         loop {
-            let has_room = running.len() < self.concurrency;
+            let has_room = running.len() < self.concurrency && quarantine.is_none();
             // The request begins at its first poll, and keeps its place while commands end.
             let mut next = pin!(next_task(atomix, tasks));
             loop {
@@ -152,12 +156,19 @@ impl Worker<'_> {
                     () = self.shutdown.begun() => return Ok(()),
                     Some(ended) = running.next() => {
                         ended?;
+                        quarantine.take_if(|_| running.is_empty());
                         if !has_room {
                             break;
                         }
                     }
+                    Some(()) = OptionFuture::from(quarantine.map(sleep_until)) => {
+                        quarantine = None;
+                        break;
+                    }
                     task = &mut next, if has_room => {
-                        running.push(attempt(task?));
+                        let task = task?;
+                        quarantine = task.attempt().is_suspect().then(|| Instant::now() + QUARANTINE);
+                        running.push(attempt(task));
                         break;
                     }
                 }

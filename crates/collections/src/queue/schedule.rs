@@ -61,7 +61,7 @@ enum Times {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Missed {
-    /// Adds one task, for the latest tick.
+    /// Adds one task, for the latest of them. It adds none if a later tick is due, whose task then makes up for them.
     #[default]
     Latest,
     /// Adds a task for each tick.

@@ -136,7 +136,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     }
 
     /// Replaces the settings while the queue is in use. Handles that were opened with other settings go on, and later openings with
-    /// other settings succeed with a warning in the log. An attempt that is under way keeps its patience and its time limit, and a task that waits keeps its time.
+    /// other settings succeed with a warning in the log. They still replace the settings of a queue that is empty and unused.
+    /// An attempt that is under way keeps its patience and its time limit, and a task that waits keeps its time.
     ///
     /// A new release with other settings opens the queue without any, and then calls this:
     ///

@@ -160,7 +160,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
             while let Poll::Ready(Some(claimed)) = claims.poll_next_unpin(cx) {
                 let claimed: Claimed = claimed?;
                 window.follow(claimed.attempt.0.ticket.has_more);
-                if claimed.attempt.0.ticket.is_suspect {
+                if claimed.attempt.is_suspect() {
                     (window.size, quarantine) = (1, Some(self.sleep(QUARANTINE)));
                     claims.clear();
                 }

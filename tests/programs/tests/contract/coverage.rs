@@ -29,7 +29,8 @@ const EXEMPT: &[(&str, &str)] = &[
         "*::path DistributedShelf::operations *::valid_for *::is_not_done *::is_unknown Unreadable::* LockGuard::token Leadership::epoch Taken::attempts \
          Taken::returned GroupMember::id GroupMember::status Request::message MapView::len MapView::is_empty Atomix::states \
          *::end MapView::mark_unchanged Request::is_abandoned StreamItem::value Atomix::retries Atomix::session_end \
-         TakenTask::attempt Attempt::id Attempt::number Attempt::is_last Attempt::key Attempt::tick Attempt::is_stopping",
+         TakenTask::attempt Attempt::id Attempt::number Attempt::is_last Attempt::key Attempt::tick Attempt::is_stopping \
+         Attempt::is_suspect",
     ),
     (
         "builds a plain value",

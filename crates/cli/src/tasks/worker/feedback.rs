@@ -19,6 +19,8 @@ use crate::stderr;
 const LOOK: Duration = Duration::from_millis(100);
 /// Most bytes that are kept of standard error. With the exit code, they fit into the error of a task.
 const TAIL_BYTES: usize = 900;
+/// Pause while the reader of standard error is behind.
+const BACKLOG_PAUSE: Duration = Duration::from_millis(2);
 /// Longest wait for the end of standard error. A process that has outlived the command may have it open.
 const LAST_WORDS: Duration = Duration::from_millis(500);
 
@@ -63,6 +65,10 @@ impl Tail {
                 let _ = stderr::Writer.write_all(&buffer[..length]);
                 tail.extend_from_slice(&buffer[..length]);
                 tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
+                // The command waits for a slow reader, as it would without this copy.
+                while stderr::backlog() > buffer.len() {
+                    sleep(BACKLOG_PAUSE).await;
+                }
             }
             tail
         });

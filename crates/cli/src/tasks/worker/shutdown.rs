@@ -41,16 +41,18 @@ impl Shutdown {
         let (phase, receiver) = watch::channel(Phase::Working);
         tokio::spawn(async move {
             let mut signal = signals.next().await;
-            if is_graceful(signal) {
-                phase.send_replace(Phase::Finishing);
-                let _ = timeout(limit.unwrap_or(Duration::MAX), second_signal(&mut signals)).await;
-                phase.send_replace(Phase::Interrupting(Interrupt::End));
-                return;
-            }
-            loop {
-                phase.send_replace(Phase::Interrupting(Interrupt::PassOn(signal)));
-                signal = signals.next().await;
-            }
+            let patience = async {
+                if is_graceful(signal) {
+                    phase.send_replace(Phase::Finishing);
+                    return second_signal(&mut signals).await;
+                }
+                loop {
+                    phase.send_replace(Phase::Interrupting(Interrupt::PassOn(signal)));
+                    signal = signals.next().await;
+                }
+            };
+            let _ = timeout(limit.unwrap_or(Duration::MAX), patience).await;
+            phase.send_replace(Phase::Interrupting(Interrupt::End));
         });
         Shutdown(receiver)
     }

@@ -29,11 +29,15 @@ impl Schedule {
         if !self.is_missed(next, now) || self.missed == Missed::All {
             return Step::Tick(Span { from, to: next });
         }
-        let latest = self.latest_tick(next, now);
-        if self.missed == Missed::Skip && self.is_missed(latest, now) {
-            return Step::begin(now);
+        let last_missed = now - self.tolerance_ms - 1;
+        match self.tick_after(last_missed).filter(|tick| *tick <= now) {
+            Some(tick) => Step::Tick(Span { from: last_missed, to: tick }),
+            None if self.missed == Missed::Skip => Step::begin(now),
+            None => {
+                let latest = self.latest_tick(next, now);
+                Step::Tick(Span { from: latest - 1, to: latest })
+            }
         }
-        Step::Tick(Span { from: latest - 1, to: latest })
     }
 
     /// Returns the first step of a schedule whose times have changed. The new times have no ticks before the change.
@@ -118,7 +122,14 @@ mod tests {
         assert_eq!(plan(Missed::Latest, &[(5, 5)], late), tick(YEAR - 1, YEAR));
         assert_eq!(plan(Missed::All, &[(5, 5)], late), tick(5, HOUR));
         assert_eq!(plan(Missed::Skip, &[(5, 5)], late), Step::begin(late));
-        assert_eq!(plan(Missed::Skip, &[(5, 5)], YEAR + 1), tick(YEAR - 1, YEAR));
+        assert_eq!(plan(Missed::Skip, &[(5, 5)], YEAR + 1), tick(YEAR - 60_000, YEAR));
+        let record = ScheduleRecord { covered: vec![Span { from: 5, to: 5 }], ..ScheduleRecord::default() };
+        let after_gap = Schedule::every(Duration::from_secs(10)).plan(&record, HOUR);
+        assert_eq!(
+            after_gap,
+            tick(HOUR - 60_001, HOUR - 60_000),
+            "the ticks of the last minute are not missed"
+        );
         let changed =
             ScheduleRecord { text: "other".into(), covered: vec![Span { from: 5, to: 5 }], last_tick: None };
         assert_eq!(hourly.change(&changed, late), Some(Step::Pass(Span { from: 5, to: late })));

@@ -74,6 +74,13 @@ impl Attempt {
         self.0.ticket.is_last
     }
 
+    /// Returns whether the sessions of the last two attempts have expired, so that the task may have ended their processes. A program with
+    /// a loop of its own should begin no other task for a while, as a [`Worker`](super::Worker) does.
+    #[must_use]
+    pub fn is_suspect(&self) -> bool {
+        self.0.ticket.is_suspect
+    }
+
     /// Returns the key with which the task was submitted.
     #[must_use]
     pub fn key(&self) -> Option<&str> {
