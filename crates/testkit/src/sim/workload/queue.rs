@@ -49,6 +49,8 @@ impl User {
             }
             if let Some(task) = ended.filter(|_| self.meetings.lock().restores == restores) {
                 self.check_unique(path, task)?;
+                let has_stayed = queue.contains(&task).await? && self.meetings.lock().restores == restores;
+                check!("I12", !has_stayed, "task {task} has left {path}, and is still there")?;
             }
         }
         let Some(mut changes) = watched else { return Ok(()) };
