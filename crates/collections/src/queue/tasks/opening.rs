@@ -37,11 +37,10 @@ pub(super) fn open(
 
 /// Fails unless this client can use the queue with the settings that it wants.
 async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<(), ResourceError> {
-    let overview = survey(handle).await?;
-    let found = declare(handle, overview, wanted).await?;
+    let found = declare(handle, wanted).await?;
     let Some(wanted) = wanted.filter(|wanted| *wanted != found) else { return Ok(()) };
     let (path, wanted, found) = (handle.path().to_owned(), brief(wanted), brief(found));
-    if !overview.is_configured {
+    if !survey(handle).await?.is_configured {
         return Err(ResourceError::OtherConfiguration { path, wanted, found });
     }
     // An instance of the former release must be able to restart in the middle of a deployment.
@@ -52,9 +51,9 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
 /// Extends the queue, and tells it the settings that an opening can't carry. Returns the settings that the queue has afterwards.
 async fn declare(
     handle: &Handle<Queue>,
-    overview: Overview,
     wanted: Option<QueueSettings>,
 ) -> Result<QueueSettings, ResourceError> {
+    let overview = survey(handle).await?;
     let found = QueueSettings::from(overview.settings);
     if overview.is_extended && (overview.is_timing_declared || wanted.is_none()) {
         return Ok(found);
