@@ -1,10 +1,10 @@
 //! `cargo xtask spec`: rule → code → test → mutant.
 //!
 //! The rules come from Ongaro's dissertation (Figures 3.1 and 3.2, chapters 4 to 6 and other parts that this project uses) and from
-//! docs/protocol.md. For each rule, `docs/spec/*.txt` names the code that follows it, a test, and a deliberate bug that breaks it. This
+//! docs/internals/protocol.md. For each rule, `docs/internals/spec/*.txt` names the code that follows it, a test, and a deliberate bug that breaks it. This
 //! task checks that all of them exist. An empty cell fails. An exception is a `-` with its reason.
 //!
-//! The task also checks that every rule of docs/protocol.md has a row, that every mutant breaks a rule, and that docs/known-bugs.md refers
+//! The task also checks that every rule of docs/internals/protocol.md has a row, that every mutant breaks a rule, and that docs/internals/known-bugs.md refers
 //! only to existing tests and mutants.
 
 mod bugs;
@@ -19,12 +19,14 @@ use ledger::{Cell, Row};
 use tree::Tree;
 
 /// Files with rows, and the sources of their rules.
-const LEDGERS: [(&str, &str); 2] =
-    [("docs/spec/dissertation.txt", "the dissertation"), ("docs/spec/protocol.txt", "docs/protocol.md")];
-const RULES: &str = "docs/protocol.md";
-const CHECKERS: &str = "docs/testing.md";
+const LEDGERS: [(&str, &str); 2] = [
+    ("docs/internals/spec/dissertation.txt", "the dissertation"),
+    ("docs/internals/spec/protocol.txt", "docs/internals/protocol.md"),
+];
+const RULES: &str = "docs/internals/protocol.md";
+const CHECKERS: &str = "docs/internals/testing.md";
 /// Has a table of threats with their tests.
-const THREATS: &str = "docs/security.md";
+const THREATS: &str = "docs/operations/security.md";
 
 /// Checks all rules, or prints some in full.
 pub(crate) fn run(rules: &[String]) -> Result<End> {
@@ -38,9 +40,9 @@ struct Spec {
     tree: Tree,
     /// The rows of each ledger.
     rows: Vec<(&'static str, Vec<Row>)>,
-    /// Names of the rules of docs/protocol.md.
+    /// Names of the rules of docs/internals/protocol.md.
     rules: Vec<String>,
-    /// Names of the rows of docs/testing.md.
+    /// Names of the rows of docs/internals/testing.md.
     checkers: Vec<String>,
     mutants: Vec<String>,
     bugs: Vec<bugs::Bug>,
@@ -208,7 +210,7 @@ mod tests {
     #[test]
     fn a_page_that_yields_nothing_is_found() {
         let problem = spec(GOOD).check_read().expect_err("it has no checkers").to_string();
-        assert!(problem.starts_with("nothing was found in docs/testing.md"), "{problem}");
+        assert!(problem.starts_with("nothing was found in docs/internals/testing.md"), "{problem}");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The layers of settings, and the examples in `docs/deploy`.
+//! The layers of settings, and the examples in `docs/operations/deploy`.
 
 use crate::shell::Shell;
 
@@ -104,7 +104,7 @@ async fn the_examples_of_deployments_pass_the_check() {
         let mut shell = Shell::new();
         shell.out("cert init prod --dir tls").await;
         shell.out(&format!("cert server {address} --dir tls --out tls/{certificate}")).await;
-        let text = shell.read(&format!("{}/../../docs/deploy/{file}", env!("CARGO_MANIFEST_DIR")));
+        let text = shell.read(&format!("{}/../../docs/operations/deploy/{file}", env!("CARGO_MANIFEST_DIR")));
         let text = text.replace("/etc/atomix/", "").replace("$(POD)", "atomix-1").replace("$(NS)", "default");
         shell.write("a", if file == "atomix.toml" { &text } else { "" });
         let mut names = Vec::new();

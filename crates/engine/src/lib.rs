@@ -28,7 +28,7 @@
 //! | `disk` | damaged, full and failed disks |
 //! | `status` | the status for operators |
 //!
-//! The rules behind the decisions are in docs/protocol.md.
+//! The rules behind the decisions are in docs/internals/protocol.md.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]

@@ -51,7 +51,7 @@ use crate::definition::Definition;
 /// configuration's `Default`. If it has none, `Atomix::get` opens only a resource that exists, and `Atomix::open` takes
 /// `&configuration.into()`.
 ///
-/// The guide `docs/writing-a-resource.md` explains the rest.
+/// The guide `docs/guide/writing-a-resource.md` explains the rest.
 #[proc_macro_attribute]
 pub fn resource(arguments: TokenStream, block: TokenStream) -> TokenStream {
     let unchanged = block.clone();

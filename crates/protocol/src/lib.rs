@@ -27,7 +27,7 @@
 //! | [`codec`] | frame layout and encoding |
 //! | [`limits`] | default values of all limits |
 //!
-//! `docs/protocol.md` has the rules behind these types, each with a code.
+//! `docs/internals/protocol.md` has the rules behind these types, each with a code.
 
 #![no_std]
 #![forbid(unsafe_code)]

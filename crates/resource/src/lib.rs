@@ -6,7 +6,7 @@
 //!
 //! This crate contains no resources, sessions, servers or consensus. It does no I/O and needs no async
 //! runtime. Resources come from crates such as `atomix-collections`, or from your program. Codes in brackets,
-//! such as (M2), name rules in docs/protocol.md.
+//! such as (M2), name rules in docs/internals/protocol.md.
 //!
 //! # Writing a resource
 //!

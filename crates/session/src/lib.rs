@@ -26,7 +26,7 @@
 //! | `levels` | the operations of each resource kind that all servers support |
 //! | `outcome` | results of commands and queries |
 //!
-//! Comments and tests name some rules by a code such as S3. `docs/protocol.md` lists them.
+//! Comments and tests name some rules by a code such as S3. `docs/internals/protocol.md` lists them.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]

@@ -1,4 +1,4 @@
-//! TLS 1.3 with mutual certificates, as a transport that wraps another one. `docs/tls.md` is the operator's manual.
+//! TLS 1.3 with mutual certificates, as a transport that wraps another one. `docs/operations/tls.md` is the operator's manual.
 //!
 //! A certificate names its holder with URIs among its subject alternative names: `atomix://CLUSTER/server/NAME` or
 //! `atomix://CLUSTER/client/NAME`. [`Connection::peer`](atomix_transport::Connection::peer) contains the URIs of the other end,

@@ -1,8 +1,8 @@
-//! Checks docs/known-bugs.md: bugs of other projects, and the tests and checkers that would catch them here.
+//! Checks docs/internals/known-bugs.md: bugs of other projects, and the tests and checkers that would catch them here.
 
 use super::tree::Tree;
 
-pub(super) const PAGE: &str = "docs/known-bugs.md";
+pub(super) const PAGE: &str = "docs/internals/known-bugs.md";
 /// Folder of tests, each of which the page must name.
 pub(super) const TESTS: &str = "crates/raft/tests/known_bugs";
 /// Marks a row whose bug nothing catches so far.
@@ -78,10 +78,10 @@ mod tests {
         assert_eq!(
             problems,
             [
-                "docs/known-bugs.md: x#2: there is no raft::c",
-                "docs/known-bugs.md: x#2: there is no B02",
-                "docs/known-bugs.md: x#3: nothing catches it",
-                "docs/known-bugs.md: crates/raft/tests/known_bugs has b, and no bug is caught by it",
+                "docs/internals/known-bugs.md: x#2: there is no raft::c",
+                "docs/internals/known-bugs.md: x#2: there is no B02",
+                "docs/internals/known-bugs.md: x#3: nothing catches it",
+                "docs/internals/known-bugs.md: crates/raft/tests/known_bugs has b, and no bug is caught by it",
             ]
         );
     }

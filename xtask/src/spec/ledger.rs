@@ -13,7 +13,7 @@
 #[derive(Debug, Default)]
 pub(super) struct Row {
     pub(super) name: String,
-    /// Sections of the dissertation; empty for a rule of docs/protocol.md.
+    /// Sections of the dissertation; empty for a rule of docs/internals/protocol.md.
     pub(super) sections: String,
     pub(super) words: String,
     pub(super) code: Cell,

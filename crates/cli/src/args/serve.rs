@@ -45,7 +45,7 @@ pub(crate) struct Serve {
     _settings: Box<Settings>,
 }
 
-/// All settings of a server. Each flag is also a key of the file, a variable, and a row in `docs/configuration.md`.
+/// All settings of a server. Each flag is also a key of the file, a variable, and a row in `docs/operations/configuration.md`.
 #[derive(Debug, Args)]
 #[command(args = Limit::ALL.iter().map(limit_flag))]
 #[group(skip)]

@@ -1,4 +1,4 @@
-//! Generates the table in `docs/configuration.md`.
+//! Generates the table in `docs/operations/configuration.md`.
 
 use std::{env, fs};
 
@@ -9,7 +9,7 @@ const HEAD: &str = "| setting | variable | unit | default | meaning |\n|---|---|
 
 #[test]
 fn the_page_lists_every_setting() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/configuration.md");
     let page = fs::read_to_string(path).expect("the page");
     let mut expected = format!("{}{HEAD}", page.split_once(HEAD).expect("the head of the table").0);
     for setting in Setting::all() {
@@ -21,7 +21,7 @@ fn the_page_lists_every_setting() {
     }
     assert!(
         page == expected,
-        "docs/configuration.md is out of date: run `UPDATE=1 cargo test -p atomix-cli --lib the_page`"
+        "docs/operations/configuration.md is out of date: run `UPDATE=1 cargo test -p atomix-cli --lib the_page`"
     );
 }
 

@@ -70,7 +70,8 @@ impl Recorder for Recorded {
 }
 
 fn document(name: &str) -> String {
-    std::fs::read_to_string(format!("{}/../../docs/{name}", env!("CARGO_MANIFEST_DIR"))).expect(name)
+    std::fs::read_to_string(format!("{}/../../docs/operations/{name}", env!("CARGO_MANIFEST_DIR")))
+        .expect(name)
 }
 
 fn metrics_in(text: &str) -> impl Iterator<Item = &str> {

@@ -19,7 +19,7 @@ use crate::{Disk, names, snapshot};
 pub struct Report {
     /// What a server does when it starts with the directory.
     pub verdict: Verdict,
-    /// Name of the matching row in the decision table of `docs/storage.md`.
+    /// Name of the matching row in the decision table of `docs/internals/storage-format.md`.
     pub row: &'static str,
     /// Why that row matches, in plain words.
     pub reason: String,

@@ -1,4 +1,4 @@
-//! The decision table of recovery. `docs/storage.md` describes it in words.
+//! The decision table of recovery. `docs/internals/storage-format.md` describes it in words.
 //!
 //! The compiler checks that every combination of facts has a row. Files that only matter before the newest
 //! valid snapshot are not considered. Whatever their state, nothing is lost.
@@ -138,7 +138,7 @@ impl Facts {
 mod tests {
     use super::*;
 
-    /// Returns all combinations, in an order that reaches the rows as `docs/storage.md` lists them.
+    /// Returns all combinations, in an order that reaches the rows as `docs/internals/storage-format.md` lists them.
     fn every_combination() -> Vec<Facts> {
         let mut all = Vec::new();
         for format in [Format::Foreign, Format::Ours] {
@@ -192,7 +192,7 @@ mod tests {
     /// Operators look up the row names in that document.
     #[test]
     fn the_documents_have_the_same_rows() {
-        let page = include_str!("../../../../docs/storage.md");
+        let page = include_str!("../../../../docs/internals/storage-format.md");
         let table = page.lines().skip_while(|line| *line != "| row | found | what follows |").skip(2);
         let documented: Vec<&str> = table
             .take_while(|line| line.starts_with('|'))

@@ -3,7 +3,7 @@
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Broken {
-    /// Its name, as in docs/testing.md.
+    /// Its name, as in docs/internals/testing.md.
     pub(super) name: &'static str,
     pub(super) detail: String,
 }

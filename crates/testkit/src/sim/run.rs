@@ -43,7 +43,7 @@ pub struct Report {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{name} violated in seed {seed} at {:.6} s: {detail}\nreplay: {replay}", at.as_secs_f64())]
 pub struct Violation {
-    /// Name of the invariant in `docs/testing.md`, or `assert` for a failed assertion.
+    /// Name of the invariant in `docs/internals/testing.md`, or `assert` for a failed assertion.
     pub name: &'static str,
     /// Description.
     pub detail: String,

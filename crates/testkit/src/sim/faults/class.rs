@@ -15,7 +15,7 @@ enum Way {
 
 macro_rules! classes {
     ($($(#[$meta:meta])* $name:ident $words:literal $profiles:ident $way:ident;)*) => {
-        /// A class of faults. Plans and `docs/testing.md` use the names of the variants.
+        /// A class of faults. Plans and `docs/internals/testing.md` use the names of the variants.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         pub enum Class {
             $($(#[$meta])* $name,)*

@@ -1,7 +1,7 @@
 name: atomix
 
 x-server: &server
-  build: { context: ../.., dockerfile: docs/deploy/Dockerfile }
+  build: { context: ../../.., dockerfile: docs/operations/deploy/Dockerfile }
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
