@@ -1,7 +1,9 @@
 //! Sessions whose expiry is in the log, and is not committed yet.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
+use atomix_engine::Input;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, KeepAlive};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::peer::{AppendEntriesReply, AppendOutcome, PeerMessage, PreVoteReply, RequestVoteReply};
@@ -29,6 +31,20 @@ fn s7_silence_ends_no_session_without_a_commit() {
     assert!(lone.is_open(user));
     lone.work();
     assert!(!lone.is_open(user));
+}
+
+/// The machine may be suspended at any moment. A time from before that would let the silence of a session begin too early.
+#[test]
+fn s7_an_input_gets_a_time_after_its_arrival() {
+    let mut lone = Lone::new(|_| ());
+    let (now, calls) = (lone.solo.now, RefCell::new(Vec::new()));
+    let mut inputs = vec![vec![Input::Tick], vec![Input::Tick]];
+    let clock = || {
+        calls.borrow_mut().push("clock");
+        now
+    };
+    lone.solo.engine.turn(&clock, &mut |_| inputs.pop().inspect(|_| calls.borrow_mut().push("input")));
+    assert_eq!(calls.take()[..4], ["input", "clock", "input", "clock"], "the clock is read too early");
 }
 
 #[test]
