@@ -52,6 +52,21 @@ async fn frames_leave_with_the_flush_in_order() {
     assert_eq!(receive(&mut far, 3).await, ["a", "b", "c"]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn frames_behind_a_blocked_write_leave_without_a_further_flush() {
+    let (mut links, mut far) = dialed(limits()).await;
+    // More batches than the network takes at once.
+    for _ in 0..1_000 {
+        links.send(LINK, "frame".into());
+        links.flush();
+    }
+    tokio::select! {
+        _ = receive(&mut far, 1_000) => {}
+        event = links.next() => panic!("{event:?}"),
+        () = tokio::time::sleep(Duration::from_secs(1)) => panic!("frames behind a blocked write stay queued"),
+    }
+}
+
 #[tokio::test]
 async fn the_other_end_closing_is_the_last_event() {
     let (mut links, mut far) = dialed(limits()).await;
