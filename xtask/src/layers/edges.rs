@@ -20,7 +20,7 @@ pub(super) fn check(metadata: &Metadata) -> Vec<Violation> {
     for package in metadata.ours().filter(|package| !is_in(package, "tests")) {
         let name = &package.name;
         let Some(row) = row_of(name) else {
-            violations.push((Rule::Row, format!("{name} is not in the crate table (xtask/src/layers.rs)")));
+            violations.push((Rule::Row, format!("{name} is not in the crate table (xtask/src/layers/mod.rs)")));
             continue;
         };
         let problems = package.shipped().filter_map(|used| check_edge(metadata, row, used));
@@ -95,7 +95,7 @@ pub(super) fn unmatched(metadata: &Metadata) -> Vec<Violation> {
     }
     stale
         .iter()
-        .map(|stale| (Rule::Unmatched, format!("{stale}; remove that from xtask/src/layers.rs")))
+        .map(|stale| (Rule::Unmatched, format!("{stale}; remove that from xtask/src/layers/mod.rs")))
         .collect()
 }
 

@@ -12,7 +12,7 @@ const SOURCES: &[&str] = &[
     "coordination/src",
     "messaging/src",
     "variables/src",
-    "atomix/src/atomix.rs",
+    "atomix/src/atomix/mod.rs",
     "atomix/src/families.rs",
     "resource/src/following.rs",
     "resource/src/permissions/handle.rs",

@@ -2,13 +2,9 @@
 //!
 //! `cargo xtask bad-input` prints the table.
 
-#[path = "bad_input/clusters.rs"]
 mod clusters;
-#[path = "bad_input/directories.rs"]
 mod directories;
-#[path = "bad_input/frames.rs"]
 mod frames;
-#[path = "bad_input/operations.rs"]
 mod operations;
 mod run;
 

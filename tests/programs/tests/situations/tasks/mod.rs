@@ -23,7 +23,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 
 #[test]
 fn the_mail_sender_of_the_guide_retries_and_sends_one_digest_each_night() {
-    assert!(include_str!("../../../../docs/guide/task-queues.md").contains(include_str!("tasks/mailer.rs")));
+    assert!(include_str!("../../../../../docs/guide/task-queues.md").contains(include_str!("mailer.rs")));
     Simulation::seeds(0..1).check(|world| {
         world.cluster(1);
         let (sent, refusals) = (Rc::new(RefCell::new(Vec::new())), Rc::new(Cell::new(0)));

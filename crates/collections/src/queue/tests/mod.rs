@@ -458,7 +458,7 @@ fn queues_that_were_used_and_closed_leave_nothing_in_the_snapshot() {
 
 #[test]
 fn released_operations_never_change() {
-    assert_eq!(QueueOperations::LIST, include_str!("operations.txt"));
+    assert_eq!(QueueOperations::LIST, include_str!("../operations.txt"));
     assert_eq!(Queue::KIND, "std/queue");
     let value = Bytes::from_static(b"v");
     let request = Sequence(7);

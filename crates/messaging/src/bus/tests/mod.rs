@@ -378,7 +378,7 @@ async fn a_client_that_falls_silent_costs_others_few_requests() {
 
 #[test]
 fn released_operations_never_change() {
-    assert_eq!(BusOperations::LIST, include_str!("operations.txt"));
+    assert_eq!(BusOperations::LIST, include_str!("../operations.txt"));
     assert_eq!(Bus::KIND, "std/bus");
     let place = Place { address: "a".into(), identity: 300, names: BTreeSet::from(["n".into()]) };
     let client = (SessionId(1), InstanceId(2));

@@ -501,7 +501,7 @@ proptest! {
 
 #[test]
 fn released_operations_never_change() {
-    assert_eq!(GroupOperations::LIST, include_str!("operations.txt"));
+    assert_eq!(GroupOperations::LIST, include_str!("../operations.txt"));
     assert_eq!(Group::KIND, "std/group");
     let (data, id, task) = (Bytes::from_static(b"d"), "i".to_owned(), Index(300));
     let persistent = How::Persistent { id: id.clone(), forget_after_ms: Some(300) };
