@@ -80,13 +80,13 @@ fn print_list(mutants: &[Mutant]) {
     let mut out = std::io::stdout().lock();
     for mutant in mutants {
         // An error means that the reader has seen enough.
-        let _ = writeln!(out, "{}  {}\n     caught by {}", mutant.name, mutant.bug, mutant.caught_by());
+        let _ = writeln!(out, "{}: {}\n  caught by {}", mutant.name, mutant.bug, mutant.caught_by());
     }
 }
 
 /// Searches for mutants. Returns whether the named checkers caught all of them.
 fn report(mutants: &[&Mutant], effort: Effort, planted: &Planted) -> Result<bool> {
-    println!("mutant  by seed    seed  seeds  directed        s  without  others");
+    println!("{:<34} {:<24}   seed  seeds  directed        s  without  others", "mutant", "by seed");
     let mut good = true;
     // Tests that have passed without a bug. Each runs only once for all mutants that name it.
     let mut passed = BTreeSet::new();
@@ -112,7 +112,7 @@ fn report(mutants: &[&Mutant], effort: Effort, planted: &Planted) -> Result<bool
         let is_directed = mutant.directed.is_some() || mutant.test.is_some();
         let directed = found.directed.as_deref().unwrap_or(missed(is_directed));
         println!(
-            "{:<7} {by_seed:<8} {:>6} {:>6}  {directed:<9} {:>7.1}  {:<8} {}",
+            "{:<34} {by_seed:<24} {:>6} {:>6}  {directed:<9} {:>7.1}  {:<8} {}",
             mutant.name,
             found.by_seed.as_ref().map_or("-".to_owned(), |(_, seed)| seed.to_string()),
             found.seeds,

@@ -1,6 +1,6 @@
 //! Short scripted faults for the drivers: the code between the pure cores and the disk, the network and the clock.
 //!
-//! A few seeds of drawn faults rarely reach these situations. They catch the planted bugs `H01` to `H11`.
+//! A few seeds of drawn faults rarely reach these situations. They catch the planted bugs in the drivers.
 //!
 //! | module | content |
 //! |---|---|
