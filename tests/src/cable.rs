@@ -9,7 +9,8 @@ use atomix_transport::{Connection, FrameReceiver, FrameSender, Listener, Transpo
 use bytes::Bytes;
 use tokio::sync::watch;
 
-/// A client's network, which can be cut. Then nothing arrives, and no connection ends: so it is with a broken cable. Clones are one cable.
+/// A client's network, which can be cut. Then nothing arrives, and no connection ends: so it is with a broken
+/// cable. Clones are one cable.
 #[derive(Clone)]
 pub struct Cable {
     network: Arc<dyn Transport>,

@@ -1,6 +1,7 @@
 //! Three replicas in one process, for the end-to-end tests over the public API in `tests/`.
 //!
-//! Deliberately not inside: anything but `atomix` and the two plug traits that the tests implement themselves.
+//! Deliberately not inside: anything but `atomix` and the two plug traits that the tests implement
+//! themselves.
 //!
 //! | item | what it is |
 //! |---|---|

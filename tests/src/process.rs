@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-/// A process that runs one test of the same executable. The test finds a variable in its environment, and so knows which part it has.
+/// A process that runs one test of the same executable. The test finds a variable in its environment, and so
+/// knows which part it has.
 #[derive(Debug)]
 pub struct Process {
     child: Child,

@@ -1,4 +1,5 @@
-//! Every asynchronous operation of a client, a map and a lock, given up at each of its await points, leaves nothing on the servers.
+//! Every asynchronous operation of a client, a map and a lock, given up at each of its await points, leaves
+//! nothing on the servers.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -15,7 +16,8 @@ const SESSION: Duration = Duration::from_secs(600);
 
 type Map = DistributedMap<String, u64>;
 
-/// A future that is dropped when it waits for the n-th time: before it was ever polled, if that is the zeroth.
+/// A future that is dropped when it waits for the n-th time: before it was ever polled, if that is the
+/// zeroth.
 struct GivenUp<F> {
     future: Pin<Box<F>>,
     left: usize,
@@ -38,7 +40,8 @@ impl<F: Future> Future for GivenUp<F> {
     }
 }
 
-/// Begins an operation anew for each of its await points and gives it up there. Ends with the one that was left to end.
+/// Begins an operation anew for each of its await points and gives it up there. Ends with the one that was
+/// left to end.
 async fn at_each_point<F: Future>(mut operation: impl FnMut() -> F) -> F::Output {
     for left in 0..MOST {
         if let Some(output) = (GivenUp { future: Box::pin(operation()), left }).await {
@@ -83,7 +86,8 @@ async fn a_lock_that_another_session_holds() {
     let held = holder.lock("/lock").await.expect("opened");
     let wanted = waiter.lock("/lock").await.expect("opened");
     let guard = held.lock().await.expect("granted");
-    // Given up before it was polled, while it waits for the answer, and while it waits for the grant. Nothing wakes it after that.
+    // Given up before it was polled, while it waits for the answer, and while it waits for the grant. Nothing
+    // wakes it after that.
     for left in 0..=2 {
         let given_up = GivenUp { future: Box::pin(wanted.lock()), left }.await;
         assert!(given_up.is_none(), "granted though it is held");

@@ -69,7 +69,8 @@ pub(crate) fn start<F: Future<Output = ()> + Send + 'static>(
     runtime
 }
 
-/// Stops a client without a word, as when its machine loses power. A runtime that only ends tells the cluster.
+/// Stops a client without a word, as when its machine loses power. A runtime that only ends tells the
+/// cluster.
 pub(crate) fn kill(client: Runtime) {
     let (stopped, stops) = mpsc::channel();
     client.spawn(async move {

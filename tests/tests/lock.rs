@@ -1,4 +1,5 @@
-//! A lock over whole clusters: who waits hears of the grant through the loss of leaders, and nobody else believes that it holds.
+//! A lock over whole clusters: who waits hears of the grant through the loss of leaders, and nobody else
+//! believes that it holds.
 
 use std::time::Duration;
 
@@ -125,7 +126,8 @@ async fn guards_dropped_out_of_contact_are_given_back_however_many() {
     }
 }
 
-/// A program that returns from `main` without closing its client. The session timeout is longer than any test.
+/// A program that returns from `main` without closing its client. The session timeout is longer than any
+/// test.
 #[tokio::test]
 async fn a_program_that_ends_gives_its_locks_back() {
     let cluster = Cluster::in_memory(3).await;

@@ -51,7 +51,8 @@ async fn a_fourth_server_joins_a_cluster_that_is_written_to() {
     assert_eq!(status.cluster, cluster.replica(0).status().cluster);
     timeout(LIMIT, fourth.ready()).await.expect("in time").expect("it runs");
 
-    // It hands over, and the writer notices no more than a redirection. The new server is needed for the quorum from here on.
+    // It hands over, and the writer notices no more than a redirection. The new server is needed for the
+    // quorum from here on.
     let leader = cluster.leader().await;
     cluster.stop(leader).await;
     let through: Map = fourth.atomix().map("/numbers").await.expect("the map opens");
@@ -72,8 +73,8 @@ async fn a_fourth_server_joins_a_cluster_that_is_written_to() {
     fourth.shutdown().await.expect("it had not failed");
 }
 
-/// The servers of three are replaced one by one while a client uses its session. None of those that it was started with is left
-/// when the leader is lost.
+/// The servers of three are replaced one by one while a client uses its session. None of those that it was
+/// started with is left when the leader is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_outlives_every_server_that_it_knew() {
     let mut cluster = Cluster::on_this_machine(3).await;

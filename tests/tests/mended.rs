@@ -55,7 +55,8 @@ async fn it_stays_stopped_until_it_is_resumed_and_has_done_nothing_meanwhile() {
         assert!(reason.contains("divide by zero"), "{reason}");
         assert_eq!(share.add(5).await, Err(ResourceError::Stopped(reason.clone())));
         for server in 0..servers {
-            // A server that is replaced before it has applied the refused call needs another one to correct it. No upgrade is that quick.
+            // A server that is replaced before it has applied the refused call needs another one to correct
+            // it. No upgrade is that quick.
             let mut statuses = cluster.replica(server).statuses();
             let snapshot = statuses.wait_for(|status| status.snapshot_index > Index::ZERO).await;
             drop(snapshot.expect("the server runs"));

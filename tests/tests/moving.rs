@@ -15,7 +15,8 @@ type Numbers = DistributedMap<u64, u64>;
 
 const WRITERS: u64 = 16;
 
-/// Counts up under a key of its own, in the map that is the present one. A write is done again until it is answered.
+/// Counts up under a key of its own, in the map that is the present one. A write is done again until it is
+/// answered.
 async fn write(place: Arc<RwLock<Numbers>>, key: u64, last: Arc<AtomicU64>) {
     loop {
         // Who holds it as a reader keeps the map from changing under a write.

@@ -1,4 +1,5 @@
-//! A service that goes through outages without a restart, and many clients that lose their network at the same time.
+//! A service that goes through outages without a restart, and many clients that lose their network at the
+//! same time.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -23,7 +24,8 @@ const GROUP: &str = "/services";
 /// The id of the service in the group.
 const SERVICE: &str = "service";
 
-/// Seconds without any server, without the service's network, and with the service frozen. `ATOMIX_OUTAGES=60,20,30` sets others.
+/// Seconds without any server, without the service's network, and with the service frozen.
+/// `ATOMIX_OUTAGES=60,20,30` sets others.
 fn outages() -> Vec<Duration> {
     let seconds = env::var("ATOMIX_OUTAGES").unwrap_or("2,3,3".into());
     seconds.split(',').map(|seconds| Duration::from_secs(seconds.parse().expect("a number"))).collect()
@@ -33,7 +35,8 @@ fn now() -> u128 {
     SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_micros()
 }
 
-/// The service. It says on its standard output what it does, and is told on its standard input when its network is cut.
+/// The service. It says on its standard output what it does, and is told on its standard input when its
+/// network is cut.
 async fn serve(servers: &str) {
     let cable = Cable::new(Arc::new(TcpTransport::default()));
     let builder = Atomix::builder().transport(Arc::new(cable.clone())).recover();

@@ -1,4 +1,5 @@
-//! Five processes find each other through a group, and send requests over a bus while some of them are in trouble.
+//! Five processes find each other through a group, and send requests over a bus while some of them are in
+//! trouble.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
@@ -19,7 +20,8 @@ const NAMES: [&str; 5] = ["ada", "bob", "eve", "kim", "lee"];
 const LIMIT: Duration = Duration::from_millis(700);
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// One of the processes. It says what it does on its standard output, and is told on its standard input when to cut its network, and when to stop.
+/// One of the processes. It says what it does on its standard output, and is told on its standard input when
+/// to cut its network, and when to stop.
 async fn serve(name: &str, servers: &str) {
     let cable = Cable::new(Arc::new(TcpTransport::default())).only_to(servers.split(','));
     let builder = Atomix::builder().transport(Arc::new(cable.clone())).recover();

@@ -78,7 +78,8 @@ async fn submit(client: Atomix, tally: Arc<Tally>, count: u64) {
 }
 
 async fn work(client: Atomix, tally: Arc<Tally>) {
-    // An unused queue loses its settings. The next call would then create it with others, and `open` would never succeed again.
+    // An unused queue loses its settings. The next call would then create it with others, and `open` would
+    // never succeed again.
     let _configured = open(&client).await;
     let queue: DistributedQueue<u64> = loop {
         if let Ok(queue) = client.queue(QUEUE).await {

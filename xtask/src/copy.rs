@@ -29,7 +29,8 @@ pub(crate) fn read_some(root: &Path, paths: &[&str]) -> io::Result<Files> {
     Ok(files)
 }
 
-/// Makes these files the only ones in a folder. Writes only files that differ, so that cargo compiles only what has changed.
+/// Makes these files the only ones in a folder. Writes only files that differ, so that cargo compiles only
+/// what has changed.
 pub(crate) fn write(folder: &Path, files: &Files) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     let there = read(folder)?;

@@ -19,7 +19,8 @@ const LOCK_CLIENT: &str = "example-lock-client";
 const REDB_SERVER: &str = "atomix-redb";
 
 pub(crate) fn run() -> Result<End> {
-    // With the whole workspace, dependencies have the features that they have in tests. So cargo compiles none again.
+    // With the whole workspace, dependencies have the features that they have in tests. So cargo compiles
+    // none again.
     let mut build = cargo(&["build", "--quiet", "--locked", "--workspace"]);
     pass(build.args(["--bin", "example-*", "--bin", "atomix", "--bin", REDB_SERVER]))?;
     let target = Metadata::load()?.target_directory.join("debug");

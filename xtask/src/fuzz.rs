@@ -1,7 +1,7 @@
 //! `cargo xtask fuzz`: runs the targets of `xtask/fuzz` under libFuzzer, one after the other.
 //!
-//! The build needs a C++ compiler, but no nightly toolchain: it has coverage counters and no sanitizer. The corpus of each target stays in
-//! the target folder, so a later run goes on from there.
+//! The build needs a C++ compiler, but no nightly toolchain: it has coverage counters and no sanitizer. The
+//! corpus of each target stays in the target folder, so a later run goes on from there.
 
 use std::fs;
 use std::path::{Path, PathBuf};

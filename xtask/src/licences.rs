@@ -38,7 +38,8 @@ pub(crate) fn run() -> Result<End> {
     Ok(refused.is_empty().into())
 }
 
-/// Whether allowed licences satisfy the SPDX expression of a package. An exception (`WITH`) only adds permissions, so it is ignored.
+/// Whether allowed licences satisfy the SPDX expression of a package. An exception (`WITH`) only adds
+/// permissions, so it is ignored.
 fn is_allowed(Package { name, license, .. }: &Package) -> bool {
     let allowed = |id| ALLOWED.contains(&id) || (id == MPL.0 && MPL.1.contains(&name.as_str()));
     let terms = Expression::parse_mode(license.as_deref().unwrap_or_default(), SYNTAX);

@@ -1,4 +1,5 @@
-//! `cargo xtask packages`: packages every published crate, and compiles clients for platforms on which no test runs.
+//! `cargo xtask packages`: packages every published crate, and compiles clients for platforms on which no
+//! test runs.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +8,8 @@ use crate::command::{cargo, output, pass};
 use crate::metadata::Metadata;
 use crate::task::{End, Result};
 
-/// Platforms on which programs can use the crate `atomix`: on Windows as clients only. The command line needs Linux.
+/// Platforms on which programs can use the crate `atomix`: on Windows as clients only. The command line needs
+/// Linux.
 const PLATFORMS: [&str; 2] = ["x86_64-pc-windows-gnu", "x86_64-apple-darwin"];
 
 pub(crate) fn run() -> Result<End> {

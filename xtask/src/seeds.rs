@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 
 use crate::task::Result;
 
-/// Silences the messages of panics. The simulator catches panics of the code under test, and reports them as violations.
+/// Silences the messages of panics. The simulator catches panics of the code under test, and reports them as
+/// violations.
 pub(crate) fn hush() {
     std::panic::set_hook(Box::new(|_| {}));
 }
@@ -19,7 +20,8 @@ pub(crate) fn profile(text: &str) -> Result<Profile, String> {
     profiles.find(|profile| profile.as_str() == text).ok_or_else(|| "a profile is full or core".into())
 }
 
-/// Runs seeds on several threads, and passes the results to `take` in any order. Starts no more seeds after it returns false.
+/// Runs seeds on several threads, and passes the results to `take` in any order. Starts no more seeds after
+/// it returns false.
 pub(crate) fn each_seed<T>(
     seeds: Range<u64>,
     jobs: usize,

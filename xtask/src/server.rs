@@ -37,7 +37,8 @@ impl Options {
 /// Builds the server in the profile of this process, and returns its path.
 pub(crate) fn build() -> Result<PathBuf> {
     let profile = if cfg!(debug_assertions) { "dev" } else { "release" };
-    // Together with this tool: alone, the server's dependencies would have fewer features and be compiled again.
+    // Together with this tool: alone, the server's dependencies would have fewer features and be compiled
+    // again.
     let packages = ["--package", "atomix-cli", "--package", "xtask", "--bins", "--profile", profile];
     pass(cargo(&["build", "--quiet", "--locked"]).args(packages))?;
     let folder = if profile == "dev" { "debug" } else { profile };
@@ -68,7 +69,8 @@ pub(crate) fn used(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
-/// Runs a task until it ends or the user interrupts it. In both cases, what the task has started or mounted is gone afterwards.
+/// Runs a task until it ends or the user interrupts it. In both cases, what the task has started or mounted
+/// is gone afterwards.
 pub(crate) fn run(task: impl Future<Output = Result<End>>) -> Result<End> {
     tokio::runtime::Runtime::new()?.block_on(async {
         tokio::select! {
@@ -81,7 +83,8 @@ pub(crate) fn run(task: impl Future<Output = Result<End>>) -> Result<End> {
     })
 }
 
-/// Stops a cluster, and returns how its task ended. After a failure, the status and the last log lines of each server are added.
+/// Stops a cluster, and returns how its task ended. After a failure, the status and the last log lines of
+/// each server are added.
 pub(crate) async fn stop<T>(cluster: Cluster, ended: Result<T>) -> Result<T> {
     let state = if ended.is_err() { state(&cluster).await } else { String::new() };
     let stopped = cluster.stop().await;
@@ -116,8 +119,8 @@ async fn state(cluster: &Cluster) -> String {
     text
 }
 
-/// Checks that no server reports damage, since the servers were only interrupted. An interrupted write may leave one of two copies
-/// incomplete: that is no damage, since the other copy is whole.
+/// Checks that no server reports damage, since the servers were only interrupted. An interrupted write may
+/// leave one of two copies incomplete: that is no damage, since the other copy is whole.
 pub(crate) async fn check_undamaged(cluster: &Cluster) -> Result<()> {
     for (server, status) in (1..).zip(cluster.statuses().await) {
         let Some(Status { damage, abstains_until, .. }) = status else { continue };

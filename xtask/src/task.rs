@@ -46,7 +46,8 @@ impl From<bool> for End {
     }
 }
 
-/// Returns an error in the arguments that `clap` can't find. It ends this tool with the same exit code as other wrong arguments.
+/// Returns an error in the arguments that `clap` can't find. It ends this tool with the same exit code as
+/// other wrong arguments.
 pub(crate) fn usage(problem: impl Display) -> Problem {
     clap::Error::raw(clap::error::ErrorKind::ValueValidation, problem).into()
 }

@@ -20,7 +20,8 @@ pub use atomix_protocol::member::Configuration;
 /// then shows whether it was done.
 ///
 /// # Errors
-/// [`Error::Unreachable`] if no server that leads was reached in time: nothing was changed. [`Error::Settings`] if no address is given.
+/// [`Error::Unreachable`] if no server that leads was reached in time: nothing was changed.
+/// [`Error::Settings`] if no address is given.
 #[cfg(feature = "tcp")]
 pub async fn manage<A>(
     servers: impl IntoAddresses<A>,
@@ -33,7 +34,8 @@ pub async fn manage<A>(
 /// As `manage`, over a transport of your own.
 ///
 /// # Errors
-/// [`Error::Unreachable`] if no server that leads was reached in time: nothing was changed. [`Error::Settings`] if no address is given.
+/// [`Error::Unreachable`] if no server that leads was reached in time: nothing was changed.
+/// [`Error::Settings`] if no address is given.
 pub async fn manage_over<A>(
     transport: Arc<dyn Transport>,
     servers: impl IntoAddresses<A>,

@@ -18,7 +18,8 @@ use thiserror::Error;
 
 /// Everything that can go wrong for an embedder.
 ///
-/// The errors of all handles convert to it with `?`. The conversion keeps their [`Effect`]: *not done*, *unknown* or *done*.
+/// The errors of all handles convert to it with `?`. The conversion keeps their [`Effect`]: *not done*,
+/// *unknown* or *done*.
 ///
 /// ```
 /// use atomix::{Effect, Error, HasEffect, ResourceError};
@@ -89,7 +90,8 @@ pub enum Error {
     /// A resource refused an operation. Nothing was changed.
     #[error("{0}")]
     Refused(String),
-    /// The program has lost a lock, a leadership or a permit. The work that needed it was cancelled, and may be partly done.
+    /// The program has lost a lock, a leadership or a permit. The work that needed it was cancelled, and may
+    /// be partly done.
     #[error(transparent)]
     Lost(#[from] Lost),
     /// A stream of events has ended.
@@ -98,7 +100,8 @@ pub enum Error {
     /// An operation has no result. [`ResourceError`] tells *not done*, *unknown* and *done* apart.
     #[error(transparent)]
     Resource(#[from] ResourceError),
-    /// The cluster does not serve this client: it lacks a right, a certificate or a token, or has reached a limit.
+    /// The cluster does not serve this client: it lacks a right, a certificate or a token, or has reached a
+    /// limit.
     #[error(transparent)]
     Denied(Denial),
 }
@@ -116,7 +119,8 @@ impl Error {
         self.effect() == Effect::Unknown
     }
 
-    /// Converts an error for which this type has no variant. Its effect decides: only *not done* becomes [`Error::Refused`].
+    /// Converts an error for which this type has no variant. Its effect decides: only *not done* becomes
+    /// [`Error::Refused`].
     pub(crate) fn with_effect_of(error: &(impl HasEffect + fmt::Display)) -> Self {
         match error.effect() {
             Effect::NotDone => Error::Refused(error.to_string()),

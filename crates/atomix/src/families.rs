@@ -69,8 +69,8 @@ mod collections {
             self.get(path).await
         }
 
-        /// The task queue at `path`, created with these settings if need be. To change the settings of a queue that is in use, open it with
-        /// [`Atomix::get`], and call [`DistributedTaskQueue::configure`].
+        /// The task queue at `path`, created with these settings if need be. To change the settings of a
+        /// queue that is in use, open it with [`Atomix::get`], and call [`DistributedTaskQueue::configure`].
         ///
         /// # Errors
         /// As [`Atomix::get`], and if it has other settings.
@@ -146,7 +146,8 @@ mod coordination {
             self.get(path).await
         }
 
-        /// The membership group at `path`, created if need be: as [`Atomix::get`]. Its members have data of the type `M`.
+        /// The membership group at `path`, created if need be: as [`Atomix::get`]. Its members have data of
+        /// the type `M`.
         ///
         /// # Errors
         /// As [`Atomix::get`].
@@ -174,9 +175,11 @@ mod coordination {
             self.open(path, &Some(permits), Sharing::Shared).await
         }
 
-        /// The semaphore at `path`, whatever its number of permits. If there is none, it is created with this number.
+        /// The semaphore at `path`, whatever its number of permits. If there is none, it is created with this
+        /// number.
         ///
-        /// A release that changes the number starts with these two lines, while instances of the former release still run:
+        /// A release that changes the number starts with these two lines, while instances of the former
+        /// release still run:
         ///
         /// ```
         /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -11,10 +11,11 @@ use tokio::runtime::{Builder, Handle};
 use tokio::task::coop;
 
 /// Waits for a call, in a program without async code. It works for all calls of Atomix whose error type can
-/// contain a [`ResourceError`]. Futures without an error have [a `join` of their own](atomix_resource::Joinable).
+/// contain a [`ResourceError`]. Futures without an error have [a `join` of their
+/// own](atomix_resource::Joinable).
 ///
-/// When a client that was connected with `join` is dropped, or one of its guards, the thread waits a moment until the release has left.
-/// So a program frees its locks when `main` returns.
+/// When a client that was connected with `join` is dropped, or one of its guards, the thread waits a moment
+/// until the release has left. So a program frees its locks when `main` returns.
 ///
 /// ```no_run
 /// use atomix::{Atomix, Join};
@@ -32,12 +33,13 @@ pub trait Join<T, E>: Future<Output = Result<T, E>> + Sized {
     /// thread drives all clients that were connected with `join`.
     ///
     /// # Errors
-    /// The errors of the call. [`ResourceError::Unknown`] in async code, because blocking would stop other tasks. The
-    /// operation may then have been submitted, but its outcome is lost. Use `.await` there. A job of
-    /// [`spawn_blocking`](tokio::task::spawn_blocking) is no async code.
+    /// The errors of the call. [`ResourceError::Unknown`] in async code, because blocking would stop other
+    /// tasks. The operation may then have been submitted, but its outcome is lost. Use `.await` there. A job
+    /// of [`spawn_blocking`](tokio::task::spawn_blocking) is no async code.
     ///
     /// # Panics
-    /// In async code within [`unconstrained`](tokio::task::coop::unconstrained), as [`Handle::block_on`] does.
+    /// In async code within [`unconstrained`](tokio::task::coop::unconstrained), as [`Handle::block_on`]
+    /// does.
     fn join(self) -> Result<T, E>;
 }
 
@@ -66,8 +68,8 @@ static RUNTIME: OnceLock<Result<Handle, String>> = OnceLock::new();
 /// More operations than tokio lets a task do without yielding. Its budget is a byte.
 const BEYOND_ANY_BUDGET: usize = 256;
 
-/// Returns whether a runtime is polling this thread's code. Tokio tells that only by a panic, or by the budget of the code: a job of
-/// `spawn_blocking` has no limit.
+/// Returns whether a runtime is polling this thread's code. Tokio tells that only by a panic, or by the
+/// budget of the code: a job of `spawn_blocking` has no limit.
 fn is_async_code() -> bool {
     if Handle::try_current().is_err() {
         return false;

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 
 use atomix_protocol::Address;
 
-/// The servers of a cluster: one address, or a list of addresses. One text may hold several addresses, separated by commas.
+/// The servers of a cluster: one address, or a list of addresses. One text may hold several addresses,
+/// separated by commas.
 ///
 /// The compiler infers `A`. It is the type of a list's items, or [`OneAddress`].
 ///

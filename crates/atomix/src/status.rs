@@ -28,7 +28,8 @@ pub async fn cluster_status_over(
     Ok(atomix_client::status(transport, &address.into(), limits::HANDSHAKE_TIMEOUT).await?)
 }
 
-/// Returns the names and values of one server's counters that [`Status`] lacks. A server of an earlier version has none.
+/// Returns the names and values of one server's counters that [`Status`] lacks. A server of an earlier
+/// version has none.
 ///
 /// # Errors
 /// As [`cluster_status_over`].

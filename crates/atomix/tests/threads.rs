@@ -1,4 +1,5 @@
-//! Clients on real threads: beside tasks that compute, in a program without async code, and when their cluster is gone.
+//! Clients on real threads: beside tasks that compute, in a program without async code, and when their
+//! cluster is gone.
 
 #![cfg(all(unix, feature = "tcp", feature = "file", feature = "coordination", feature = "variables"))]
 

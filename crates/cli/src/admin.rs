@@ -1,4 +1,5 @@
-//! The admin address: `/metrics`, `/live` and `/ready` over HTTP. It has a thread of its own, so it never delays consensus.
+//! The admin address: `/metrics`, `/live` and `/ready` over HTTP. It has a thread of its own, so it never
+//! delays consensus.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;

@@ -54,7 +54,8 @@ fn issue(
     save(&stem, issued.certificate_pem(), issued.key_pem(), true)
 }
 
-/// Writes `STEM.key` and `STEM.pem`, and prints their paths. Both are complete on disk before one of them gets its name.
+/// Writes `STEM.key` and `STEM.pem`, and prints their paths. Both are complete on disk before one of them
+/// gets its name.
 fn save(stem: &Path, certificate: &str, key: &str, replaces: bool) -> Result {
     let paths = ["key", "pem"].map(|ending| stem.with_added_extension(ending));
     let persist = if replaces { NamedTempFile::persist } else { NamedTempFile::persist_noclobber };

@@ -1,8 +1,9 @@
 //! A cluster of server processes on this machine: for the demo, tests and benchmarks.
 //!
-//! No process and no file outlives the owner of the cluster. Each server ends when its standard input closes. The data is in one temporary
-//! directory. Another process, the guard, creates and removes it. Its standard input is a pipe. The owner and all servers hold the other
-//! end, the servers as their standard output. So the pipe closes when the last of them has ended.
+//! No process and no file outlives the owner of the cluster. Each server ends when its standard input closes.
+//! The data is in one temporary directory. Another process, the guard, creates and removes it. Its standard
+//! input is a pipe. The owner and all servers hold the other end, the servers as their standard output. So
+//! the pipe closes when the last of them has ended.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, PipeWriter};
@@ -23,8 +24,8 @@ use crate::{config, credentials, signals, status};
 pub(crate) const POLL: Duration = Duration::from_millis(5);
 /// Longest wait for the status of a server.
 const STATUS: Duration = Duration::from_millis(500);
-/// Ports of servers lie between this one and the first ephemeral port. A client that connects from an ephemeral port to the same port of a
-/// stopped server would reach itself.
+/// Ports of servers lie between this one and the first ephemeral port. A client that connects from an
+/// ephemeral port to the same port of a stopped server would reach itself.
 const FIRST_PORT: u16 = 10_000;
 
 /// A cluster of server processes.
@@ -76,7 +77,8 @@ impl Cluster {
         Self::prepare_at(executable, free_addresses(servers)?, options)
     }
 
-    /// As [`Cluster::prepare`], at given addresses. Existing data directories contain the addresses of their servers.
+    /// As [`Cluster::prepare`], at given addresses. Existing data directories contain the addresses of their
+    /// servers.
     ///
     /// # Errors
     /// If the system refuses a process or a directory.
@@ -137,8 +139,8 @@ impl Cluster {
         self.start_server_under(server, &[])
     }
 
-    /// As [`Cluster::start_server`], through another program. It gets these arguments and the command line of the server. Its process has
-    /// to become the server by `exec`.
+    /// As [`Cluster::start_server`], through another program. It gets these arguments and the command line of
+    /// the server. Its process has to become the server by `exec`.
     ///
     /// # Errors
     /// If the system refuses.
@@ -198,7 +200,8 @@ impl Cluster {
         (0..self.size()).filter_map(|server| self.pid(server)).collect()
     }
 
-    /// Returns the exit status of a server that has ended by itself. `None` while it runs, and if it was killed.
+    /// Returns the exit status of a server that has ended by itself. `None` while it runs, and if it was
+    /// killed.
     pub fn has_ended(&mut self, server: usize) -> Option<String> {
         let ended = self.servers[server].process.as_mut()?.try_wait();
         ended.map_or_else(|error| Some(error.to_string()), |status| status.map(|status| status.to_string()))
@@ -260,8 +263,8 @@ impl Cluster {
         answers.map(|(answer, server)| answer.status.ok().filter(|_| server.process.is_some())).collect()
     }
 
-    /// Waits until a server leads in the newest term that a running server knows, and a majority of its voters follows it. Returns its
-    /// number.
+    /// Waits until a server leads in the newest term that a running server knows, and a majority of its
+    /// voters follows it. Returns its number.
     ///
     /// # Errors
     /// If none does in time.
@@ -305,7 +308,8 @@ fn followed_leader(statuses: &[Option<Status>]) -> Option<usize> {
     statuses.iter().position(|status| status.as_ref() == Some(leader)).filter(|_| is_followed)
 }
 
-/// Runs the guard: creates a directory, prints its path, and removes it when all other ends of its standard input are closed.
+/// Runs the guard: creates a directory, prints its path, and removes it when all other ends of its standard
+/// input are closed.
 ///
 /// The owner does not create the directory, since a kill between the two steps would leave it behind.
 pub(crate) async fn guard(place: &Path) -> Result {
@@ -346,8 +350,8 @@ fn late(what: &str, within: Duration) -> Failure {
 
 /// Returns free loopback addresses for servers that this process starts. Each call returns new addresses.
 ///
-/// All of 127.0.0.0/8 is loopback. Each process uses another address there. So no process reaches the servers of another, even while its
-/// own are stopped.
+/// All of 127.0.0.0/8 is loopback. Each process uses another address there. So no process reaches the servers
+/// of another, even while its own are stopped.
 ///
 /// # Errors
 /// If there are not enough free ports.

@@ -13,7 +13,8 @@ use crate::job::{self, Grant};
 use crate::table::Table;
 use crate::text::{escape, name, shown, typed};
 
-/// A membership does not expire while its client recovers. It ends only if it is removed, or if another process joins with the same id.
+/// A membership does not expire while its client recovers. It ends only if it is removed, or if another
+/// process joins with the same id.
 const FOR_GOOD: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 type AnyGroup = DistributedMembershipGroup<Any>;

@@ -1,7 +1,9 @@
-//! The binary `atomix`. A program whose servers have their own resources calls [`run`], and is then such a binary itself.
+//! The binary `atomix`. A program whose servers have their own resources calls [`run`], and is then such a
+//! binary itself.
 //!
-//! Only [`run()`] and [`run_over`] are an interface for programs. To use a cluster, depend on the crate `atomix`. The commands use its
-//! public interface too. The other public modules are for the tests and benchmarks of this project.
+//! Only [`run()`] and [`run_over`] are an interface for programs. To use a cluster, depend on the crate
+//! `atomix`. The commands use its public interface too. The other public modules are for the tests and
+//! benchmarks of this project.
 //!
 //! | module | content |
 //! |---|---|

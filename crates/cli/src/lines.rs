@@ -13,8 +13,8 @@ use crate::{session, signals, stderr};
 impl At {
     /// Opens a resource, and prints its events until a signal arrives, their reader is gone, or `next` fails.
     ///
-    /// `doing` and `again` are words for messages: what this command does, and how to continue after its end. `recovers` is as in
-    /// [`session::connect`].
+    /// `doing` and `again` are words for messages: what this command does, and how to continue after its end.
+    /// `recovers` is as in [`session::connect`].
     pub(crate) async fn follow<H: ResourceHandle, S, E: Display>(
         &self,
         [doing, again]: [&str; 2],

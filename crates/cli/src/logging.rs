@@ -18,7 +18,8 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Starts the log. A wrong filter keeps no server from starting: the log reports it, and uses the default.
+    /// Starts the log. A wrong filter keeps no server from starting: the log reports it, and uses the
+    /// default.
     pub(crate) fn start(wanted: Option<&str>, default: &'static str) -> Self {
         let (filter, handle) = reload::Layer::new(EnvFilter::new(default));
         let lines = fmt::layer().with_writer(|| stderr::Writer).with_ansi(io::stderr().is_terminal());

@@ -110,7 +110,8 @@ impl Rules {
 }
 
 impl Guarded {
-    /// Refuses a change after which no manager could prove its name. With TLS, the CA can issue a certificate for any name.
+    /// Refuses a change after which no manager could prove its name. With TLS, the CA can issue a certificate
+    /// for any name.
     fn check(&self, mut listing: Listing, change: impl FnOnce(&mut Listing)) -> Result {
         let was_locked = locked_out(&listing).is_some();
         change(&mut listing);

@@ -14,7 +14,8 @@ use crate::{
     queue, serve, set, signals, status, stderr, tasks, topic, variable,
 };
 
-/// Runs the binary `atomix` inside a program that adds its own resources to the servers. It has all commands of `atomix`.
+/// Runs the binary `atomix` inside a program that adds its own resources to the servers. It has all commands
+/// of `atomix`.
 ///
 /// `register` adds the kinds of resources. All servers of a cluster should have the same kinds.
 ///
@@ -30,7 +31,8 @@ pub fn run(register: impl FnOnce(Registry) -> Registry) -> ExitCode {
 
 /// Runs the binary `atomix` inside a program whose servers use another storage than data directories.
 ///
-/// `open` opens the storage at the path that `--data-dir` names. `atomix restore` and `atomix log` still expect data directories.
+/// `open` opens the storage at the path that `--data-dir` names. `atomix restore` and `atomix log` still
+/// expect data directories.
 ///
 /// ```no_run
 /// # fn open(path: &std::path::Path) -> Result<Box<dyn atomix::Storage>, atomix_cli::exit::Failure> { unimplemented!() }
@@ -57,7 +59,8 @@ fn start(register: Register<'_>, store: Store<'_>) -> ExitCode {
     }
     crate::exit::changes::expect_of(&command);
     let mut runtime = match command {
-        // One thread takes a write from the socket to the log and back. Handing it to another thread would cost more than it gains.
+        // One thread takes a write from the socket to the log and back. Handing it to another thread would
+        // cost more than it gains.
         Command::Serve(_) | Command::Supervise { .. } => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };

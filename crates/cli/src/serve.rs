@@ -103,7 +103,8 @@ pub(crate) fn set<B, T>(builder: B, value: Option<T>, apply: impl Fn(B, T) -> B)
     value.into_iter().fold(builder, apply)
 }
 
-/// Raises the limit of open files, since each client takes one. The default limit suits programs that use `select`.
+/// Raises the limit of open files, since each client takes one. The default limit suits programs that use
+/// `select`.
 pub(crate) fn allow_many_files() {
     let limit = getrlimit(Resource::Nofile);
     // If the system refuses, the server continues with the present limit.

@@ -11,7 +11,8 @@ use crate::args::{At, Cluster};
 use crate::exit::{Failure, Result};
 use crate::{signals, stderr};
 
-/// Default session timeout. If the close of the session does not reach the cluster, the session ends after this time.
+/// Default session timeout. If the close of the session does not reach the cluster, the session ends after
+/// this time.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time to close a session that has probably ended already.
 pub(crate) const COURTESY: Duration = Duration::from_secs(1);
@@ -27,7 +28,8 @@ impl At {
         with(&self.cluster, async |atomix| run(atomix.get(&self.path).await?).await).await
     }
 
-    /// Opens the resource, and runs a command. If there is no resource, returns the default: a command that only reads creates none.
+    /// Opens the resource, and runs a command. If there is no resource, returns the default: a command that
+    /// only reads creates none.
     pub(crate) async fn find<H: ResourceHandle, T: Default>(
         &self,
         command: impl AsyncFnOnce(H) -> Result<T>,

@@ -41,15 +41,16 @@ pub(crate) struct Listening {
 }
 
 impl Listening {
-    /// From now on these signals have no effect except in [`Listening::next`]. If SIGHUP was ignored at the start of this process, as under
-    /// `nohup`, it stays ignored, also in its child processes.
+    /// From now on these signals have no effect except in [`Listening::next`]. If SIGHUP was ignored at the
+    /// start of this process, as under `nohup`, it stays ignored, also in its child processes.
     pub(crate) fn to(signals: &[Signal]) -> io::Result<Self> {
         let heard = signals.iter().filter(|signal| **signal != Signal::HUP || !ignores_hangup());
         let streams = heard.map(|heard| Ok((*heard, signal(SignalKind::from_raw(heard.as_raw()))?)));
         Ok(Listening { streams: streams.collect::<io::Result<_>>()?, has_received: false })
     }
 
-    /// Listens for the signals that this process passes on to its command. With `exit_with_stdin`, the end of the parent counts as SIGTERM.
+    /// Listens for the signals that this process passes on to its command. With `exit_with_stdin`, the end of
+    /// the parent counts as SIGTERM.
     pub(crate) fn to_pass_on(exit_with_stdin: bool) -> io::Result<Self> {
         let signals = Listening::to(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT])?;
         tokio::spawn(async move {
@@ -104,7 +105,8 @@ pub(crate) fn pid(child: &Child) -> io::Result<Pid> {
     pid.ok_or_else(|| io::Error::other("the process has ended"))
 }
 
-/// Resolves when standard input closes, if `watch` is set. Otherwise never resolves. Returns the failure of a command that this interrupts.
+/// Resolves when standard input closes, if `watch` is set. Otherwise never resolves. Returns the failure of a
+/// command that this interrupts.
 pub(crate) async fn parent_ended(watch: bool) -> Failure {
     if watch {
         stdin_closed().await

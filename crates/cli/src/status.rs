@@ -48,7 +48,8 @@ pub(crate) async fn run(ClusterLook { cluster, json }: &ClusterLook) -> Result {
     Ok(())
 }
 
-/// Returns the advertised address of the server that gave an answer, if it has answered there too. A name may stand for other servers.
+/// Returns the advertised address of the server that gave an answer, if it has answered there too. A name may
+/// stand for other servers.
 fn own_address<'a>(answer: &'a Answer, answers: &'a [Answer]) -> &'a str {
     let own = answer.status.as_ref().ok().map(|status| status.client_address.as_str());
     let direct = answers.iter().find(|other| Some(&*other.address) == own && other.status.is_ok());
@@ -135,7 +136,8 @@ pub fn ratio(of: u64, per: u64) -> Option<f64> {
     (per > 0).then(|| of as f64 / per as f64)
 }
 
-/// Returns the index through which a server must repair its log. Null if it is not repairing, or if the end of its lost log is unknown.
+/// Returns the index through which a server must repair its log. Null if it is not repairing, or if the end
+/// of its lost log is unknown.
 pub(crate) fn repair_until_as_json(until: Option<Index>) -> Value {
     json!(until.filter(|until| *until != REACH_UNKNOWN).map(|index| index.0))
 }
@@ -252,13 +254,15 @@ fn as_text(answers: &[Answer]) -> String {
     format!("cluster {cluster}\n\n{servers}\n{counters}\n{notes}")
 }
 
-/// Returns whether the cluster has repaired what a server found damaged at its start. Only an active member can be repaired.
+/// Returns whether the cluster has repaired what a server found damaged at its start. Only an active member
+/// can be repaired.
 fn is_repaired(status: &Status) -> bool {
     let takes_part = !["forming", "joiner", "removed", "failed"].contains(&status.role.as_str());
     takes_part && !status.damage.is_empty() && status.abstains_until.is_none()
 }
 
-/// Returns a note if too many voters are repairing to elect a leader. A server does not know that of the others.
+/// Returns a note if too many voters are repairing to elect a leader. A server does not know that of the
+/// others.
 fn too_few_votes(answers: &[Answer]) -> Option<String> {
     // A joint configuration needs two majorities. It is too short-lived for a note.
     let newest =

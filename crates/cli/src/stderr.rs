@@ -92,7 +92,8 @@ fn queue(text: &[u8]) {
     }
 }
 
-/// Waits at most a second until the queued lines are written. Does not wait again for a reader that stands still.
+/// Waits at most a second until the queued lines are written. Does not wait again for a reader that stands
+/// still.
 pub(crate) fn flush() {
     let is_writing = |queue: &mut Queue| queue.bytes > 0 && !queue.is_stalled;
     let (mut queue, _) = EMPTIED

@@ -81,14 +81,16 @@ pub(crate) fn message(words: impl Display) -> String {
     shortened(words, MESSAGE.0, MESSAGE.1)
 }
 
-/// Returns whether the argument parser may print its own message. It repeats a wrong argument, however long or odd.
+/// Returns whether the argument parser may print its own message. It repeats a wrong argument, however long
+/// or odd.
 pub(crate) fn is_plain(error: &clap::Error) -> bool {
     let text = error.to_string();
     let is_help = !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
     is_help || text.len() <= MESSAGE.0 && listed_value(&text) == text
 }
 
-/// Formats a path, key or name for a list. It stays in its line and its column, and can't control a terminal. JSON stays JSON.
+/// Formats a path, key or name for a list. It stays in its line and its column, and can't control a terminal.
+/// JSON stays JSON.
 pub(crate) fn name(text: &str) -> String {
     escape_controls(text, &[])
 }

@@ -98,7 +98,8 @@ fn left(place: &Path) -> Vec<PathBuf> {
     fs::read_dir(place).expect("a directory").flatten().map(|entry| entry.path()).collect()
 }
 
-/// Processes that were started with a path below a directory among their arguments, or with it in their environment.
+/// Processes that were started with a path below a directory among their arguments, or with it in their
+/// environment.
 fn processes_in(place: &Path) -> Vec<u32> {
     let place = place.to_str().expect("a name");
     let pids = fs::read_dir("/proc").expect("/proc").flatten();

@@ -44,7 +44,8 @@ struct Leader {
     candidate: usize,
 }
 
-/// Starts the guarded resource, which checks the epoch of each write. Returns its port and the writes. `true` marks a refused write.
+/// Starts the guarded resource, which checks the epoch of each write. Returns its port and the writes. `true`
+/// marks a refused write.
 async fn guarded() -> (String, mpsc::UnboundedReceiver<(Leader, bool)>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port().to_string();

@@ -13,8 +13,8 @@ use crate::run::{WAIT, command, executable, program, run};
 use crate::running::{Running, spawn};
 use crate::shell::Shell;
 
-/// A program that locks the file `held`, and takes the state that its argument names. The kernel frees that lock when the last of its
-/// processes has ended. Each process ends after two minutes at the latest.
+/// A program that locks the file `held`, and takes the state that its argument names. The kernel frees that
+/// lock when the last of its processes has ended. Each process ends after two minutes at the latest.
 const PROGRAM: &str = r#"
 #include <fcntl.h>
 #include <pthread.h>

@@ -45,7 +45,8 @@ fn start(fault: Fault, arguments: &[&str]) -> (Running, Option<PipeReader>) {
 async fn a_job_outlasts_a_message_that_is_lost() {
     let (cluster, all) = cluster(1).await;
     for fault in FAULTS {
-        // The holder names the process that is left. That process then works for longer than the session timeout.
+        // The holder names the process that is left. That process then works for longer than the session
+        // timeout.
         let job = ["sh", "-c", "(sleep 4; echo done) & exit 7"];
         let (holder, _pipe) = start(fault, &lock_run(&all, "/l", &["--session-timeout", "3s"], &job));
         let ended = holder.ended().await;

@@ -9,7 +9,8 @@ use crate::running::{Running, spawn};
 const CTRL_C: &str = "\x03";
 const CTRL_Z: &str = "\x1a";
 
-/// Runs a script at a terminal. There `$run` is `atomix lock run` with a command, which is a script too, and `$go` a file.
+/// Runs a script at a terminal. There `$run` is `atomix lock run` with a command, which is a script too, and
+/// `$go` a file.
 fn at_a_terminal(all: &str, script: &str, command: &str, go: &Path) -> Running {
     let mut terminal =
         program(Path::new("script"), &["--quiet", "--return", "--command", script, "/dev/null"]);

@@ -104,7 +104,8 @@ async fn certificates_are_replaced_under_load_without_a_failed_write() {
         shell.out("cert client writer --dir new --out writer").await;
         shell.write("trusted.pem", shell.read("new/ca.pem"));
         shell.run(&format!("status {}", flags("old/ca", "old/ada"))).await.check(3, &["issuer"]);
-        // After one restart and one stop, each write needs a link between servers that was made with the new certificates.
+        // After one restart and one stop, each write needs a link between servers that was made with the new
+        // certificates.
         for (n, server) in servers.drain(..2).enumerate().collect::<Vec<_>>() {
             server.signal(Signal::TERM);
             server.ended().await.check(0, &["use the changed TLS certificates"]);

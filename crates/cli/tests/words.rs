@@ -1,4 +1,5 @@
-//! What an operator is told whose data directory can't be used: what is wrong, what helps, and nothing that does not.
+//! What an operator is told whose data directory can't be used: what is wrong, what helps, and nothing that
+//! does not.
 
 use std::fs;
 use std::path::Path;

@@ -10,7 +10,8 @@ use crate::running::Running;
 use crate::shell::Shell;
 use crate::tasks::{listed, served};
 
-/// Prints its task, its id and that of its supervisor. Succeeds when there is a file with the name of the task. Fails at SIGTERM.
+/// Prints its task, its id and that of its supervisor. Succeeds when there is a file with the name of the
+/// task. Fails at SIGTERM.
 const JOB: &str =
     "trap 'exit 1' TERM; echo $ATOMIX_TASK $$ $PPID; until [ -e $ATOMIX_TASK ]; do sleep 0.02; done";
 

@@ -32,8 +32,8 @@ impl Backup {
     /// Requests a snapshot that includes all entries through `index`. The server takes one if necessary.
     ///
     /// # Errors
-    /// [`ClientError::Unreachable`] if the server has no such snapshot or does not answer within `time_limit`. Servers
-    /// of earlier versions do not answer.
+    /// [`ClientError::Unreachable`] if the server has no such snapshot or does not answer within
+    /// `time_limit`. Servers of earlier versions do not answer.
     pub async fn begin(
         transport: Arc<dyn Transport>,
         address: &Address,
@@ -68,8 +68,8 @@ impl Backup {
     /// Returns the next bytes of the snapshot, and `None` at its end.
     ///
     /// # Errors
-    /// [`ClientError::Unreachable`] if the server does not answer in time, or if later snapshots have replaced this
-    /// one. The caller must then begin again.
+    /// [`ClientError::Unreachable`] if the server does not answer in time, or if later snapshots have
+    /// replaced this one. The caller must then begin again.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         if self.offset == self.meta.size {
             return Ok(None);

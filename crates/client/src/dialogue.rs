@@ -65,8 +65,8 @@ pub(crate) struct Dialogue {
 impl Dialogue {
     /// Connects, and waits for the server's handshake without a time limit.
     ///
-    /// A frozen server still accepts connections. So a silent host name is dialled again, which reaches another of its servers. The first
-    /// handshake wins.
+    /// A frozen server still accepts connections. So a silent host name is dialled again, which reaches
+    /// another of its servers. The first handshake wins.
     pub(crate) async fn open(transport: &dyn Transport, address: &Address) -> Result<(Self, Hello), Failure> {
         let mut spare = if is_name(address) { limits::VOTERS - 1 } else { 0 };
         let mut attempts = vec![Box::pin(Self::greet(transport, address))];
@@ -107,7 +107,8 @@ impl Dialogue {
         }
     }
 
-    /// Sends a request, and returns the first answer that `pick` finds in a response. Servers also send responses without a request.
+    /// Sends a request, and returns the first answer that `pick` finds in a response. Servers also send
+    /// responses without a request.
     ///
     /// After [`Failure::Other`], the server may have received the request nevertheless.
     pub(crate) async fn ask<T>(
@@ -151,7 +152,8 @@ impl Dialogue {
         }
     }
 
-    /// Describes bytes that don't decode. Before the handshake, they show that another program listens at the address.
+    /// Describes bytes that don't decode. Before the handshake, they show that another program listens at the
+    /// address.
     fn unreadable(&self, why: &str) -> String {
         if self.handshake_done {
             format!("the server's message can't be decoded: {why}")

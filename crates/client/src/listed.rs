@@ -13,8 +13,8 @@ use tokio::time::{Instant, timeout};
 use crate::dialogue::Dialogue;
 use crate::{ClientError, DifferentClusters};
 
-/// After the session has opened, the other servers get as long again to report their cluster, at most the second value.
-/// The first value is added.
+/// After the session has opened, the other servers get as long again to report their cluster, at most the
+/// second value. The first value is added.
 const GRACE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(200));
 
 /// Reads server addresses in the notation of the transport: see [`Transport::addresses`].
@@ -29,8 +29,8 @@ pub fn read_addresses(transport: &dyn Transport, written: &[Address]) -> Result<
 
 /// Requests the cluster of all configured servers while the session is being opened.
 ///
-/// A list with servers of several clusters is a mistake. The client would use one cluster today and possibly another
-/// one tomorrow.
+/// A list with servers of several clusters is a mistake. The client would use one cluster today and possibly
+/// another one tomorrow.
 pub(crate) struct Listed {
     begun: Instant,
     requests: JoinSet<Option<(Address, ClusterId)>>,

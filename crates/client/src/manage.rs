@@ -24,17 +24,18 @@ const REPETITIONS: usize = 10;
 /// Ticket of the request. Each connection carries only one.
 const TICKET: u64 = 1;
 
-/// Sends a request to the leader: preview or make a membership change, or transfer leadership. Needs no session.
+/// Sends a request to the leader: preview or make a membership change, or transfer leadership. Needs no
+/// session.
 ///
-/// Searches for the leader at `addresses`, and at the addresses that these servers name. `time_limit` bounds the search
-/// and the wait for the answer.
+/// Searches for the leader at `addresses`, and at the addresses that these servers name. `time_limit` bounds
+/// the search and the wait for the answer.
 ///
-/// - A change or transfer is sent again only after a server has reported that it did not do it. If an answer is lost,
-///   the outcome is [`ManageOutcome::Unknown`], and the caller must look at the configuration. A preview changes
-///   nothing, so it is always sent again.
-/// - Temporary refusals are returned like others, for example while another change is under way. The caller may try
-///   again. Two of them usually end within milliseconds, so this function first repeats the request for half a second: a
-///   leader that has committed nothing yet, and a transfer during a change.
+/// - A change or transfer is sent again only after a server has reported that it did not do it. If an answer
+///   is lost, the outcome is [`ManageOutcome::Unknown`], and the caller must look at the configuration. A
+///   preview changes nothing, so it is always sent again.
+/// - Temporary refusals are returned like others, for example while another change is under way. The caller
+///   may try again. Two of them usually end within milliseconds, so this function first repeats the request
+///   for half a second: a leader that has committed nothing yet, and a transfer during a change.
 /// - If the future is dropped, the leader may or may not carry the request out.
 ///
 /// # Errors
@@ -100,8 +101,8 @@ impl Search {
         loop {
             for address in addresses {
                 let mut next = Some(address.clone());
-                // The server named as leader is tried at once. The one that this server names is not, because two
-                // servers may name each other.
+                // The server named as leader is tried at once. The one that this server names is not, because
+                // two servers may name each other.
                 for _ in 0..2 {
                     let Some(address) = next.take() else { break };
                     match self.ask_patiently(&address).await {

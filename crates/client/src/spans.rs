@@ -19,7 +19,8 @@ const TARGET: &str = "atomix::command";
 pub(crate) struct Spans(Arc<Mutex<BTreeMap<Sequence, Span>>>);
 
 impl Spans {
-    /// Begins the span of a command of `bytes`, as a child of the caller's span. `submit` submits the command.
+    /// Begins the span of a command of `bytes`, as a child of the caller's span. `submit` submits the
+    /// command.
     pub(crate) fn follow(
         &self,
         (session, bytes): (SessionId, usize),

@@ -18,7 +18,8 @@ const FURTHER_SERVER: Duration = Duration::from_secs(1);
 
 /// Requests the [`Status`] of one server. Needs neither a session nor a leader.
 ///
-/// If a host name stands for several servers, the status is that of a server that has caught up with a leader, if there is one.
+/// If a host name stands for several servers, the status is that of a server that has caught up with a
+/// leader, if there is one.
 ///
 /// # Errors
 /// [`ClientError::Unreachable`] if the server refuses or does not answer within `time_limit`.
@@ -31,8 +32,8 @@ pub async fn status(
     Ok(fittest(&*transport, address, time_limit).await?.1)
 }
 
-/// Connects to a server, and returns its status too. Of the servers of a host name, it takes the first that has caught up with a leader.
-/// Otherwise it takes the one that knows most.
+/// Connects to a server, and returns its status too. Of the servers of a host name, it takes the first that
+/// has caught up with a leader. Otherwise it takes the one that knows most.
 pub(crate) async fn fittest(
     transport: &dyn Transport,
     address: &Address,
@@ -67,7 +68,8 @@ async fn ask_status(transport: &dyn Transport, address: &Address) -> Result<(Dia
     Ok((dialogue, status))
 }
 
-/// Requests the names and values of the counters that [`Status`] lacks. A server of an earlier version has none.
+/// Requests the names and values of the counters that [`Status`] lacks. A server of an earlier version has
+/// none.
 ///
 /// # Errors
 /// As [`status`].

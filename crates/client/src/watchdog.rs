@@ -2,12 +2,13 @@
 //!
 //! Tokio has two ways to starve the driver although the runtime has idle threads:
 //!
-//! - Only one idle thread polls sockets and timers. If it begins a long task, the others go on sleeping. So the watchdog spawns an empty
-//!   task now and then, which wakes one of them.
-//! - A task that wakes the driver keeps it in a slot of its own thread, from which no other thread steals. So if the driver was woken but
-//!   does not run, the watchdog spawns a new task that takes it over.
+//! - Only one idle thread polls sockets and timers. If it begins a long task, the others go on sleeping. So
+//!   the watchdog spawns an empty task now and then, which wakes one of them.
+//! - A task that wakes the driver keeps it in a slot of its own thread, from which no other thread steals. So
+//!   if the driver was woken but does not run, the watchdog spawns a new task that takes it over.
 //!
-//! The driver stays on the program's runtime. If all threads stand still, the session expires, and other clients get its locks.
+//! The driver stays on the program's runtime. If all threads stand still, the session expires, and other
+//! clients get its locks.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -30,7 +31,8 @@ static WATCHED: Mutex<Option<HashMap<tokio::runtime::Id, Runtime>>> = Mutex::new
 struct Runtime {
     handle: Handle,
     drivers: Vec<Watched>,
-    /// Shared with the tasks of the last round, until they have run. A runtime that stands still gets no further ones.
+    /// Shared with the tasks of the last round, until they have run. A runtime that stands still gets no
+    /// further ones.
     unfinished: Arc<()>,
 }
 
@@ -70,7 +72,8 @@ impl Wake for Relay {
     }
 }
 
-/// Spawns the driver of a session. A runtime with one thread needs no watchdog, because it has no idle thread.
+/// Spawns the driver of a session. A runtime with one thread needs no watchdog, because it has no idle
+/// thread.
 pub(crate) fn spawn(runtime: &Handle, driver: impl Future<Output = ()> + Send + 'static) {
     if runtime.runtime_flavor() != RuntimeFlavor::MultiThread {
         runtime.spawn(driver);

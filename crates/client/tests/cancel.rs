@@ -1,5 +1,5 @@
-//! Drops every future of the client at each of its await points, and checks that nothing is left of it in the client or
-//! on the server.
+//! Drops every future of the client at each of its await points, and checks that nothing is left of it in the
+//! client or on the server.
 
 #[expect(dead_code, reason = "only the tests of events use all of it")]
 mod script;

@@ -1,5 +1,5 @@
-//! Tests the driver against a scripted server: outputs that it carries out, and the end of pending commands when the
-//! driver stops.
+//! Tests the driver against a scripted server: outputs that it carries out, and the end of pending commands
+//! when the driver stops.
 
 #[expect(dead_code, reason = "only the tests of events use all of it")]
 mod script;

@@ -1,4 +1,5 @@
-//! Events through the driver: sinks get those of their instance, in order, until the subscription or the session ends.
+//! Events through the driver: sinks get those of their instance, in order, until the subscription or the
+//! session ends.
 
 mod script;
 

@@ -1,5 +1,5 @@
-//! Operators' requests against scripted servers: which servers get them, when they are repeated, and the outcome
-//! reported.
+//! Operators' requests against scripted servers: which servers get them, when they are repeated, and the
+//! outcome reported.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The encoding of a map. It depends on the map's kind, and never changes. The encoder has the client's limit.
+/// The encoding of a map. It depends on the map's kind, and never changes. The encoder has the client's
+/// limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
     /// The bytes hold names and types.

@@ -4,7 +4,8 @@
 //! values of a key are in order, each once. A key without values does not exist. Each pair can have a
 //! [time to live](crate::map#time-to-live).
 //!
-//! A multimap is a [set](crate::set) of pairs. So it makes the same promises. Key and value together have the limit of a key.
+//! A multimap is a [set](crate::set) of pairs. So it makes the same promises. Key and value together have the
+//! limit of a key.
 //!
 //! ```
 //! # use atomix_collections::{DistributedMultiMap, register};
@@ -53,7 +54,8 @@ where
     /// Opens the multimap at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which the program can open it again.
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,
@@ -73,20 +75,22 @@ where
         DistributedMultiMap(self.0.with_consistency(consistency))
     }
 
-    /// Returns the same multimap, but pairs that it adds are removed after this time: see [`DistributedMap::with_ttl`].
+    /// Returns the same multimap, but pairs that it adds are removed after this time: see
+    /// [`DistributedMap::with_ttl`].
     #[must_use]
     pub fn with_ttl(&self, ttl: Duration) -> Self {
         DistributedMultiMap(self.0.with_ttl(ttl))
     }
 
-    /// Returns the same multimap, but with writes that carry a lock's fencing token: see [`DistributedMap::fenced`].
+    /// Returns the same multimap, but with writes that carry a lock's fencing token: see
+    /// [`DistributedMap::fenced`].
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
         DistributedMultiMap(self.0.fenced(guard))
     }
 
-    /// Adds a value to a key. Returns whether it is new. A pair that is there stays as it is, with its time to live.
-    /// [`DistributedMultiMap::put_for`] renews that.
+    /// Adds a value to a key. Returns whether it is new. A pair that is there stays as it is, with its time
+    /// to live. [`DistributedMultiMap::put_for`] renews that.
     ///
     /// # Errors
     /// [`MapError::Refused`] if both are too long; *not done*; *unknown*.
@@ -105,7 +109,8 @@ where
         async move { Ok(put?.reply.await?.1.done) }
     }
 
-    /// Adds a pair if it is absent, and lets it live for `ttl` from now in either case. Returns whether it is new.
+    /// Adds a pair if it is absent, and lets it live for `ttl` from now in either case. Returns whether it is
+    /// new.
     ///
     /// This is a heartbeat: the pair stays while the calls follow each other within `ttl`.
     ///
@@ -264,7 +269,8 @@ where
         async move { Ok(remove?.reply.await?.1.done) }
     }
 
-    /// Removes a key, and returns its values. Up to 1,000 values and 256 KiB are removed at once, more of them in steps.
+    /// Removes a key, and returns its values. Up to 1,000 values and 256 KiB are removed at once, more of
+    /// them in steps.
     ///
     /// # Errors
     /// [`MapError::Unreadable`] for a value that does not decode. All values were removed then.

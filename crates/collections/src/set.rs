@@ -51,7 +51,8 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// Opens the set at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which the program can open it again.
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,
@@ -77,7 +78,8 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
         DistributedSet(self.0.with_ttl(ttl))
     }
 
-    /// Returns the same set, but with writes that carry a lock's fencing token: see [`DistributedMap::fenced`].
+    /// Returns the same set, but with writes that carry a lock's fencing token: see
+    /// [`DistributedMap::fenced`].
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
         DistributedSet(self.0.fenced(guard))
@@ -97,7 +99,8 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
         async move { Ok(add.await?.is_none()) }
     }
 
-    /// Adds a value if it is absent, and lets it live for `ttl` from now in either case. Returns whether it is new.
+    /// Adds a value if it is absent, and lets it live for `ttl` from now in either case. Returns whether it
+    /// is new.
     ///
     /// This is a heartbeat: the value stays while the calls follow each other within `ttl`.
     ///
@@ -272,7 +275,8 @@ pub enum SetChange<T> {
     Cleared,
 }
 
-/// The changes of a set, in the order of the log. This is also a [`Stream`], whose last item is the error that ended it.
+/// The changes of a set, in the order of the log. This is also a [`Stream`], whose last item is the error
+/// that ended it.
 #[must_use = "dropping the stream ends the watch"]
 pub struct SetStream<T>(pub(crate) MapStream<T, ()>);
 
@@ -282,7 +286,8 @@ impl<T: DeserializeOwned> SetStream<T> {
         SetStream(self.0.current_first())
     }
 
-    /// Makes the stream watch again after its client has recovered, or after it has lagged: see [`MapStream::resubscribing`].
+    /// Makes the stream watch again after its client has recovered, or after it has lagged: see
+    /// [`MapStream::resubscribing`].
     ///
     /// ```
     /// # use atomix_collections::{DistributedSet, SetChange, register};

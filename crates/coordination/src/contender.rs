@@ -27,7 +27,8 @@ impl<S: Granting> Contender<S> {
         Self::configured(handle, None)
     }
 
-    /// Returns the contender for a handle. After a recovery, it opens the resource with the same configuration.
+    /// Returns the contender for a handle. After a recovery, it opens the resource with the same
+    /// configuration.
     pub(crate) fn configured(handle: &Handle<S>, configuration: Option<u64>) -> Arc<Self> {
         let create = || {
             let lost = LostGuards::new(handle.path());
@@ -43,7 +44,8 @@ impl<S: Granting> Contender<S> {
 }
 
 impl<S: Granting<Grant = ()>> Contender<S> {
-    /// Immediately submits a request for a lock or for permits. The request does not wait for a guard that its own task has lost.
+    /// Immediately submits a request for a lock or for permits. The request does not wait for a guard that
+    /// its own task has lost.
     #[track_caller]
     pub(crate) fn request<O>(self: &Arc<Self>, command: &O, until: Option<LocalTime>) -> Requested
     where
@@ -54,7 +56,8 @@ impl<S: Granting<Grant = ()>> Contender<S> {
         self.guarded(self.requests.request(command, until), Location::caller())
     }
 
-    /// Makes a guard of the grant for which `pending` waits. `location` is the program's line that asked for it.
+    /// Makes a guard of the grant for which `pending` waits. `location` is the program's line that asked for
+    /// it.
     pub(crate) fn guarded(
         self: &Arc<Self>,
         pending: Pending<()>,

@@ -26,7 +26,8 @@ pub enum LockError {
 }
 
 impl LockError {
-    /// Returns whether the operation was certainly not done, and never will be. A request for the lock is then neither granted nor queued.
+    /// Returns whether the operation was certainly not done, and never will be. A request for the lock is
+    /// then neither granted nor queued.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone

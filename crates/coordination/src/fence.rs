@@ -13,12 +13,12 @@ use crate::token::Token;
 
 /// Remembers the greatest token of one lock, and refuses smaller ones.
 ///
-/// A request of a former holder can arrive after the next holder has begun. The receiver checks the token of each request. So it refuses
-/// the former holder as soon as it has had a request of the next one.
+/// A request of a former holder can arrive after the next holder has begun. The receiver checks the token of
+/// each request. So it refuses the former holder as soon as it has had a request of the next one.
 ///
-/// **Reads must pass the fence too.** Otherwise the next holder can read, the former holder's late write can then pass, and the next
-/// holder overwrites it. A fence can't ask the lock, so it also accepts a number that the lock never granted. For data in the cluster, use the
-/// `fenced` handles instead, which ask the lock.
+/// **Reads must pass the fence too.** Otherwise the next holder can read, the former holder's late write can
+/// then pass, and the next holder overwrites it. A fence can't ask the lock, so it also accepts a number that
+/// the lock never granted. For data in the cluster, use the `fenced` handles instead, which ask the lock.
 ///
 /// No other request may come between the check and the effect. So keep the fence with the data that it
 /// protects, behind the same mutex or in the same task. Use one fence for each lock, because tokens of
@@ -57,8 +57,8 @@ pub enum FenceError {
     /// The file was not written by a fence, or is damaged. It is left unchanged.
     #[error("{0} is not the file of a fence, or was damaged")]
     Damaged(PathBuf),
-    /// The file can't be read or written. After a failed write, the fence refuses all tokens until it is opened again, because it
-    /// is unknown what the disk holds.
+    /// The file can't be read or written. After a failed write, the fence refuses all tokens until it is
+    /// opened again, because it is unknown what the disk holds.
     #[error("the fence in {path} can't be used: {reason}")]
     Unusable {
         /// The file.
@@ -98,7 +98,8 @@ impl HasEffect for FenceError {
 struct FenceFile {
     path: PathBuf,
     folder: PathBuf,
-    /// A locked file that keeps others from opening the fence. The fence's own file can't be locked, because each write replaces it.
+    /// A locked file that keeps others from opening the fence. The fence's own file can't be locked, because
+    /// each write replaces it.
     _exclusive: File,
     /// Error of a failed write. All tokens are refused from then on.
     failed: Option<String>,
@@ -111,8 +112,8 @@ impl Fence {
         Fence { greatest: Token::NONE, file: None }
     }
 
-    /// Opens the fence in a file, and creates the file if there is none. A token that was accepted is durable before
-    /// [`Fence::check`] returns. If the file is removed, the fence forgets its token.
+    /// Opens the fence in a file, and creates the file if there is none. A token that was accepted is durable
+    /// before [`Fence::check`] returns. If the file is removed, the fence forgets its token.
     ///
     /// Only one `Fence` can have the file open at a time. A second file, with `.lock` appended to its name,
     /// ensures this. It is not removed.
@@ -155,7 +156,8 @@ assert!(reopened.check(Token::from(11)).is_err());
         Ok(Fence { greatest, file: Some(file) })
     }
 
-    /// Accepts a token, unless it is smaller than an earlier one. The same token is accepted any number of times.
+    /// Accepts a token, unless it is smaller than an earlier one. The same token is accepted any number of
+    /// times.
     #[doc = example!(r#"
 let guard = lock.lock().await?;
 let mut fence = Fence::in_memory();

@@ -20,8 +20,8 @@ pub enum Step {
     SyncFolder,
 }
 
-/// The steps that make the file hold a token. A power cut between any two leaves the old file or the new one, whole. Behind the last
-/// step the token is durable.
+/// The steps that make the file hold a token. A power cut between any two leaves the old file or the new one,
+/// whole. Behind the last step the token is durable.
 #[must_use]
 pub fn replace(token: u64) -> [Step; 5] {
     [Step::Clear, Step::Create(encode(token)), Step::Sync, Step::Rename, Step::SyncFolder]

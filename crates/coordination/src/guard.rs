@@ -14,14 +14,14 @@ use crate::token::Token;
 
 /// The lock, held. Dropping it gives the lock back, also outside a runtime.
 ///
-/// A lost lock stays lost: once [`LockGuard::valid_for`] has returned zero, or [`LockGuard::lost`] has resolved, both stay so,
-/// even if the session recovers and no other client had the lock meanwhile.
+/// A lost lock stays lost: once [`LockGuard::valid_for`] has returned zero, or [`LockGuard::lost`] has
+/// resolved, both stay so, even if the session recovers and no other client had the lock meanwhile.
 ///
 /// If the session has survived, the cluster counts a lost guard until it is dropped. A task may still write
 /// `guard = lock.lock().await?`: see [`DistributedLock::lock`](crate::DistributedLock::lock).
 ///
-/// When the lock is deleted by force, the guard is lost at once. The server deletes the lock only after the guard was dropped, or
-/// its session has ended. So the holder has the time to stop.
+/// When the lock is deleted by force, the guard is lost at once. The server deletes the lock only after the
+/// guard was dropped, or its session has ended. So the holder has the time to stop.
 #[must_use = "dropping it gives the lock back"]
 pub struct LockGuard(pub(crate) Held);
 
@@ -38,14 +38,15 @@ assert!(lock.lock().await?.token() > token);
         self.0.used().index().into()
     }
 
-    /// Gives the lock back, and returns when the cluster has it. The guard is no longer valid from this call on. Dropping the future
-    /// gives the lock back all the same.
+    /// Gives the lock back, and returns when the cluster has it. The guard is no longer valid from this call
+    /// on. Dropping the future gives the lock back all the same.
     #[doc = example!(r#"
 lock.lock().await?.unlock().await?;
 assert_eq!(lock.holder().await?, None);
 "#)]
     /// # Errors
-    /// *Not done* or *unknown*. The lock is given back as soon as the cluster takes it, or when the session ends.
+    /// *Not done* or *unknown*. The lock is given back as soon as the cluster takes it, or when the session
+    /// ends.
     pub fn unlock(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let release = self.0.release();
         async move { Ok(release.await?) }
@@ -63,14 +64,15 @@ assert_eq!(lock.holder().await?, None);
 
 /// The leadership, held. Dropping it resigns, also outside a runtime.
 ///
-/// A lost leadership stays lost. After an eviction, the next candidate leads only when this was dropped, or the session has ended.
-/// Asking for the [next](crate::Elections::next) leadership after the loss counts as dropping this one.
+/// A lost leadership stays lost. After an eviction, the next candidate leads only when this was dropped, or
+/// the session has ended. Asking for the [next](crate::Elections::next) leadership after the loss counts as
+/// dropping this one.
 #[must_use = "dropping it resigns"]
 pub struct Leadership(pub(crate) Held);
 
 impl Leadership {
-    /// The epoch of this leadership. A later leader has a greater one. Pass it along with each effect, so that the receiver can refuse
-    /// an earlier leader: see [`Fence`](crate::Fence).
+    /// The epoch of this leadership. A later leader has a greater one. Pass it along with each effect, so
+    /// that the receiver can refuse an earlier leader: see [`Fence`](crate::Fence).
     #[must_use]
     pub fn epoch(&self) -> Token {
         self.0.used().index().into()
@@ -79,7 +81,8 @@ impl Leadership {
     /// Resigns, and returns when the cluster knows it.
     ///
     /// # Errors
-    /// *Not done* or *unknown*. The leadership ends as soon as the cluster can be reached, or when the session ends.
+    /// *Not done* or *unknown*. The leadership ends as soon as the cluster can be reached, or when the
+    /// session ends.
     pub fn resign(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let release = self.0.release();
         async move { Ok(release.await?) }
@@ -88,7 +91,8 @@ impl Leadership {
 
 /// A share of a lock, held for reading. Dropping it gives the share back, also outside a runtime.
 ///
-/// It has no fencing token. Several clients hold shares at once, so a fence would refuse all but the last of them.
+/// It has no fencing token. Several clients hold shares at once, so a fence would refuse all but the last of
+/// them.
 #[must_use = "dropping it gives the share back"]
 pub struct ReadGuard(pub(crate) Held);
 
@@ -138,8 +142,8 @@ assert_eq!(guard.valid_for(), Duration::ZERO);
                 self.0.valid_for()
             }
 
-            /// Resolves when this is lost: the session has ended, it was revoked, or `valid_for` has reached zero. Several tasks can
-            /// wait for it.
+            /// Resolves when this is lost: the session has ended, it was revoked, or `valid_for` has reached
+            /// zero. Several tasks can wait for it.
             #[doc = example!(r#"
 let guard = lock.lock().await?;
 loopback.expire(session.id());
@@ -149,10 +153,11 @@ guard.lost().await;
                 Joinable::new(self.0.lost())
             }
 
-            /// Runs a future as long as this is held. When it is lost, the future is dropped before this resolves.
+            /// Runs a future as long as this is held. When it is lost, the future is dropped before this
+            /// resolves.
             ///
-            /// The future can be dropped between two of its steps, after the first has taken effect. So pass the token or epoch along
-            /// with each effect, and have it checked there.
+            /// The future can be dropped between two of its steps, after the first has taken effect. So pass
+            /// the token or epoch along with each effect, and have it checked there.
             #[doc = example!(r#"
 let guard = lock.lock().await?;
 assert_eq!(guard.run(async { 6 * 7 }).await, Ok(42));

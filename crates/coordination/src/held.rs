@@ -1,8 +1,9 @@
 //! The inside of a guard, and the lost guards that the program still keeps.
 //!
-//! `guard = lock.lock().await` drops the old guard only after the new one was granted. If the session has survived the loss, the
-//! cluster still counts the old grant, and the task would wait for itself. So a request ends the lost grants of its own task. A guard
-//! that another task has used keeps its grant, because that task may still be stopping its work.
+//! `guard = lock.lock().await` drops the old guard only after the new one was granted. If the session has
+//! survived the loss, the cluster still counts the old grant, and the task would wait for itself. So a
+//! request ends the lost grants of its own task. A guard that another task has used keeps its grant, because
+//! that task may still be stopping its work.
 
 use std::collections::HashMap;
 use std::panic::Location;
@@ -44,7 +45,8 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    /// Gives the grant up if it is lost, unless another task has used the guard last. Returns whether the program still holds it.
+    /// Gives the grant up if it is lost, unless another task has used the guard last. Returns whether the
+    /// program still holds it.
     pub(crate) fn give_up_if_lost(&self) -> bool {
         let latest = *self.latest.lock();
         if latest.is_none_or(|user| user == User::current()) {
@@ -173,7 +175,8 @@ impl LostGuards {
         LostGuards { path: path.into(), kept: Mutex::default() }
     }
 
-    /// Calls `end` for each lost guard that only the current task has used. Names one of the other lost guards in the log.
+    /// Calls `end` for each lost guard that only the current task has used. Names one of the other lost
+    /// guards in the log.
     pub(crate) fn end_own(&self, end: fn(&WeakHold)) {
         let mut kept = self.kept.lock();
         if kept.by_user.is_empty() {

@@ -3,8 +3,8 @@
 //! The servers keep the state of each resource and replicate it. A client uses it through a handle, over any
 //! [`Session`](atomix_resource::Session). A test can use a loop-back session, without a cluster.
 //!
-//! This crate does not control what a lock protects. A holder passes its [`Token`] along, and the protected resource checks it: with a
-//! [`Fence`], or as maps do with [`fencing`](atomix_resource::fencing).
+//! This crate does not control what a lock protects. A holder passes its [`Token`] along, and the protected
+//! resource checks it: with a [`Fence`], or as maps do with [`fencing`](atomix_resource::fencing).
 //!
 //! | module | content |
 //! |---|---|

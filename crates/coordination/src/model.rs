@@ -13,7 +13,8 @@ use proptest::prelude::*;
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
     Request(u32, Wait),
-    /// The request at this place leaves, if it is the client's own: the granted ones first, then those that wait.
+    /// The request at this place leaves, if it is the client's own: the granted ones first, then those that
+    /// wait.
     Leave(usize),
     Advance(u64),
     EndSession,

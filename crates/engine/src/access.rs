@@ -18,8 +18,8 @@ const OPEN: &str = "warning: no TLS and no rules, so every process that reaches 
 /// The same with rules.
 const UNENCRYPTED: &str = "warning: no TLS, so tokens travel in the clear, and every process that reaches this server can act as a server: set up TLS";
 
-/// Returns what a request needs before the server looks at it. Commands, queries and attachments need a second decision, which depends on
-/// their resources.
+/// Returns what a request needs before the server looks at it. Commands, queries and attachments need a
+/// second decision, which depends on their resources.
 pub(crate) fn action_of(request: &ClientRequest) -> Action<'static> {
     match request {
         ClientRequest::Manage(_) | ClientRequest::Backup(_) => Action::Manage,
@@ -73,7 +73,8 @@ pub(crate) fn name_at(node: &Node, id: LinkId) -> &str {
     node.links.link(id).and_then(|link| link.origin.name()).unwrap_or(ANONYMOUS)
 }
 
-/// Returns whether a server's certificate names a member, or this very server. A server without a cluster has nothing to protect.
+/// Returns whether a server's certificate names a member, or this very server. A server without a cluster has
+/// nothing to protect.
 fn is_member(node: &Node, origin: &Origin) -> bool {
     let Some(used) = node.configuration() else { return true };
     // A removal counts once it is committed, because it may be undone until then.
@@ -83,7 +84,8 @@ fn is_member(node: &Node, origin: &Origin) -> bool {
         || members.any(|member| origin.fits(Some(member.id), Some(&member.peer_address)))
 }
 
-/// Returns why a server may not ask to join, if its certificate is that of a removed member. The token of a manager overrides that.
+/// Returns why a server may not ask to join, if its certificate is that of a removed member. The token of a
+/// manager overrides that.
 fn retirement(node: &Node, origin: &Origin) -> Option<String> {
     let name = origin.server_names().find(|name| retired::is_retired(node, name))?;
     let client = origin.token.as_ref().and_then(|(_, client)| client.as_deref());
@@ -102,8 +104,8 @@ pub(crate) fn report_denial(node: &mut Node, id: LinkId, denial: Denial) {
     node.notice(Notice::Denied { client, host, denial });
 }
 
-/// Decides whether a link may use or replace the session of a client id. A session belongs to the name under which it was opened.
-/// For one without a name, its key is enough: the client may have got its name since.
+/// Decides whether a link may use or replace the session of a client id. A session belongs to the name under
+/// which it was opened. For one without a name, its key is enough: the client may have got its name since.
 pub(crate) fn authorize_owner(
     node: &mut Node,
     id: LinkId,
@@ -133,7 +135,8 @@ pub(crate) fn certificate_mismatch(
     if origin.cluster.zip(node.configuration()).is_some_and(|(named, ours)| named != ours.cluster) {
         return Some("the certificate names the id of another cluster".into());
     }
-    // A restored server must hear that the listed servers are empty, before it leads and an operator can add one again.
+    // A restored server must hear that the listed servers are empty, before it leads and an operator can add
+    // one again.
     let lacks_address = |member: &Member| member.peer_address.as_str().is_empty();
     let is_restored = node.configuration().is_some_and(|ours| ours.members.iter().any(lacks_address));
     if role == Role::Peer
@@ -168,7 +171,8 @@ pub(crate) fn refuse_certificate(node: &mut Node, id: LinkId, detail: &str) {
     node.refuse(id, RefusalReason::NotAMember, detail);
 }
 
-/// Returns whether a server may join, or report a new address. Otherwise its link is closed. `server` is its id, if it has one.
+/// Returns whether a server may join, or report a new address. Otherwise its link is closed. `server` is its
+/// id, if it has one.
 pub(crate) fn admits_joiner(
     node: &mut Node,
     id: LinkId,
@@ -214,7 +218,8 @@ pub(crate) fn on_token(node: &mut Node, id: LinkId, token: AccessToken) {
 
 /// Sends a client the reason why it is not served, and closes its link.
 ///
-/// A client gives up after a denial. So a server whose rules may be old sends a plain refusal, and the client tries again.
+/// A client gives up after a denial. So a server whose rules may be old sends a plain refusal, and the client
+/// tries again.
 pub(crate) fn deny(node: &mut Node, id: LinkId, denial: Denial) {
     let Some(link) = node.links.link(id) else { return };
     let is_greeting = matches!(link.stage, Stage::Greeting);

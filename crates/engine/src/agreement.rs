@@ -1,4 +1,5 @@
-//! Hashes of this server's copies of a program's own resources. A follower sends them to the leader, which compares them.
+//! Hashes of this server's copies of a program's own resources. A follower sends them to the leader, which
+//! compares them.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -115,7 +116,8 @@ impl Agreement {
         TraceReport { program, since: self.since, through, waits, wrong: self.wrong, traces }
     }
 
-    /// The leader has found that this server's state differs from that of the others. This server takes the leader's state.
+    /// The leader has found that this server's state differs from that of the others. This server takes the
+    /// leader's state.
     pub(crate) fn on_replace(&mut self, node: &mut Node, from: ServerId) {
         let Some(raft) = node.raft.as_mut().filter(|raft| raft.leader() == Some(from)) else { return };
         if !raft.awaits_state() {

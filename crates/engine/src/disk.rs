@@ -19,7 +19,8 @@ const READERS_SHARE: u64 = 16;
 /// Bytes that such a client needs beside those that it sends: entry headers, and the end of its session.
 const READER_BYTES: u64 = 256;
 
-/// Reports damage found at the start. If this server is the only voter, the lost entries are gone for good, and it stops.
+/// Reports damage found at the start. If this server is the only voter, the lost entries are gone for good,
+/// and it stops.
 pub(crate) fn report_damage(node: &mut Node) {
     let Some(raft) = &node.raft else { return };
     let (own, until, last) = (raft.server(), raft.repair_until(), raft.last().index);
@@ -109,15 +110,15 @@ pub(crate) fn on_not_written(node: &mut Node, token: u64, batch: WriteBatch) {
     }
 }
 
-/// Returns whether new commands are refused because this disk is full, or those of the followers that a commit needs. While
-/// the leadership moves to a server with room, commands wait for that leader instead.
+/// Returns whether new commands are refused because this disk is full, or those of the followers that a
+/// commit needs. While the leadership moves to a server with room, commands wait for that leader instead.
 pub(crate) fn refuses_for_room(node: &Node) -> bool {
     let Some(raft) = &node.raft else { return node.disk.full };
     (node.disk.full || raft.lacks_room(node.now)) && !raft.is_handing_over()
 }
 
-/// Returns whether there is room for what a client logs before it can read: its session, and the opening of a resource. A
-/// full disk gives part of its reserve for that.
+/// Returns whether there is room for what a client logs before it can read: its session, and the opening of a
+/// resource. A full disk gives part of its reserve for that.
 pub(crate) fn has_room_for_reader(node: &mut Node, logged: usize) -> bool {
     if !refuses_for_room(node) {
         return true;

@@ -18,7 +18,8 @@ pub enum Input {
     Dialed(LinkId),
     /// A client or another server has connected. The id comes from [`Engine::accept`](crate::Engine::accept).
     Accepted(LinkId),
-    /// What the transport knows about the other end. It follows [`Input::Dialed`] or [`Input::Accepted`] at once.
+    /// What the transport knows about the other end. It follows [`Input::Dialed`] or [`Input::Accepted`] at
+    /// once.
     Identified(LinkId, Origin),
     /// A frame arrived on a link.
     Frame(LinkId, Bytes),
@@ -35,7 +36,8 @@ pub enum Input {
         /// The entries; `None` if they are not available.
         entries: Option<Vec<Entry>>,
     },
-    /// A snapshot of [`Output::TakeSnapshot`](crate::Output::TakeSnapshot) is finished. This is its complete description.
+    /// A snapshot of [`Output::TakeSnapshot`](crate::Output::TakeSnapshot) is finished. This is its complete
+    /// description.
     SnapshotTaken(SnapshotMeta),
     /// That snapshot can't be written, because the state can't be encoded.
     SnapshotNotTaken(EntryId),
@@ -72,20 +74,22 @@ pub enum Input {
     SnapshotLoaded(EntryId, Bytes),
     /// Answer to [`Output::Restore`](crate::Output::Restore).
     Restored(EntryId, Restored),
-    /// The answer of [`Output::Answer`](crate::Output::Answer) was dropped, because it came too late for the lease.
+    /// The answer of [`Output::Answer`](crate::Output::Answer) was dropped, because it came too late for the
+    /// lease.
     TooLate(Read),
     /// The server is to be shut down, and transfers its leadership first. It may be shut down as soon as
     /// [`Engine::is_handing_over`](crate::Engine::is_handing_over) returns false.
     HandOver,
-    /// A write, a sync or a read has failed for good; the text is the cause. The engine sends no more outputs for the disk. The
-    /// process stays up, so that operators can read the cause in its status.
+    /// A write, a sync or a read has failed for good; the text is the cause. The engine sends no more outputs
+    /// for the disk. The process stays up, so that operators can read the cause in its status.
     DiskFailed(String),
     /// There was no room for the write with that number, and its batch is given back.
     ///
-    /// No entry of the batch counts, although other parts of it may be durable. [`Input::Room`] must follow from time to time
-    /// until the write succeeds, since entries are written again only after it. Term and vote are written again at once, without
-    /// the entries.
+    /// No entry of the batch counts, although other parts of it may be durable. [`Input::Room`] must follow
+    /// from time to time until the write succeeds, since entries are written again only after it. Term and
+    /// vote are written again at once, without the entries.
     NotWritten(u64, WriteBatch),
-    /// Whether the disk has more room than its reserve. Until the first such input, the engine assumes that it has.
+    /// Whether the disk has more room than its reserve. Until the first such input, the engine assumes that
+    /// it has.
     Room(bool),
 }

@@ -1,11 +1,12 @@
 //! One whole server without its environment: consensus, sessions, reads, and membership as one state machine.
 //!
 //! Sockets, files, threads and clocks are outside. The resources are outside too: a boxed
-//! [`StateMachine`](atomix_session::StateMachine) is passed in. Two drivers feed inputs and carry out outputs: the one in
-//! `atomix-server`, and the simulator in `atomix-testkit`. All decisions about Raft and sessions are in here.
+//! [`StateMachine`](atomix_session::StateMachine) is passed in. Two drivers feed inputs and carry out
+//! outputs: the one in `atomix-server`, and the simulator in `atomix-testkit`. All decisions about Raft and
+//! sessions are in here.
 //!
-//! [`Engine`] passes each input to the parts that it concerns, and applies committed entries. Each part does one job, and owns the
-//! state for it:
+//! [`Engine`] passes each input to the parts that it concerns, and applies committed entries. Each part does
+//! one job, and owns the state for it:
 //!
 //! | part | job |
 //! |---|---|
@@ -18,8 +19,9 @@
 //! | `snapshots` | own and received snapshots, and backups for clients |
 //! | `agreement` | hashes that show whether servers have equal copies of a program's own resources |
 //!
-//! The parts work on `node`, which holds what they share: consensus, the replicated state, the links, and the outputs. `node` calls no
-//! part, and no part calls the engine. A part that needs another one gets it as an argument. These modules have no state:
+//! The parts work on `node`, which holds what they share: consensus, the replicated state, the links, and the
+//! outputs. `node` calls no part, and no part calls the engine. A part that needs another one gets it as an
+//! argument. These modules have no state:
 //!
 //! | module | job |
 //! |---|---|

@@ -24,7 +24,8 @@ fn most_links(node: &Node) -> u64 {
     node.options.limits.get(&limit).copied().unwrap_or(limit.default_value())
 }
 
-/// Returns whether the defaults limit the client at a link. Without TLS and rules they don't, as in the first release.
+/// Returns whether the defaults limit the client at a link. Without TLS and rules they don't, as in the first
+/// release.
 fn has_default_limits(node: &Node, id: LinkId) -> bool {
     node.rules().is_some() || node.links.link(id).is_some_and(|link| link.origin.has_role())
 }
@@ -55,7 +56,8 @@ pub(crate) fn is_crowded(node: &mut Node) -> bool {
     node.accounts.check(Limit::AllConnections, node.links.len() > for_clients).is_err()
 }
 
-/// Notes the other end of a link. Until its handshake, it may be a server on the host of a client that has reached its limit.
+/// Notes the other end of a link. Until its handshake, it may be a server on the host of a client that has
+/// reached its limit.
 pub(crate) fn on_identified(node: &mut Node, id: LinkId, origin: Origin) {
     let Some(link) = node.links.link_mut(id) else { return };
     let is_client = matches!(origin.proof, Proof::Client(_) | Proof::Missing);
@@ -68,7 +70,8 @@ pub(crate) fn on_identified(node: &mut Node, id: LinkId, origin: Origin) {
     }
 }
 
-/// Counts a link for the name of its client, or else for its host. The client may exceed its limit by `spare`.
+/// Counts a link for the name of its client, or else for its host. The client may exceed its limit by
+/// `spare`.
 pub(crate) fn count_connection(node: &mut Node, id: LinkId, spare: u64) -> Result<(), Limit> {
     node.release_connection(id);
     let Some(link) = node.links.link_mut(id) else { return Ok(()) };
@@ -109,7 +112,8 @@ pub(crate) fn check_session(node: &mut Node, id: LinkId, client: ClientId) -> Re
     Ok(if most.is_none() && account.starts_with('@') { String::new() } else { account.to_string() })
 }
 
-/// Checks a command, or a skip if there is no body. Returns what it uses until it is applied, if the client has limits.
+/// Checks a command, or a skip if there is no body. Returns what it uses until it is applied, if the client
+/// has limits.
 pub(crate) fn check_command(
     node: &mut Node,
     id: LinkId,

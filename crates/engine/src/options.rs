@@ -17,8 +17,9 @@ pub struct Options {
     pub client_address: Address,
     /// The servers that form a new cluster, including this one.
     pub bootstrap: Vec<Address>,
-    /// Servers of the cluster to join, instead of `bootstrap`. The server repeats its request until it has had the role of
-    /// `kind`. After a restart it goes on, if its directory shows that it never had that role.
+    /// Servers of the cluster to join, instead of `bootstrap`. The server repeats its request until it has
+    /// had the role of `kind`. After a restart it goes on, if its directory shows that it never had that
+    /// role.
     pub join: Vec<Address>,
     /// Role to ask for in the cluster to join.
     pub kind: MemberKind,
@@ -34,7 +35,8 @@ pub struct Options {
     pub session_timeouts: (Duration, Duration),
     /// Longest session timeout of a client that may only read.
     pub reader_session_timeout: Duration,
-    /// Most open sessions. It must be equal on all servers, because it decides the effect of log entries. So users can't set it.
+    /// Most open sessions. It must be equal on all servers, because it decides the effect of log entries. So
+    /// users can't set it.
     pub sessions: usize,
     /// Most commands of one session in flight, with the reserve. It must be equal on all servers too.
     pub window: u64,
@@ -56,11 +58,13 @@ pub struct Options {
     pub certificate: Origin,
     /// Whether other machines can connect without authentication.
     pub exposed: bool,
-    /// Size of the log since the last snapshot that makes the next one due. If the last snapshot is larger, its size counts instead.
+    /// Size of the log since the last snapshot that makes the next one due. If the last snapshot is larger,
+    /// its size counts instead.
     pub snapshot_log_bytes: u64,
     /// Whether memory drops the entries that storage may compact, even if it has room for them.
     pub releases_compactable: bool,
-    /// Hash of the program. Only servers with equal programs compare their states. With zero, this server compares with none.
+    /// Hash of the program. Only servers with equal programs compare their states. With zero, this server
+    /// compares with none.
     pub program: u64,
     /// Incarnation for an empty data directory. The driver draws it.
     pub fresh_incarnation: Incarnation,

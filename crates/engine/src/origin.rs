@@ -12,7 +12,8 @@ pub(crate) const SERVER: &str = "server/";
 #[derive(Clone, Debug, Default)]
 pub struct Origin {
     pub(crate) proof: Proof,
-    /// The cluster of the certificate, if the certificate names it by its id. The transport compares other names.
+    /// The cluster of the certificate, if the certificate names it by its id. The transport compares other
+    /// names.
     pub(crate) cluster: Option<ClusterId>,
     /// `@` and the host. No name of a client begins with `@`.
     pub(crate) host: Arc<str>,
@@ -32,15 +33,17 @@ pub(crate) enum Proof {
     Missing,
     /// The certificate of a client with this name.
     Client(String),
-    /// The certificate of a server, with `server/` and an address or a server id in each name. Invariant: not empty.
+    /// The certificate of a server, with `server/` and an address or a server id in each name. Invariant: not
+    /// empty.
     Server(Vec<String>),
 }
 
 impl Origin {
     /// Reads what a transport reports of a connection: the authenticated name, and the address.
     ///
-    /// The name is `atomix://CLUSTER/client/NAME`, `atomix://CLUSTER/anonymous`, or one or more `atomix://CLUSTER/server/NAME` with
-    /// blanks between them. A text that begins otherwise is the name of a client or a server.
+    /// The name is `atomix://CLUSTER/client/NAME`, `atomix://CLUSTER/anonymous`, or one or more
+    /// `atomix://CLUSTER/server/NAME` with blanks between them. A text that begins otherwise is the name of a
+    /// client or a server.
     #[must_use]
     pub fn new(peer: Option<&str>, remote: &str) -> Self {
         let host = format!("@{}", remote.rsplit_once(':').map_or(remote, |(host, _)| host)).into();
@@ -61,7 +64,8 @@ impl Origin {
         Origin { proof, cluster, host, token: None }
     }
 
-    /// Returns the name under which rules and limits know the other end. A token takes the place of a client's certificate.
+    /// Returns the name under which rules and limits know the other end. A token takes the place of a
+    /// client's certificate.
     pub(crate) fn name(&self) -> Option<&str> {
         match (&self.proof, &self.token) {
             (Proof::Server(names), _) => names.first().map(String::as_str),
@@ -85,7 +89,8 @@ impl Origin {
         names.iter().filter_map(|name| name.strip_prefix(SERVER))
     }
 
-    /// Returns whether the other end may be the server with this id and this address. What is not known yet fits.
+    /// Returns whether the other end may be the server with this id and this address. What is not known yet
+    /// fits.
     pub(crate) fn fits(&self, server: Option<ServerId>, address: Option<&Address>) -> bool {
         !self.has_role()
             || self.server_names().any(|name| match name.parse() {

@@ -23,11 +23,11 @@ pub enum Output {
     Send(LinkId, Bytes),
     /// Send the answer to a read that only the leader's lease allows, if it is not too late.
     ///
-    /// Read the clock when this output is next, and not earlier. Up to `not_after`, send the frame. After that, another server
-    /// may have led when the state was read: drop the frame and report `TooLate`.
+    /// Read the clock when this output is next, and not earlier. Up to `not_after`, send the frame. After
+    /// that, another server may have led when the state was read: drop the frame and report `TooLate`.
     ///
-    /// The engine can't do that itself, because the machine may have been suspended since the engine was given the time. What
-    /// happens to the frame after the clock was read does not matter.
+    /// The engine can't do that itself, because the machine may have been suspended since the engine was
+    /// given the time. What happens to the frame after the clock was read does not matter.
     Answer {
         /// The link.
         link: LinkId,
@@ -53,8 +53,8 @@ pub enum Output {
         /// Most bytes of entries.
         bytes: u64,
     },
-    /// Write this state as a snapshot, on any thread. The description lacks size and checksum. Report `SnapshotTaken`. The engine
-    /// never asks for this while a received snapshot is being written.
+    /// Write this state as a snapshot, on any thread. The description lacks size and checksum. Report
+    /// `SnapshotTaken`. The engine never asks for this while a received snapshot is being written.
     TakeSnapshot(SnapshotMeta, Box<dyn SnapshotSource>),
     /// Publish a finished snapshot, on the storage thread; report `Published`.
     Publish(SnapshotMeta),
@@ -82,9 +82,9 @@ pub enum Output {
         /// Most bytes.
         bytes: usize,
     },
-    /// Write a chunk of a received snapshot. This ends the writing of an own one. A chunk at offset zero starts the snapshot
-    /// again. After the last one, finish and verify the snapshot. Several may be outstanding. Report `ChunkWritten` for each, in
-    /// order.
+    /// Write a chunk of a received snapshot. This ends the writing of an own one. A chunk at offset zero
+    /// starts the snapshot again. After the last one, finish and verify the snapshot. Several may be
+    /// outstanding. Report `ChunkWritten` for each, in order.
     WriteChunk {
         /// The snapshot.
         meta: SnapshotMeta,
@@ -168,14 +168,16 @@ pub enum Notice {
         /// This server's id in it.
         server: ServerId,
     },
-    /// The listed servers have a cluster that does not name this data directory. This server stays up without a vote.
+    /// The listed servers have a cluster that does not name this data directory. This server stays up without
+    /// a vote.
     Joiner {
         /// The cluster.
         cluster: ClusterId,
         /// Whether it was started to join, and so sends a join request.
         asks: bool,
     },
-    /// This server has a lower role than it was started to have. It does not ask for the higher one, since an operator may have demoted it.
+    /// This server has a lower role than it was started to have. It does not ask for the higher one, since an
+    /// operator may have demoted it.
     PromotionNotRequested,
     /// A configuration is committed.
     Configuration {
@@ -207,7 +209,8 @@ pub enum Notice {
     },
     /// The list of servers given at this start differs from the configuration, which counts.
     BootstrapDiffers,
-    /// This restored server does not lead before all listed servers have answered. The text has cause and remedy.
+    /// This restored server does not lead before all listed servers have answered. The text has cause and
+    /// remedy.
     RestoredWaits(String),
     /// A link was refused or given up.
     Refused {
@@ -246,14 +249,15 @@ pub enum Notice {
     Damaged {
         /// Descriptions of the damage.
         damage: Vec<String>,
-        /// If entries may be lost, the index through which the log must be repaired before this server votes. It is
-        /// [`REACH_UNKNOWN`](atomix_protocol::durable::REACH_UNKNOWN) if the disk does not show how many are lost.
+        /// If entries may be lost, the index through which the log must be repaired before this server votes.
+        /// It is [`REACH_UNKNOWN`](atomix_protocol::durable::REACH_UNKNOWN) if the disk does not show how
+        /// many are lost.
         repair_until: Option<Index>,
     },
     /// The damaged log is repaired through this index at least, and this server votes again.
     Repaired(Index),
-    /// A follower has lost entries that it had acknowledged, and has not reported damage. Its data directory may have been
-    /// replaced by an older copy.
+    /// A follower has lost entries that it had acknowledged, and has not reported damage. Its data directory
+    /// may have been replaced by an older copy.
     Forgetful {
         /// The follower.
         server: ServerId,

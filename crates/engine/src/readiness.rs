@@ -1,7 +1,7 @@
 //! Whether this member has caught up with the leader, and has the vote that it joined for.
 //!
-//! A busy follower is always some entries behind. So the measure is time: how long the follower needs to reach a commit index that the
-//! leader has announced. Two limits keep the result from flapping.
+//! A busy follower is always some entries behind. So the measure is time: how long the follower needs to
+//! reach a commit index that the leader has announced. Two limits keep the result from flapping.
 
 use core::time::Duration;
 
@@ -30,7 +30,8 @@ struct Place {
     /// Last index that is both applied and durable.
     own: Index,
     leaders_commit: Index,
-    /// Whether an entry of the leader's term is applied. Before that, the leader's commit index may be far too low.
+    /// Whether an entry of the leader's term is applied. Before that, the leader's commit index may be far
+    /// too low.
     is_in_term: bool,
 }
 
@@ -92,7 +93,8 @@ pub(crate) fn behind(node: &Node) -> Option<String> {
     Some(format!("{}: {what}", Status::CATCHING_UP))
 }
 
-/// Returns whether the change that gives this server its vote has not ended. Until then, a majority of the former voters is needed too.
+/// Returns whether the change that gives this server its vote has not ended. Until then, a majority of the
+/// former voters is needed too.
 pub(crate) fn is_being_promoted(node: &Node) -> bool {
     let (Some(own), Some(used), Some(committed)) =
         (node.server(), node.configuration(), &node.roster.committed)
@@ -106,7 +108,8 @@ pub(crate) fn is_being_promoted(node: &Node) -> bool {
     used.is_voter(own) && !has_voted
 }
 
-/// Returns whether another voter has this server's address. That is the lost data directory whose vote this server has to take over.
+/// Returns whether another voter has this server's address. That is the lost data directory whose vote this
+/// server has to take over.
 pub(crate) fn replaces_voter(node: &Node) -> bool {
     let mut members = node.configuration().into_iter().flat_map(|configuration| &configuration.members);
     members.any(|member| {
@@ -120,7 +123,8 @@ pub(crate) fn replaces_voter(node: &Node) -> bool {
 mod tests {
     use super::*;
 
-    /// Each step has the time in milliseconds, the own index, the leader's commit index, and whether the follower has caught up.
+    /// Each step has the time in milliseconds, the own index, the leader's commit index, and whether the
+    /// follower has caught up.
     #[track_caller]
     fn check(steps: &[(u64, u64, u64, bool)]) {
         let mut lag = Lag::default();

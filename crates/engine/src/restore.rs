@@ -1,4 +1,5 @@
-//! Reading a received snapshot into a new state, beside the loop. The current state serves until the new one is complete.
+//! Reading a received snapshot into a new state, beside the loop. The current state serves until the new one
+//! is complete.
 
 use std::fmt;
 
@@ -12,7 +13,8 @@ pub struct Restoring(pub(crate) Box<dyn StateMachine>);
 /// The state that was read, or why it could not be.
 pub struct Restored(pub(crate) Result<(Sessions, Box<dyn StateMachine>), RestoreError>);
 
-/// A state that is no longer needed. Dropping a large one takes time, so it belongs on a thread for which no client waits.
+/// A state that is no longer needed. Dropping a large one takes time, so it belongs on a thread for which no
+/// client waits.
 #[expect(dead_code, reason = "held only to be dropped")]
 pub struct Retired(pub(crate) Sessions, pub(crate) Box<dyn StateMachine>);
 

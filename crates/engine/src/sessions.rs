@@ -1,6 +1,7 @@
 //! What any server checks and sends when a client attaches a link to its session.
 //!
-//! A client may have seen more than the cluster has. That shows that all servers were restored from an older copy.
+//! A client may have seen more than the cluster has. That shows that all servers were restored from an older
+//! copy.
 
 use core::time::Duration;
 
@@ -58,10 +59,11 @@ pub(crate) fn tell_history(node: &mut Node, id: LinkId) {
     }
 }
 
-/// Returns how long clients of a lost history may still count on their sessions. Only a leader knows that; others return zero.
+/// Returns how long clients of a lost history may still count on their sessions. Only a leader knows that;
+/// others return zero.
 ///
-/// The time runs from the start of this process. It is the longest session timeout that servers grant, if an operator has limited that.
-/// Otherwise it is the longest one in the copy, and at least the default.
+/// The time runs from the start of this process. It is the longest session timeout that servers grant, if an
+/// operator has limited that. Otherwise it is the longest one in the copy, and at least the default.
 fn settled_in(node: &mut Node) -> Duration {
     if !node.is_established() {
         return Duration::ZERO;

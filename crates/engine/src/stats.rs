@@ -1,4 +1,5 @@
-//! Counters of a server. The status shows some of them. A simulator reads the others, to see which cases a run has tested.
+//! Counters of a server. The status shows some of them. A simulator reads the others, to see which cases a
+//! run has tested.
 
 use atomix_protocol::Index;
 

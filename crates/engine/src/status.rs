@@ -172,8 +172,8 @@ fn why_no_leader(node: &Node, reserve: bool) -> String {
     }
 }
 
-/// Returns why no leader is elected, as far as this server can see. A voter does not send its reason for a refused vote, but
-/// its own status shows it.
+/// Returns why no leader is elected, as far as this server can see. A voter does not send its reason for a
+/// refused vote, but its own status shows it.
 fn why_not_elected(node: &Node) -> String {
     let Some(raft) = &node.raft else { return "no leader is known".into() };
     let reached = |server| server == raft.server() || node.peers.reaches(server);

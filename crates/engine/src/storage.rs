@@ -13,8 +13,9 @@ pub struct Recovered {
     pub hard_state: HardState,
     /// The configuration in use.
     pub configuration: Option<Configuration>,
-    /// If entries may be lost, the index through which the log must be repaired before the server votes. It is
-    /// [`REACH_UNKNOWN`](atomix_protocol::durable::REACH_UNKNOWN) if the disk does not show how many are lost.
+    /// If entries may be lost, the index through which the log must be repaired before the server votes. It
+    /// is [`REACH_UNKNOWN`](atomix_protocol::durable::REACH_UNKNOWN) if the disk does not show how many are
+    /// lost.
     pub repair_until: Option<Index>,
     /// The newest published snapshot, whole.
     pub snapshot: Option<(SnapshotMeta, Bytes)>,
@@ -48,7 +49,8 @@ pub(crate) struct RestoredDisk {
     pub(crate) began: LocalTime,
     /// Last entry of the copy.
     pub(crate) last: Index,
-    /// When all sessions of the lost history have expired. `None` until this server has applied the whole copy.
+    /// When all sessions of the lost history have expired. `None` until this server has applied the whole
+    /// copy.
     pub(crate) settled_at: Option<LocalTime>,
 }
 

@@ -1,4 +1,5 @@
-//! Identifies the program that this process runs. Servers compare states only with servers that run the same program.
+//! Identifies the program that this process runs. Servers compare states only with servers that run the same
+//! program.
 
 use std::fs::File;
 use std::io::{self, Read};

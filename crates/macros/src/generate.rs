@@ -225,7 +225,8 @@ impl Writer<'_> {
         quote! {
             #(#docs)*
             ///
-            /// Methods submit their operation when they are called. Clones share the session's instance of the resource.
+            /// Methods submit their operation when they are called. Clones share the session's instance of
+            /// the resource.
             #[derive(Clone, Debug)]
             #visibility struct #handle {
                 handle: #atomix::Handle<#state>,
@@ -234,8 +235,9 @@ impl Writer<'_> {
 
             #[allow(dead_code, unreachable_pub, reason = "a program need not use all of it")]
             impl #handle {
-                /// Returns all operations, one on each line: number, role, name, arguments and reply. The fields and variants of
-                /// their types follow. Compare this with the text of the released program.
+                /// Returns all operations, one on each line: number, role, name, arguments and reply. The
+                /// fields and variants of their types follow. Compare this with the text of the released
+                /// program.
                 #[must_use]
                 pub fn operations() -> ::std::string::String {
                     let types = #atomix::generated::Outline::default()#(.with::<#types>())*;
@@ -328,10 +330,11 @@ impl Writer<'_> {
         let (future, result) = (quote!(::core::future::Future), quote!(::core::result::Result));
         let stream = quote!(#atomix::Resubscribing<#event, #atomix::stream::StreamEnd>);
         quote! {
-            /// Returns the events as a stream that outlasts a recovery and an overflow, and tells of each gap.
+            /// Returns the events as a stream that outlasts a recovery and an overflow, and tells of each
+            /// gap.
             ///
-            /// `subscribe` submits the command that asks the resource for its events, as in `|handle| handle.watch()`. It is called
-            /// immediately, and again after each gap.
+            /// `subscribe` submits the command that asks the resource for its events, as in
+            /// `|handle| handle.watch()`. It is called immediately, and again after each gap.
             ///
             /// # Errors
             /// Those of the first call of `subscribe`.

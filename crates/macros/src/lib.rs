@@ -45,11 +45,12 @@ use crate::definition::Definition;
 /// | `#[session_ended]` | when a session has ended that had the resource open |
 /// | `#[create]` | when the resource is created; without it, the type needs `Default` |
 ///
-/// Commands and queries share one sequence of numbers, from 1 without gaps. All other methods stay what they are.
+/// Commands and queries share one sequence of numbers, from 1 without gaps. All other methods stay what they
+/// are.
 ///
-/// If `#[create]` takes a configuration, the handle's `open` takes it as its third argument. `Atomix::get` creates the resource with the
-/// configuration's `Default`. If it has none, `Atomix::get` opens only a resource that exists, and `Atomix::open` takes
-/// `&configuration.into()`.
+/// If `#[create]` takes a configuration, the handle's `open` takes it as its third argument. `Atomix::get`
+/// creates the resource with the configuration's `Default`. If it has none, `Atomix::get` opens only a
+/// resource that exists, and `Atomix::open` takes `&configuration.into()`.
 ///
 /// The guide `docs/guide/writing-a-resource.md` explains the rest.
 #[proc_macro_attribute]

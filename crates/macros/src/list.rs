@@ -1,4 +1,5 @@
-//! The text that names all operations. A test compares it with the released one, so it must not depend on the compiler.
+//! The text that names all operations. A test compares it with the released one, so it must not depend on the
+//! compiler.
 
 use proc_macro2::{Spacing, TokenStream, TokenTree};
 use quote::ToTokens;

@@ -58,7 +58,8 @@ impl AccessToken {
     /// Longest token in bytes.
     pub const LONGEST: usize = 256;
 
-    /// Reads a token from a text, such as the content of a file. Ignores blanks, line ends and a byte order mark around it.
+    /// Reads a token from a text, such as the content of a file. Ignores blanks, line ends and a byte order
+    /// mark around it.
     #[must_use]
     pub fn new(text: &str) -> Self {
         AccessToken(text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}').into())
@@ -115,7 +116,8 @@ impl Limit {
         self.row().0
     }
 
-    /// Returns the default. Only that of [`Limit::AllConnections`] applies in a cluster without TLS and without rules.
+    /// Returns the default. Only that of [`Limit::AllConnections`] applies in a cluster without TLS and
+    /// without rules.
     #[must_use]
     pub const fn default_value(self) -> u64 {
         self.row().1
@@ -156,7 +158,8 @@ pub enum Denial {
     /// The client has reached a limit.
     #[error("the client has reached the servers' limit `{0}`: use less, or have an operator raise it")]
     Limit(Limit),
-    /// The client has shown the certificate of a server that is no member. Earlier clients get [`Denial::Forbidden`].
+    /// The client has shown the certificate of a server that is no member. Earlier clients get
+    /// [`Denial::Forbidden`].
     #[error(
         "the certificate names a server that is no member of the cluster: use the certificate of a client, or of a member"
     )]

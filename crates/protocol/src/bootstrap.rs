@@ -33,7 +33,7 @@ pub enum BootstrapMessage {
         /// Data directory of the replying server.
         incarnation: Incarnation,
     },
-    /// Requests membership for the sender, which repeats it until it has the requested role. The leader adds the server
-    /// as a learner. It promotes a learner that requested a vote after its log has caught up.
+    /// Requests membership for the sender, which repeats it until it has the requested role. The leader adds
+    /// the server as a learner. It promotes a learner that requested a vote after its log has caught up.
     Join(NewMember),
 }

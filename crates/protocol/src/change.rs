@@ -18,9 +18,9 @@ pub struct NewMember {
     pub peer_address: Address,
     /// Address for clients.
     pub client_address: Address,
-    /// In a [`Change`]: [`Learner`](MemberKind::Learner) or [`Reserve`](MemberKind::Reserve), because a voter is
-    /// promoted only after it has caught up. In the request of a joining server: the role that it is to have in the
-    /// end.
+    /// In a [`Change`]: [`Learner`](MemberKind::Learner) or [`Reserve`](MemberKind::Reserve), because a voter
+    /// is promoted only after it has caught up. In the request of a joining server: the role that it is to
+    /// have in the end.
     pub kind: MemberKind,
     /// Priority as leader: voters with a greater value are preferred.
     pub priority: u8,
@@ -34,11 +34,12 @@ impl NewMember {
     }
 }
 
-/// One change of the configuration, applied as a whole or not at all. It passes through joint consensus if the voters
-/// change.
+/// One change of the configuration, applied as a whole or not at all. It passes through joint consensus if
+/// the voters change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// Index of the configuration to change. The leader refuses the change if it has another one (compare-and-set).
+    /// Index of the configuration to change. The leader refuses the change if it has another one
+    /// (compare-and-set).
     pub expected: Index,
     /// Servers that join.
     pub add: Vec<NewMember>,
@@ -60,8 +61,8 @@ pub enum ChangeRefused {
         /// Client address of the presumed leader.
         leader: Option<Address>,
     },
-    /// The leader has not committed an entry of its own term yet. Without this check, changes of two terms could
-    /// overlap (§4.1, the single-server bug of 2015).
+    /// The leader has not committed an entry of its own term yet. Without this check, changes of two terms
+    /// could overlap (§4.1, the single-server bug of 2015).
     #[error("the leader has committed nothing in its term yet")]
     NotEstablished,
     /// Another change is under way.
@@ -125,7 +126,8 @@ pub struct Tolerance {
     pub voters: u32,
     /// Size of a quorum.
     pub quorum: u32,
-    /// Number of servers that may fail, whichever they are. During a change, a quorum of both configurations remains.
+    /// Number of servers that may fail, whichever they are. During a change, a quorum of both configurations
+    /// remains.
     pub failures: u32,
     /// Number of voters that respond to the leader now, itself included.
     pub answering: u32,
@@ -146,7 +148,8 @@ pub struct Plan {
     pub refused: Option<ChangeRefused>,
 }
 
-/// Why leadership was not transferred. The leader stays, except after [`TimedOut`](TransferRefused::TimedOut).
+/// Why leadership was not transferred. The leader stays, except after
+/// [`TimedOut`](TransferRefused::TimedOut).
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TransferRefused {
@@ -168,8 +171,8 @@ pub enum TransferRefused {
     /// The latest configuration is not committed yet. The leader that proposed it must complete it.
     #[error("a membership change is under way")]
     Changing,
-    /// The chosen server did not take over in time. It may still do so, because it may have received the request to
-    /// campaign.
+    /// The chosen server did not take over in time. It may still do so, because it may have received the
+    /// request to campaign.
     #[error("the chosen server did not take over in time, but may do so later")]
     TimedOut,
 }

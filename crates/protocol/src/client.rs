@@ -15,7 +15,8 @@ use crate::member::Configuration;
 use crate::peer::SnapshotMeta;
 use crate::status::Status;
 
-/// A leadership, identified by its no-op. If two histories of a cluster differ, no later leadership is in both (S12).
+/// A leadership, identified by its no-op. If two histories of a cluster differ, no later leadership is in
+/// both (S12).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leadership {
     /// Index of the no-op.
@@ -44,7 +45,8 @@ pub enum ClientRequest {
     Open(OpenSession),
     /// Attaches this link to an open session.
     Attach(Attach),
-    /// An encoded [`SessionEntry`](crate::session::SessionEntry) of kind command or skip, as it goes into the log.
+    /// An encoded [`SessionEntry`](crate::session::SessionEntry) of kind command or skip, as it goes into the
+    /// log.
     Command(Bytes),
     /// A query and its body.
     Query(QueryHeader, Bytes),
@@ -61,7 +63,8 @@ pub enum ClientRequest {
     Status,
     /// A request of an operator that only the leader can serve.
     Manage(Manage),
-    /// Requests a part of the server's snapshot for a backup. Needs no session. Earlier servers close the link.
+    /// Requests a part of the server's snapshot for a backup. Needs no session. Earlier servers close the
+    /// link.
     Backup(BackupRequest),
     /// Requests the counters that [`Status`] lacks. Needs no session. Only servers from feature level
     /// [`ACCESS`](crate::handshake::ACCESS) on understand it.
@@ -71,7 +74,8 @@ pub enum ClientRequest {
 /// The part of a backup that a client requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupRequest {
-    /// Describe a snapshot that ends at this index or later. The client repeats the request until there is one.
+    /// Describe a snapshot that ends at this index or later. The client repeats the request until there is
+    /// one.
     Begin(Index),
     /// Return bytes of that snapshot from this offset on.
     Read(EntryId, u64),
@@ -122,11 +126,11 @@ pub enum Consistency {
     /// The read sees every command that any client completed before it began.
     #[default]
     Linearizable,
-    /// The read sees every earlier command of this session, also those still in flight. Successive reads never go back
-    /// in time.
+    /// The read sees every earlier command of this session, also those still in flight. Successive reads
+    /// never go back in time.
     Sequential,
-    /// The read sees everything that this session has seen in replies, answers and events. Successive reads never go
-    /// back in time.
+    /// The read sees everything that this session has seen in replies, answers and events. Successive reads
+    /// never go back in time.
     Causal,
 }
 
@@ -170,8 +174,8 @@ pub enum ClientResponse {
         /// The reason.
         reason: NotLogged,
     },
-    /// A command arrived out of sequence, and no sequence was consumed. The client sends its commands again from
-    /// `expected` on.
+    /// A command arrived out of sequence, and no sequence was consumed. The client sends its commands again
+    /// from `expected` on.
     Gap {
         /// The next sequence that the server accepts.
         expected: Sequence,
@@ -223,19 +227,19 @@ pub enum ClientResponse {
     Backup(BackupAnswer, Bytes),
     /// Names and values of counters.
     Counters(Vec<(String, u64)>),
-    /// The server does not serve this client, and closes the link. It can take the place of the server's handshake. Sent only to
-    /// clients from feature level [`ACCESS`](crate::handshake::ACCESS) on.
+    /// The server does not serve this client, and closes the link. It can take the place of the server's
+    /// handshake. Sent only to clients from feature level [`ACCESS`](crate::handshake::ACCESS) on.
     Denied(Denial),
 }
 
 /// State of the cluster's history as one server knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    /// Latest leadership that the server has applied. The server sends it before any answer that shows entries of that
-    /// leadership.
+    /// Latest leadership that the server has applied. The server sends it before any answer that shows
+    /// entries of that leadership.
     pub leadership: Option<Leadership>,
-    /// Remaining milliseconds in which clients may still rely on sessions that a restored backup has undone. Zero if
-    /// there are none (S13).
+    /// Remaining milliseconds in which clients may still rely on sessions that a restored backup has undone.
+    /// Zero if there are none (S13).
     pub settled_in_ms: u64,
 }
 
@@ -264,8 +268,8 @@ pub enum ManageAction {
     Plan(Change),
     /// Change the configuration. The leader answers when the whole change is committed.
     Change(Change),
-    /// Transfer leadership to this server, or to the best candidate if `None`. The old leader answers when it knows the
-    /// new one.
+    /// Transfer leadership to this server, or to the best candidate if `None`. The old leader answers when it
+    /// knows the new one.
     Transfer(Option<ServerId>),
 }
 
@@ -291,7 +295,8 @@ pub enum ManageOutcome {
     ChangeRefused(ChangeRefused),
     /// Leadership was not transferred. After [`TransferRefused::TimedOut`] it may still be.
     TransferRefused(TransferRefused),
-    /// The leader was deposed before the change was complete. The latest configuration shows whether it took effect.
+    /// The leader was deposed before the change was complete. The latest configuration shows whether it took
+    /// effect.
     Unknown,
 }
 
@@ -324,7 +329,8 @@ pub struct ReplyHeader {
     pub sequence: Sequence,
     /// Index at which the command took effect.
     pub index: Index,
-    /// Index of the session's last event at or before `index`. The client delivers that event before the reply.
+    /// Index of the session's last event at or before `index`. The client delivers that event before the
+    /// reply.
     pub event_index: Index,
     /// Result of the command.
     pub outcome: ReplyOutcome,
@@ -352,10 +358,11 @@ pub enum NotLogged {
     Forbidden,
     /// The command does not decode.
     Malformed,
-    /// The command would create a resource of a kind that not all servers are known to support. The client may retry
-    /// later.
+    /// The command would create a resource of a kind that not all servers are known to support. The client
+    /// may retry later.
     Level,
-    /// The leader's disk has only its reserve left, and no other server could take over. The client may retry later.
+    /// The leader's disk has only its reserve left, and no other server could take over. The client may retry
+    /// later.
     Full,
     /// The client has reached this limit. Earlier clients get [`NotLogged::Busy`].
     Limit(Limit),
@@ -368,14 +375,17 @@ pub struct AnswerHeader {
     pub ticket: u64,
     /// Index of the state that was read.
     pub index: Index,
-    /// Index of the session's last event at or before `index`. The client delivers that event before the answer.
+    /// Index of the session's last event at or before `index`. The client delivers that event before the
+    /// answer.
     pub event_index: Index,
 }
 
-/// Why a server did not answer a query. The client repeats the query, elsewhere or later, unless it is forbidden.
+/// Why a server did not answer a query. The client repeats the query, elsewhere or later, unless it is
+/// forbidden.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NotAnswered {
-    /// This server can't serve the requested consistency now. The address, if any, is that of a server that may.
+    /// This server can't serve the requested consistency now. The address, if any, is that of a server that
+    /// may.
     Redirect(Option<Address>),
     /// The server did not apply the required index or command in time.
     TimedOut,
@@ -392,12 +402,13 @@ pub struct EventHeader {
     pub index: Index,
     /// Index of this session's previous events; zero if there are none. A client finds gaps by it.
     pub previous: Index,
-    /// Whether a command or query waits for the acknowledgement. The client then acknowledges at once, in a frame of
-    /// its own.
+    /// Whether a command or query waits for the acknowledgement. The client then acknowledges at once, in a
+    /// frame of its own.
     pub atomic: bool,
     /// Length of each body.
     pub bodies: Vec<u32>,
-    /// The events in order: the instance and the position of its body in `bodies`. Several events may share a body.
+    /// The events in order: the instance and the position of its body in `bodies`. Several events may share a
+    /// body.
     pub parts: Vec<(InstanceId, u32)>,
 }
 
@@ -414,6 +425,7 @@ pub enum EndReason {
     TakenOver,
     /// The client presented a wrong key.
     WrongKey,
-    /// The client has seen more of the history than the cluster has: all servers were restored from an older copy.
+    /// The client has seen more of the history than the cluster has: all servers were restored from an older
+    /// copy.
     Restored,
 }

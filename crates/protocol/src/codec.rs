@@ -1,7 +1,8 @@
 //! Frame layout and encoding.
 //!
-//! A frame is the unit that a transport delivers: `kind u8 | group u32 LE | header length u32 LE | header | tail`. The
-//! header is encoded by postcard. The tail holds opaque bytes, such as payloads, and is never copied when a frame is decoded.
+//! A frame is the unit that a transport delivers: `kind u8 | group u32 LE | header length u32 LE | header |
+//! tail`. The header is encoded by postcard. The tail holds opaque bytes, such as payloads, and is never
+//! copied when a frame is decoded.
 //!
 //! Decoders accept any input: they check lengths before they allocate, and reject left-over bytes.
 
@@ -50,7 +51,8 @@ pub enum DecodeError {
 /// Never for the types of this crate: encoding into memory can't fail.
 #[must_use]
 pub fn to_bytes<T: Serialize + ?Sized>(value: &T) -> Bytes {
-    // Most values are small. They get one allocation of their exact length, where a growing vector needs several.
+    // Most values are small. They get one allocation of their exact length, where a growing vector needs
+    // several.
     if let Ok(small) = postcard::to_slice(value, &mut [0; 1_024]) {
         return Bytes::copy_from_slice(small);
     }
@@ -112,12 +114,13 @@ pub enum Frame {
     Pong(u64),
     /// Forms a cluster, or requests membership.
     Bootstrap(BootstrapMessage),
-    /// Resource kinds that the sender's binary supports, each with its highest operation. The first frame after the
-    /// handshake between servers.
+    /// Resource kinds that the sender's binary supports, each with its highest operation. The first frame
+    /// after the handshake between servers.
     Kinds(Vec<(String, u16)>),
     /// Hashes of a follower's state machine, for its leader.
     Traces(TraceReport),
-    /// From a leader: the receiver's state differs from that of most servers, and a snapshot will replace it. Repeated until that is done.
+    /// From a leader: the receiver's state differs from that of most servers, and a snapshot will replace it.
+    /// Repeated until that is done.
     Replace,
     /// Names the sender. It precedes the [`Hello`] of the end that has dialled.
     Token(AccessToken),
@@ -182,7 +185,8 @@ impl Frame {
         }
     }
 
-    /// Decodes the first frame of a link, which must be a token, a handshake or its refusal. The bytes of any other frame are not parsed.
+    /// Decodes the first frame of a link, which must be a token, a handshake or its refusal. The bytes of any
+    /// other frame are not parsed.
     ///
     /// # Errors
     /// If the bytes are not exactly one such frame in the default group.

@@ -24,7 +24,8 @@ pub struct HardState {
     pub voted_for: Option<ServerId>,
 }
 
-/// Everything that one write makes durable. After a crash, all of it or a prefix is there, in the order of the fields.
+/// Everything that one write makes durable. After a crash, all of it or a prefix is there, in the order of
+/// the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteBatch {
     /// The Raft group.
@@ -33,20 +34,20 @@ pub struct WriteBatch {
     pub identity: Option<Identity>,
     /// The current configuration: the latest one in the log, or the initial one.
     pub configuration: Option<Configuration>,
-    /// Index through which the server gives no votes, because it has lost a part of its log (D4). `Some(Some)` sets it,
-    /// `Some(None)` clears it. It may be [`REACH_UNKNOWN`].
+    /// Index through which the server gives no votes, because it has lost a part of its log (D4).
+    /// `Some(Some)` sets it, `Some(None)` clears it. It may be [`REACH_UNKNOWN`].
     pub abstention: Option<Option<Index>>,
     /// Term and vote. They become durable no later than the entries of that term.
     pub hard_state: Option<HardState>,
-    /// Truncates the log so that it ends with this entry. If the log does not contain the entry, because a snapshot was
-    /// installed, the log becomes empty and continues after the entry.
+    /// Truncates the log so that it ends with this entry. If the log does not contain the entry, because a
+    /// snapshot was installed, the log becomes empty and continues after the entry.
     pub truncate_after: Option<EntryId>,
     /// Consecutive entries to append.
     pub entries: Vec<Entry>,
 }
 
-/// Value of [`WriteBatch::abstention`] if the length of the lost log is unknown. The server then gives no votes until
-/// its log is as long as a leader's.
+/// Value of [`WriteBatch::abstention`] if the length of the lost log is unknown. The server then gives no
+/// votes until its log is as long as a leader's.
 pub const REACH_UNKNOWN: Index = Index(u64::MAX);
 
 impl WriteBatch {

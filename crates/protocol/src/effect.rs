@@ -15,10 +15,11 @@ pub enum Effect {
     Done,
 }
 
-/// An error that tells *not done*, *unknown* and *done* apart. A conversion to another error type keeps the effect.
+/// An error that tells *not done*, *unknown* and *done* apart. A conversion to another error type keeps the
+/// effect.
 ///
-/// Implement it in the crate that defines the error, with a `match` that names every variant. Then a new variant does not compile
-/// until it has an effect.
+/// Implement it in the crate that defines the error, with a `match` that names every variant. Then a new
+/// variant does not compile until it has an effect.
 ///
 /// ```
 /// use atomix_protocol::change::TransferRefused;

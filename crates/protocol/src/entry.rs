@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{Index, Term};
 use crate::time::ClusterTime;
 
-/// Identifies an entry. The order is by term, then index: the log with the greater last id is more up to date (§3.6.1).
+/// Identifies an entry. The order is by term, then index: the log with the greater last id is more up to date
+/// (§3.6.1).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct EntryId {
     /// Term of the leader that created the entry.
@@ -40,7 +41,8 @@ impl fmt::Display for EntryId {
     }
 }
 
-/// Type of an entry's payload. The numbers are part of the wire and file formats: new ones are only added at the end.
+/// Type of an entry's payload. The numbers are part of the wire and file formats: new ones are only added at
+/// the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum EntryKind {
@@ -70,7 +72,8 @@ impl EntryKind {
 pub struct Entry {
     /// Term and index.
     pub id: EntryId,
-    /// Cluster time at which the leader appended the entry. It is never earlier than that of the entry before.
+    /// Cluster time at which the leader appended the entry. It is never earlier than that of the entry
+    /// before.
     pub time: ClusterTime,
     /// Type of the payload.
     pub kind: EntryKind,

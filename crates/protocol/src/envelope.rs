@@ -1,4 +1,5 @@
-//! How a command or query names its resource. Only the `resource` crate and the layers above it interpret the bodies.
+//! How a command or query names its resource. Only the `resource` crate and the layers above it interpret the
+//! bodies.
 
 use alloc::string::String;
 
@@ -46,14 +47,15 @@ pub struct DeleteResource {
 /// The reply to [`DeleteResource`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeleteReply {
-    /// The resource is deleted. Clients that have it open get [`OperationStatus::Deleted`] from their next operation.
+    /// The resource is deleted. Clients that have it open get [`OperationStatus::Deleted`] from their next
+    /// operation.
     Deleted,
     /// No resource exists at the path.
     NotThere,
     /// The resource is in use, and `force` was not set.
     InUse,
-    /// The grants of the resource are being revoked. It is deleted when the holder has released it, or the holder's
-    /// session has ended.
+    /// The grants of the resource are being revoked. It is deleted when the holder has released it, or the
+    /// holder's session has ended.
     Revoking,
 }
 

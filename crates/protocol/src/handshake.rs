@@ -1,5 +1,5 @@
-//! The first frame in each direction on every connection. A receiver parses nothing else before it has accepted the
-//! handshake.
+//! The first frame in each direction on every connection. A receiver parses nothing else before it has
+//! accepted the handshake.
 
 use alloc::string::String;
 
@@ -25,8 +25,8 @@ pub const OVERSIZE_REPLIES: u32 = 4;
 /// The first feature level with tokens, denials, named limits and named counters.
 pub const ACCESS: u32 = 3;
 
-/// The first feature level at which clients and servers compare which part of the cluster's history the client has seen
-/// (S12).
+/// The first feature level at which clients and servers compare which part of the cluster's history the
+/// client has seen (S12).
 pub const LEADERSHIPS: u32 = 2;
 
 /// Role of the sender on a connection.
@@ -49,7 +49,8 @@ pub struct Hello {
     pub versions: (u16, u16),
     /// Role of the sender.
     pub role: Role,
-    /// The sender's cluster. `None` before bootstrap, or for a client that has not connected to a cluster yet.
+    /// The sender's cluster. `None` before bootstrap, or for a client that has not connected to a cluster
+    /// yet.
     pub cluster: Option<ClusterId>,
     /// The Raft group.
     pub group: GroupId,
@@ -64,7 +65,8 @@ pub struct Hello {
 }
 
 impl Hello {
-    /// Returns the handshake of a client. `cluster` is the one that it expects, if it has connected to one before.
+    /// Returns the handshake of a client. `cluster` is the one that it expects, if it has connected to one
+    /// before.
     #[must_use]
     pub const fn of_client(cluster: Option<ClusterId>, boot_nonce: BootNonce) -> Self {
         Hello {
@@ -80,10 +82,12 @@ impl Hello {
         }
     }
 
-    /// Returns the frame that asks whether a server serves without TLS. It precedes a token on a connection without TLS.
+    /// Returns the frame that asks whether a server serves without TLS. It precedes a token on a connection
+    /// without TLS.
     ///
-    /// Such a server answers with a `Pong`, and still waits for the handshake. If it has an earlier version, it refuses with
-    /// [`RefusalReason::WrongRole`] instead. A listener with TLS refuses with [`RefusalReason::Version`].
+    /// Such a server answers with a `Pong`, and still waits for the handshake. If it has an earlier version,
+    /// it refuses with [`RefusalReason::WrongRole`] instead. A listener with TLS refuses with
+    /// [`RefusalReason::Version`].
     #[must_use]
     pub const fn plain_probe() -> Self {
         Hello { role: Role::Server, ..Hello::of_client(None, BootNonce(0)) }

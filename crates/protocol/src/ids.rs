@@ -39,7 +39,8 @@ macro_rules! counter {
             /// The value before the first.
             pub const ZERO: $name = $name(0);
 
-            /// Returns the next value. The greatest value stays as it is, so that hostile input can't wrap it around.
+            /// Returns the next value. The greatest value stays as it is, so that hostile input can't wrap it
+            /// around.
             #[must_use]
             pub const fn next(self) -> $name {
                 $name(self.0.saturating_add(1))
@@ -109,12 +110,13 @@ number! {
     ResourceId(u64)
 }
 number! {
-    /// A connection. The driver that owns it chooses the number, never reuses it in the process, and never sends it.
+    /// A connection. The driver that owns it chooses the number, never reuses it in the process, and never
+    /// sends it.
     LinkId(u64)
 }
 number! {
-    /// Random number drawn at each start of a server process. Two running processes with the same server id differ in
-    /// it.
+    /// Random number drawn at each start of a server process. Two running processes with the same server id
+    /// differ in it.
     BootNonce(u64)
 }
 token! {
@@ -130,7 +132,8 @@ token! {
     ClientId
 }
 
-/// Secret that each connection of a session presents. `Debug` hides it, so types that hold it can derive `Debug`.
+/// Secret that each connection of a session presents. `Debug` hides it, so types that hold it can derive
+/// `Debug`.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SessionKey(pub u128);
 
@@ -167,8 +170,8 @@ impl Address {
         &self.0
     }
 
-    /// Returns whether it is longer than [`ADDRESS_BYTES`]. The limit exists because every configuration contains the
-    /// addresses of all members.
+    /// Returns whether it is longer than [`ADDRESS_BYTES`]. The limit exists because every configuration
+    /// contains the addresses of all members.
     #[must_use]
     pub fn is_too_long(&self) -> bool {
         self.0.len() > ADDRESS_BYTES

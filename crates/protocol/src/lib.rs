@@ -1,4 +1,5 @@
-//! The data that Atomix servers and clients exchange or store: identifiers, log entries, messages and their encoding.
+//! The data that Atomix servers and clients exchange or store: identifiers, log entries, messages and their
+//! encoding.
 //!
 //! Every type is plain data. The crate has no consensus, sessions, sockets, files, clocks or threads.
 //! Decoders accept any input: bytes from outside become a value or a [`DecodeError`], never a panic.

@@ -1,4 +1,5 @@
-//! Default values of all limits that clients, servers or users care about. Most are settings of a higher layer.
+//! Default values of all limits that clients, servers or users care about. Most are settings of a higher
+//! layer.
 
 use core::time::Duration;
 
@@ -6,8 +7,8 @@ use core::time::Duration;
 pub const VOTERS: usize = 7;
 /// Most members, of any kind. Each costs every other member two links and a record in every configuration.
 pub const MEMBERS: usize = 64;
-/// Longest address in bytes. A host name has at most 253. With this bound, a configuration of all members fits in a
-/// frame.
+/// Longest address in bytes. A host name has at most 253. With this bound, a configuration of all members
+/// fits in a frame.
 pub const ADDRESS_BYTES: usize = 512;
 /// Most kinds of resources that one server may announce to others.
 pub const KINDS: usize = 1_024;
@@ -21,7 +22,8 @@ pub const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 pub const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 /// Longest session timeout that a server grants.
 pub const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// Longest session timeout of a client that may only read, and so the longest time for which it delays a writer.
+/// Longest session timeout of a client that may only read, and so the longest time for which it delays a
+/// writer.
 pub const READER_SESSION_TIMEOUT: Duration = SESSION_TIMEOUT;
 /// Bound on how much faster or slower than real time any clock runs (ρ).
 pub const CLOCK_DRIFT: f64 = 0.05;
@@ -59,7 +61,8 @@ pub const SNAPSHOT_BYTES_IN_FLIGHT: u64 = 2 << 20;
 pub const COMMANDS_IN_FLIGHT: u64 = 1_024;
 /// Additional commands in flight, reserved for releases and cancels that are sent from `Drop`.
 pub const COMMANDS_RESERVED: u64 = 64;
-/// A client sends no further command while this many bytes of commands are in flight. The same holds for queries.
+/// A client sends no further command while this many bytes of commands are in flight. The same holds for
+/// queries.
 pub const REQUEST_BYTES_IN_FLIGHT: usize = 4 << 20;
 /// Most bytes of calls that wait at a client for their turn. Beyond it, calls end as *not done*.
 pub const WAITING_BYTES: usize = 1 << 30;
@@ -67,36 +70,41 @@ pub const WAITING_BYTES: usize = 1 << 30;
 pub const WAITING_CALL_BYTES: usize = 256;
 /// A server holds back answers and large replies while a client has not confirmed this many bytes of them.
 pub const RESULT_BYTES_IN_FLIGHT: u64 = 8 << 20;
-/// Most unacknowledged events of a session. Beyond it, the session ends. A server adds most of [`ROOM_EVENTS`].
+/// Most unacknowledged events of a session. Beyond it, the session ends. A server adds most of
+/// [`ROOM_EVENTS`].
 pub const OUTBOX_EVENTS: u64 = 10_000;
 /// Most bytes of unacknowledged events of a session. A server adds most of [`ROOM_BYTES`].
 pub const OUTBOX_BYTES: u64 = 16 << 20;
-/// Most bytes of events that one entry publishes to one session. They travel in one frame. Equal bodies count once.
+/// Most bytes of events that one entry publishes to one session. They travel in one frame. Equal bodies count
+/// once.
 pub const EVENT_BYTES: usize = 3 << 20;
-/// With this many unacknowledged events, a session gets no more events that clients may miss. The value is below
-/// [`OUTBOX_EVENTS`], so that a client that is slow to read such events keeps its session. All replicas must decide
-/// alike, so the value never changes.
+/// With this many unacknowledged events, a session gets no more events that clients may miss. The value is
+/// below [`OUTBOX_EVENTS`], so that a client that is slow to read such events keeps its session. All replicas
+/// must decide alike, so the value never changes.
 pub const OPTIONAL_EVENTS: u64 = OUTBOX_EVENTS / 2;
 /// The same threshold in bytes.
 pub const OPTIONAL_EVENTS_BYTES: u64 = OUTBOX_BYTES / 2;
-/// Most bytes of events that a client may miss in one entry. The other half of the frame is for the events that it must
-/// get.
+/// Most bytes of events that a client may miss in one entry. The other half of the frame is for the events
+/// that it must get.
 pub const OPTIONAL_ENTRY_BYTES: u64 = EVENT_BYTES as u64 / 2;
-/// Takes the place of [`OPTIONAL_EVENTS`] once all servers have the level `(event room)`. Writes in flight count too, because the
-/// acknowledgements follow them in the log. All replicas must decide alike, so the value never changes.
+/// Takes the place of [`OPTIONAL_EVENTS`] once all servers have the level `(event room)`. Writes in flight
+/// count too, because the acknowledgements follow them in the log. All replicas must decide alike, so the
+/// value never changes.
 pub const ROOM_EVENTS: u64 = 16_384;
 /// Takes the place of [`OPTIONAL_EVENTS_BYTES`] at that level.
 pub const ROOM_BYTES: u64 = 32 << 20;
-/// Takes the place of [`OPTIONAL_ENTRY_BYTES`] at that level. It holds the old and the new value of a write, and the values that expire in
-/// the same entry.
+/// Takes the place of [`OPTIONAL_ENTRY_BYTES`] at that level. It holds the old and the new value of a write,
+/// and the values that expire in the same entry.
 pub const ROOM_ENTRY_BYTES: u64 = 7 << 19;
 /// Takes the place of [`EVENT_BYTES`] at that level.
 pub const ROOM_FRAME_BYTES: usize = FRAME_BYTES - (64 << 10);
-/// Capacity for a short queue between a handle and the program. The streams of handles have [`STREAM_EVENTS`].
+/// Capacity for a short queue between a handle and the program. The streams of handles have
+/// [`STREAM_EVENTS`].
 pub const HANDLE_QUEUE: usize = 1_024;
 /// Most events that wait in a stream for the program. The next event ends the stream as lagged.
 pub const STREAM_EVENTS: usize = 65_536;
-/// Most bytes of encoded events that wait in a stream for the program. An event that exceeds it ends the stream as lagged.
+/// Most bytes of encoded events that wait in a stream for the program. An event that exceeds it ends the
+/// stream as lagged.
 pub const STREAM_BYTES: usize = 64 << 20;
 /// Most requests that wait for one lock.
 pub const LOCK_WAITERS: usize = 10_000;

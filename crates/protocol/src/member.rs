@@ -15,8 +15,8 @@ pub enum MemberKind {
     Learner,
     /// Holds no log. The leader sends it the committed configuration.
     Reserve,
-    /// A voter of the old configuration that is not a member of the new one. It keeps its vote and its links until the
-    /// change is complete (§4.3).
+    /// A voter of the old configuration that is not a member of the new one. It keeps its vote and its links
+    /// until the change is complete (§4.3).
     Leaving,
 }
 
@@ -33,8 +33,8 @@ pub struct Member {
     pub client_address: Address,
     /// Role of the member.
     pub kind: MemberKind,
-    /// Priority as leader. A leader transfers leadership to a voter with a greater priority once that voter has caught
-    /// up.
+    /// Priority as leader. A leader transfers leadership to a voter with a greater priority once that voter
+    /// has caught up.
     pub priority: u8,
 }
 

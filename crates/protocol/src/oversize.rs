@@ -5,20 +5,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec;
 
-/// First byte. Lower values belong to [`OperationStatus`](crate::envelope::OperationStatus) and to stopped resources. So a client
-/// of an earlier version reports that the operation was done, and that its reply does not decode.
+/// First byte. Lower values belong to [`OperationStatus`](crate::envelope::OperationStatus) and to stopped
+/// resources. So a client of an earlier version reports that the operation was done, and that its reply does
+/// not decode.
 const TOO_LARGE: u8 = 6;
 
 /// Most bytes of a frame beside the body of its reply or answer.
 pub const HEADER_BYTES: usize = 40;
 
-/// Name of the level from which a large or deep result of a program's own resource fails alone. Below that level, an event that fits
-/// no frame ends its session, and a self-describing reply or event of more than 128 levels stops the resource.
+/// Name of the level from which a large or deep result of a program's own resource fails alone. Below that
+/// level, an event that fits no frame ends its session, and a self-describing reply or event of more than 128
+/// levels stops the resource.
 pub const OVERSIZE: &str = "(oversize)";
 
 /// The command was applied, or the query was evaluated, but the result is too large to send.
 ///
-/// Only the sent copy is replaced. The session table keeps the whole reply, so that servers of all versions have the same state.
+/// Only the sent copy is replaced. The session table keeps the whole reply, so that servers of all versions
+/// have the same state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplyTooLarge {
     /// Length of the reply.

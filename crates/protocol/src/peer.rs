@@ -64,8 +64,8 @@ pub struct RequestVote {
     pub term: Term,
     /// The last entry of the candidate's log.
     pub last: EntryId,
-    /// The round named by the [`TimeoutNow`] that caused this campaign, if one did. A voter then votes although it
-    /// still hears from the leader.
+    /// The round named by the [`TimeoutNow`] that caused this campaign, if one did. A voter then votes
+    /// although it still hears from the leader.
     pub transfer: Option<Round>,
 }
 
@@ -89,13 +89,13 @@ pub struct AppendEntries {
     pub prev: EntryId,
     /// The leader's commit index.
     pub leader_commit: Index,
-    /// Index of the last entry in the leader's log. A follower that lost acknowledged entries gives no votes until its
-    /// log has reached it (D4).
+    /// Index of the last entry in the leader's log. A follower that lost acknowledged entries gives no votes
+    /// until its log has reached it (D4).
     pub last_index: Index,
     /// The leader's current cluster time.
     pub time: ClusterTime,
-    /// Milliseconds in which a follower that acknowledges this message grants no vote (R3). Zero unless lease reads are
-    /// on.
+    /// Milliseconds in which a follower that acknowledges this message grants no vote (R3). Zero unless lease
+    /// reads are on.
     pub promise_ms: u32,
     /// The latest quorum round that the leader had begun when it sent this message.
     pub round: Round,
@@ -103,20 +103,20 @@ pub struct AppendEntries {
     pub entries: Vec<Entry>,
 }
 
-/// Answer to [`AppendEntries`]. The term in it is durable. The answer to a heartbeat does not wait for entries that are
-/// still being written.
+/// Answer to [`AppendEntries`]. The term in it is durable. The answer to a heartbeat does not wait for
+/// entries that are still being written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppendEntriesReply {
     /// Current term of the replying server.
     pub term: Term,
-    /// Greatest round of `term` that the replying server has received. With [`AppendOutcome::Durable`], only rounds
-    /// count whose promise it has made.
+    /// Greatest round of `term` that the replying server has received. With [`AppendOutcome::Durable`], only
+    /// rounds count whose promise it has made.
     pub round: Round,
-    /// Whether the replying server's disk has more room than its reserve. A leader whose own disk is full transfers
-    /// leadership to such a server.
+    /// Whether the replying server's disk has more room than its reserve. A leader whose own disk is full
+    /// transfers leadership to such a server.
     pub room: bool,
-    /// Whether the replying server has lost entries that it once acknowledged. Until it has them again it gives no
-    /// votes, and can't become leader.
+    /// Whether the replying server has lost entries that it once acknowledged. Until it has them again it
+    /// gives no votes, and can't become leader.
     pub abstains: bool,
     /// Result for the entries.
     pub outcome: AppendOutcome,
@@ -131,13 +131,14 @@ pub enum AppendOutcome {
     Mismatch {
         /// The refused `prev`, echoed so that a late answer is recognised.
         prev: EntryId,
-        /// The greatest entry in the follower's log that could match. The leader continues from there or below.
+        /// The greatest entry in the follower's log that could match. The leader continues from there or
+        /// below.
         hint: EntryId,
     },
     /// The replying server is in a later term.
     StaleTerm,
-    /// The follower received the round but declines its promise, because it is too long. The result for the entries
-    /// follows in another answer.
+    /// The follower received the round but declines its promise, because it is too long. The result for the
+    /// entries follows in another answer.
     Unpromised,
 }
 
@@ -167,8 +168,8 @@ pub struct SnapshotMeta {
     pub last: EntryId,
     /// Cluster time of that entry.
     pub time: ClusterTime,
-    /// The latest configuration at or before that entry, or a later committed one. A server that has joined since may
-    /// not know any earlier one.
+    /// The latest configuration at or before that entry, or a later committed one. A server that has joined
+    /// since may not know any earlier one.
     pub configuration: Configuration,
     /// Length in bytes.
     pub size: u64,
@@ -207,7 +208,8 @@ pub enum InstallOutcome {
 pub struct TimeoutNow {
     /// The leader's term.
     pub term: Term,
-    /// The leader's last quorum round. The follower's campaign may override only promises of rounds up to it (R3).
+    /// The leader's last quorum round. The follower's campaign may override only promises of rounds up to it
+    /// (R3).
     pub round: Round,
 }
 

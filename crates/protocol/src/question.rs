@@ -15,8 +15,8 @@ const LIST: u8 = 5;
 /// Tag of a [`Delivered`].
 const DELIVERED: u8 = 6;
 
-/// Query that waits until the events of an index have arrived. It is answered when each live session that was sent
-/// these events has acknowledged them or has ended.
+/// Query that waits until the events of an index have arrived. It is answered when each live session that was
+/// sent these events has acknowledged them or has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivered {
     /// Index of the command that published the events.
@@ -44,8 +44,8 @@ impl Delivered {
     }
 }
 
-/// Query for the resources at a path and below it, in the order of their paths. An answer has as many as fit into one
-/// frame. It is empty when none is left.
+/// Query for the resources at a path and below it, in the order of their paths. An answer has as many as fit
+/// into one frame. It is empty when none is left.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct List {
     /// The path, or `/` for all resources.

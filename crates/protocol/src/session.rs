@@ -1,7 +1,7 @@
 //! Log entries of the session layer.
 //!
-//! A [`SessionEntry`] is encoded once: commands by the client, all others by the leader. The same bytes are the tail of
-//! the client's frame, the payload of the log entry, and the input of every replica.
+//! A [`SessionEntry`] is encoded once: commands by the client, all others by the leader. The same bytes are
+//! the tail of the client's frame, the payload of the log entry, and the input of every replica.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -20,7 +20,8 @@ pub enum SessionEntry {
     Open(Open),
     /// A command of a session.
     Command(CommandHeader, Bytes),
-    /// Replaces a command that a server refused before logging it. Consumes its sequence and has no other effect.
+    /// Replaces a command that a server refused before logging it. Consumes its sequence and has no other
+    /// effect.
     Skip(CommandHeader),
     /// Closes a session at its client's request.
     Close(Close),
@@ -32,8 +33,8 @@ pub enum SessionEntry {
     Acknowledge(Vec<Acknowledged>),
     /// Raises the level of a resource kind, that is, its highest usable operation number.
     RaiseLevel(RaiseLevel),
-    /// Marks a session whose client has too many unacknowledged events. Its events are dropped, it gets no more, and it
-    /// expires like one with a silent client.
+    /// Marks a session whose client has too many unacknowledged events. Its events are dropped, it gets no
+    /// more, and it expires like one with a silent client.
     Overflow(Overflow),
     /// Stops a resource. A leader logs it only after all members are known to support it.
     Stop(Stop),

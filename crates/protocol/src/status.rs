@@ -24,8 +24,8 @@ pub struct Status {
     pub role: String,
     /// Whether the server is a voter.
     pub votes: bool,
-    /// A notice for the operator, for example why the server has no vote or what it waits for. Empty if there is
-    /// nothing to do.
+    /// A notice for the operator, for example why the server has no vote or what it waits for. Empty if there
+    /// is nothing to do.
     pub notice: String,
     /// The leader that the server knows.
     pub leader: Option<ServerId>,
@@ -53,13 +53,14 @@ pub struct Status {
     pub counters: Counters,
     /// Address for clients.
     pub client_address: Address,
-    /// Whether the current configuration is joint: a change is under way that needs a quorum of the old and of the new
-    /// voters (§4.3).
+    /// Whether the current configuration is joint: a change is under way that needs a quorum of the old and
+    /// of the new voters (§4.3).
     pub joint: bool,
     /// Index of the latest configuration that this server knows to be committed.
     pub committed_configuration: Index,
-    /// Set if this server has lost a part of its log: it gives no votes until its log has reached this index again
-    /// (D4). The value is [`REACH_UNKNOWN`](crate::durable::REACH_UNKNOWN) if the length of the lost part is unknown.
+    /// Set if this server has lost a part of its log: it gives no votes until its log has reached this index
+    /// again (D4). The value is [`REACH_UNKNOWN`](crate::durable::REACH_UNKNOWN) if the length of the lost
+    /// part is unknown.
     pub abstains_until: Option<Index>,
     /// Damage that the server found on its disk at its start, with the places, in words.
     pub damage: Vec<String>,
@@ -73,8 +74,8 @@ impl Status {
     /// First words of the part of [`Status::notice`] that reports a server that waits for its vote.
     pub const NO_VOTE_YET: &str = "no vote yet";
 
-    /// Returns whether the server is fit to serve, so that another one may be stopped. It is a member, knows a leader, has caught up
-    /// with it, and has room on its disk. If it is to vote, it votes.
+    /// Returns whether the server is fit to serve, so that another one may be stopped. It is a member, knows
+    /// a leader, has caught up with it, and has room on its disk. If it is to vote, it votes.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.is_serving() && self.abstains_until.is_none() && !self.reports(Self::NO_VOTE_YET)

@@ -28,8 +28,8 @@ pub fn stop_reason(reply: &Bytes) -> Option<String> {
 
 /// Command that resumes a stopped resource. The reply is a [`ResumeReply`].
 ///
-/// If no resource has stopped at the path, the command is answered as malformed. Servers of earlier versions answer so,
-/// and all replicas must answer alike.
+/// If no resource has stopped at the path, the command is answered as malformed. Servers of earlier versions
+/// answer so, and all replicas must answer alike.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resume {
     /// Path of the resource.
@@ -62,8 +62,8 @@ impl Resume {
     }
 }
 
-/// Returns the pseudo kind under which servers announce their code revision of a kind. It is sent among the names of
-/// kinds.
+/// Returns the pseudo kind under which servers announce their code revision of a kind. It is sent among the
+/// names of kinds.
 #[must_use]
 pub fn revision_of(kind: &str) -> String {
     [kind, " (revision)"].concat()

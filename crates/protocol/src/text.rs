@@ -9,8 +9,8 @@ const HEAD: usize = 500;
 /// Characters that [`brief`] keeps of its end. Many messages state the reason there.
 const TAIL: usize = 200;
 
-/// Returns a text for an error or a log: one line without control characters. The middle of a long text is left out, and is
-/// never held in memory.
+/// Returns a text for an error or a log: one line without control characters. The middle of a long text is
+/// left out, and is never held in memory.
 ///
 /// ```
 /// use atomix_protocol::text::brief;
@@ -36,7 +36,8 @@ pub fn shortened(text: impl Display, head: usize, tail: usize) -> String {
     escape_controls(&head, &[])
 }
 
-/// Escapes control characters (C0, DEL and C1) but those in `kept`: as `\t`, `\n` and `\r`, and others as in JSON, such as `\u001b`.
+/// Escapes control characters (C0, DEL and C1) but those in `kept`: as `\t`, `\n` and `\r`, and others as in
+/// JSON, such as `\u001b`.
 ///
 /// ```
 /// assert_eq!(atomix_protocol::text::escape_controls("a\tb\n\x1b", &['\n']), "a\\tb\n\\u001b");

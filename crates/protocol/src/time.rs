@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 /// A reading of the boot clock of one process, in microseconds since an arbitrary origin.
 ///
-/// The clock is monotonic and counts the time during which the machine was suspended. Readings of different processes
-/// can't be compared. Decision code never reads the clock: its driver passes the time in as `now`.
+/// The clock is monotonic and counts the time during which the machine was suspended. Readings of different
+/// processes can't be compared. Decision code never reads the clock: its driver passes the time in as `now`.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LocalTime(pub u64);
 

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{Index, ResourceId, Term};
 
-/// Pseudo kind by which a server announces that it can compare copies. It is sent among the names of its resource
-/// kinds.
+/// Pseudo kind by which a server announces that it can compare copies. It is sent among the names of its
+/// resource kinds.
 pub const AGREEMENT: &str = "(agreement)";
 
 /// Identifies what was hashed. Two servers compare only hashes with equal keys.
@@ -43,10 +43,11 @@ pub struct TraceReport {
     pub since: Index,
     /// Index of the last entry applied.
     pub through: Index,
-    /// Whether the server has stopped applying entries after `through`, until the leader's snapshot replaces its state.
+    /// Whether the server has stopped applying entries after `through`, until the leader's snapshot replaces
+    /// its state.
     pub waits: bool,
-    /// Whether the server has found by itself that its state is wrong, because its replay went past a [`Stop`] without
-    /// the panic.
+    /// Whether the server has found by itself that its state is wrong, because its replay went past a
+    /// [`Stop`] without the panic.
     pub wrong: bool,
     /// Hashes since the last report.
     pub traces: Vec<Trace>,
@@ -54,8 +55,8 @@ pub struct TraceReport {
 
 /// Log entry that stops a resource.
 ///
-/// If the resource's code has panicked, every server has stopped it already. The entry is for a later version of the
-/// program, which may not panic when it applies the same entries again.
+/// If the resource's code has panicked, every server has stopped it already. The entry is for a later version
+/// of the program, which may not panic when it applies the same entries again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stop {
     /// The resource.

@@ -1,8 +1,9 @@
-//! Checks the formats on the wire and in the log, by golden bytes for every kind of frame and entry, and that decoders
-//! accept any input.
+//! Checks the formats on the wire and in the log, by golden bytes for every kind of frame and entry, and that
+//! decoders accept any input.
 //!
-//! If a golden text changes, servers of earlier versions no longer understand this one. Formats may only be extended.
-//! After a deliberate addition, `UPDATE=1 cargo test -p atomix-protocol --test wire` records the texts again.
+//! If a golden text changes, servers of earlier versions no longer understand this one. Formats may only be
+//! extended. After a deliberate addition, `UPDATE=1 cargo test -p atomix-protocol --test wire` records the
+//! texts again.
 
 mod damage;
 mod membership;
@@ -495,8 +496,8 @@ fn a_cut_frame_is_refused_or_another_tail() {
     for (name, frame) in frames() {
         let bytes = frame.encode(GROUP);
         for length in 0..bytes.len() {
-            // A frame with an opaque tail still decodes when the tail is cut. The transport ensures that frames are
-            // complete.
+            // A frame with an opaque tail still decodes when the tail is cut. The transport ensures that
+            // frames are complete.
             if let Ok(read) = Frame::decode(&bytes.slice(..length)) {
                 assert_ne!(read, frame, "{name} cut at {length}");
             }

@@ -10,8 +10,9 @@ const INSTALLS: u32 = 10;
 
 /// Transfer of a snapshot to one follower.
 ///
-/// The first chunk is sent alone, since the follower may already hold a part of the snapshot, from this leader or another. Its
-/// reply opens a window of bytes. If replies stop or report a missing chunk, the first unacknowledged chunk is sent alone again.
+/// The first chunk is sent alone, since the follower may already hold a part of the snapshot, from this
+/// leader or another. Its reply opens a window of bytes. If replies stop or report a missing chunk, the first
+/// unacknowledged chunk is sent alone again.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotTransfer {
     pub(crate) meta: SnapshotMeta,
@@ -21,16 +22,18 @@ pub(crate) struct SnapshotTransfer {
     sent: u64,
     /// The last chunk was sent. For an empty snapshot `sent` does not show this.
     ended: bool,
-    /// Offset of the chunk that storage is reading. Only one is read at a time, so that other followers get their share.
+    /// Offset of the chunk that storage is reading. Only one is read at a time, so that other followers get
+    /// their share.
     reading: Option<u64>,
     /// The follower has reported its position since sending last restarted.
     answered: bool,
     /// The follower has reported its position in this transfer.
     known: bool,
-    /// A chunk was sent again because the follower reported it missing. All chunks behind it cause the same report, so only the
-    /// first report counts.
+    /// A chunk was sent again because the follower reported it missing. All chunks behind it cause the same
+    /// report, so only the first report counts.
     repeated: bool,
-    /// Latest round whose reply was accepted. Only a reply to a later round can show that the follower has less than before.
+    /// Latest round whose reply was accepted. Only a reply to a later round can show that the follower has
+    /// less than before.
     accepted: Round,
     /// Without a reply until then, sending restarts.
     pub(crate) retry: LocalTime,
@@ -65,9 +68,11 @@ impl SnapshotTransfer {
         SnapshotTransfer { meta, accepted: round, retry, moved: now, ..SnapshotTransfer::default() }
     }
 
-    /// Whether the follower has made no progress for longer than `patience`. To reach an offset again is no progress.
+    /// Whether the follower has made no progress for longer than `patience`. To reach an offset again is no
+    /// progress.
     ///
-    /// A follower that has all but the last chunk may be verifying or installing the snapshot, and gets more time.
+    /// A follower that has all but the last chunk may be verifying or installing the snapshot, and gets more
+    /// time.
     pub(crate) fn is_stuck(&self, now: LocalTime, patience: Duration) -> bool {
         let installs = self.last_chunk == Some(self.acknowledged) && !self.refused;
         now.since(self.moved) > if installs { patience * INSTALLS } else { patience }

@@ -1,8 +1,9 @@
 //! Cluster time: the leader stamps it on entries, and the others learn it.
 //!
-//! Along a log it never decreases, and never advances faster than a leader's clock. Otherwise deadlines would fire early. So a new leader
-//! continues only the clock that stamped the last entry of its log. The clock of another term may be far ahead: a frozen or isolated leader
-//! keeps counting, while cluster time stands still until its successor is elected.
+//! Along a log it never decreases, and never advances faster than a leader's clock. Otherwise deadlines would
+//! fire early. So a new leader continues only the clock that stamped the last entry of its log. The clock of
+//! another term may be far ahead: a frozen or isolated leader keeps counting, while cluster time stands still
+//! until its successor is elected.
 
 use atomix_protocol::{ClusterTime, LocalTime, Term};
 
@@ -30,7 +31,8 @@ impl Clock {
         self.anchor = Some((now, self.stopped(log)));
     }
 
-    /// Stops the clock on a leader that steps down. The reading counts only until an entry of another leader ends the log.
+    /// Stops the clock on a leader that steps down. The reading counts only until an entry of another leader
+    /// ends the log.
     pub(crate) fn follow(&mut self, log: &Log, now: LocalTime) {
         self.heard = (log.last().term, self.now(log, now));
         self.anchor = None;

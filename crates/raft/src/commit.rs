@@ -1,4 +1,5 @@
-//! Committed entries on their way to the state machine (§3.5), and the part of the log that is no longer needed then (§5).
+//! Committed entries on their way to the state machine (§3.5), and the part of the log that is no longer
+//! needed then (§5).
 
 use atomix_protocol::Index;
 use atomix_protocol::peer::SnapshotMeta;
@@ -9,8 +10,9 @@ use crate::state::State;
 use crate::{Output, Raft};
 
 impl Server {
-    /// Follower: commits through the leader's commit index, but not behind `through`, the last entry that is known to agree with
-    /// the leader's log (Figure 3.1, AppendEntries rule 5). Commits nothing while a snapshot is received.
+    /// Follower: commits through the leader's commit index, but not behind `through`, the last entry that is
+    /// known to agree with the leader's log (Figure 3.1, AppendEntries rule 5). Commits nothing while a
+    /// snapshot is received.
     pub(crate) fn follow_commit(&mut self, leader_commit: Index, through: Index) {
         if !self.snapshots.is_receiving() {
             self.commit_index = self.commit_index.max(leader_commit.min(through));
@@ -33,8 +35,8 @@ impl Server {
         }
     }
 
-    /// Drops entries from memory that are durable, committed and applied, oldest first, until the bytes are within the bound.
-    /// Then compacts the log through `compactable`.
+    /// Drops entries from memory that are durable, committed and applied, oldest first, until the bytes are
+    /// within the bound. Then compacts the log through `compactable`.
     pub(crate) fn release_memory(&mut self, compactable: Index) {
         let through = self.snapshots.applied.index.min(self.durability.index());
         self.log.release(through, self.config.log_memory_bytes);
@@ -43,8 +45,8 @@ impl Server {
 }
 
 impl Raft {
-    /// Drops the entries through [`Raft::compactable_index`] from memory. Otherwise they stay while memory has room, and a follower that
-    /// lacks them gets entries instead of the snapshot.
+    /// Drops the entries through [`Raft::compactable_index`] from memory. Otherwise they stay while memory
+    /// has room, and a follower that lacks them gets entries instead of the snapshot.
     pub fn release_compactable(&mut self) {
         let compactable = self.compactable_index();
         self.server.log.drop_oldest(compactable, 0);

@@ -12,8 +12,9 @@ pub struct Config {
     pub heartbeat: Duration,
     /// Shortest and longest election timeout. Each timeout is drawn at random between them.
     ///
-    /// After a restart, a process assumes that the previous one promised not to vote for the shortest timeout. So with leases, lower
-    /// the shortest timeout in two steps. First lower [`Config::promise`] on all servers to the new value or below, then this.
+    /// After a restart, a process assumes that the previous one promised not to vote for the shortest
+    /// timeout. So with leases, lower the shortest timeout in two steps. First lower [`Config::promise`] on
+    /// all servers to the new value or below, then this.
     pub election_timeout: (Duration, Duration),
     /// Limit on the entry bytes in one AppendEntries. A single larger entry is sent alone.
     pub append_bytes: u64,
@@ -23,19 +24,21 @@ pub struct Config {
     pub append_bytes_in_flight: u64,
     /// Size of one InstallSnapshot chunk.
     pub snapshot_chunk_bytes: usize,
-    /// Limit on the snapshot bytes in flight to one follower, but at least one chunk. Heartbeats on the same link wait behind them.
+    /// Limit on the snapshot bytes in flight to one follower, but at least one chunk. Heartbeats on the same
+    /// link wait behind them.
     pub snapshot_bytes_in_flight: u64,
     /// Limit on the bytes of log in memory.
     pub log_memory_bytes: u64,
-    /// Bytes of log that stay although the newest snapshot covers them, for followers that are a little behind.
+    /// Bytes of log that stay although the newest snapshot covers them, for followers that are a little
+    /// behind.
     ///
     /// Only entries count that memory still holds when the snapshot is published.
     pub log_tail_bytes: u64,
-    /// Time after an acknowledged heartbeat in which a follower does not vote, so that the leader may answer reads by itself.
-    /// Zero disables this lease.
+    /// Time after an acknowledged heartbeat in which a follower does not vote, so that the leader may answer
+    /// reads by itself. Zero disables this lease.
     ///
-    /// It must not exceed the shortest election timeout of any server. A server with a shorter one declines the promise. Without
-    /// the promises of a quorum there is no lease, and every read needs a round.
+    /// It must not exceed the shortest election timeout of any server. A server with a shorter one declines
+    /// the promise. Without the promises of a quorum there is no lease, and every read needs a round.
     pub promise: Duration,
     /// Limit on how much faster or slower than real time any clock runs, in millionths.
     pub drift_ppm: u32,

@@ -1,4 +1,5 @@
-//! Inputs of the step machine. Proposals, reads and other requests are methods of [`Raft`](crate::Raft), which answer at once.
+//! Inputs of the step machine. Proposals, reads and other requests are methods of [`Raft`](crate::Raft),
+//! which answer at once.
 
 use alloc::vec::Vec;
 
@@ -65,15 +66,17 @@ pub enum Input {
         /// The result of the write.
         outcome: ChunkOutcome,
     },
-    /// Answer to [`Output::Install`](crate::Output::Install): the snapshot is published, and the state machine was restored from it.
+    /// Answer to [`Output::Install`](crate::Output::Install): the snapshot is published, and the state
+    /// machine was restored from it.
     Installed {
         /// The last entry in the snapshot.
         last: EntryId,
     },
-    /// The disk is full and refused a write. None of it counts, though parts other than entries may be durable.
+    /// The disk is full and refused a write. None of it counts, though parts other than entries may be
+    /// durable.
     ///
-    /// The next [`Raft::drain`](crate::Raft::drain) requests term and vote again. The entries are requested again after the next
-    /// [`Input::Room`], with either value.
+    /// The next [`Raft::drain`](crate::Raft::drain) requests term and vote again. The entries are requested
+    /// again after the next [`Input::Room`], with either value.
     NotWritten {
         /// The token of [`Output::Write`](crate::Output::Write).
         token: u64,

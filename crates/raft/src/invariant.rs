@@ -60,7 +60,8 @@ impl Raft {
 
     /// Whether the leader's latest configuration is a valid successor of a committed one (§4.3).
     ///
-    /// If the voters change, the successor is joint. After a joint configuration only its completion may follow.
+    /// If the voters change, the successor is joint. After a joint configuration only its completion may
+    /// follow.
     fn changes_one_at_a_time(&self) -> bool {
         let Some(leader) = self.as_leader() else { return true };
         let log = &self.server.log;

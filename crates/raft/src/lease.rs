@@ -1,10 +1,11 @@
 //! Reads without a round (§6.4.1): what followers promise, and how long a leader may rely on it.
 //!
-//! A follower that acknowledges AppendEntries promises not to vote, pre-vote or campaign for the time that the message names.
-//! It measures that time with its own clock. A lost link, a new term or a new leader does not end the promise. A restart does
-//! not either: the next process assumes the longest promise.
+//! A follower that acknowledges AppendEntries promises not to vote, pre-vote or campaign for the time that
+//! the message names. It measures that time with its own clock. A lost link, a new term or a new leader does
+//! not end the promise. A restart does not either: the next process assumes the longest promise.
 //!
-//! So no other server is elected before the promises of a quorum have expired. Until then the leader may answer reads by itself.
+//! So no other server is elected before the promises of a quorum have expired. Until then the leader may
+//! answer reads by itself.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -25,7 +26,8 @@ pub(crate) struct Promise {
     made: Given,
     /// What the process before this one may have promised.
     ///
-    /// Invariant: never renewed. No TimeoutNow ends this promise, so renewing it would block every transfer of leadership.
+    /// Invariant: never renewed. No TimeoutNow ends this promise, so renewing it would block every transfer
+    /// of leadership.
     before: Given,
 }
 
@@ -64,8 +66,8 @@ impl Promise {
 
     /// Whether a promise binds this server.
     ///
-    /// A leader that hands over gives up the promises through round `lifted`. The promises to earlier leaders had expired when
-    /// it was elected.
+    /// A leader that hands over gives up the promises through round `lifted`. The promises to earlier leaders
+    /// had expired when it was elected.
     pub(crate) fn binds(&self, now: LocalTime, lifted: Option<RoundId>) -> bool {
         self.made.binds(now, lifted) || self.before.binds(now, lifted)
     }
@@ -81,7 +83,8 @@ impl Promise {
 pub(crate) struct Lease {
     /// Validity of a round, counted from its start. Zero disables leases.
     length: Duration,
-    /// Start times of the rounds that no quorum has answered. An earlier round stands in for one that is missing.
+    /// Start times of the rounds that no quorum has answered. An earlier round stands in for one that is
+    /// missing.
     begun: VecDeque<(Round, LocalTime)>,
     /// End of the quorum's promises, by the leader's clock.
     pub(crate) until: Option<LocalTime>,
@@ -139,8 +142,8 @@ pub(crate) fn promise_ms(config: &Config) -> u32 {
 
 /// Returns how long a leader may rely on a promise.
 ///
-/// With clocks that drift by at most ρ, a promise of P lasts at least P/(1+ρ). In that time the slowest clock of a leader
-/// advances by P·(1−ρ)/(1+ρ).
+/// With clocks that drift by at most ρ, a promise of P lasts at least P/(1+ρ). In that time the slowest clock
+/// of a leader advances by P·(1−ρ)/(1+ρ).
 fn lease_length(config: &Config) -> Duration {
     let promise = Duration::from_millis(promise_ms(config).into());
     let drift = u128::from(config.drift_ppm);

@@ -1,10 +1,11 @@
 //! Raft as a pure step machine.
 //!
-//! The caller passes in time, messages and finished disk writes, and carries out the outputs. This crate has no sockets, files,
-//! threads, clocks or async runtime, and knows no client sessions. It holds a message back until the state that the message depends
-//! on is durable.
+//! The caller passes in time, messages and finished disk writes, and carries out the outputs. This crate has
+//! no sockets, files, threads, clocks or async runtime, and knows no client sessions. It holds a message back
+//! until the state that the message depends on is durable.
 //!
-//! Section numbers (§) and figures are those of Ongaro's dissertation "Consensus: Bridging Theory and Practice".
+//! Section numbers (§) and figures are those of Ongaro's dissertation "Consensus: Bridging Theory and
+//! Practice".
 //!
 //! Start with [`Raft::step`] and [`Raft::drain`] in `raft`, then read `state`, `server` and `leader`.
 //!

@@ -90,7 +90,8 @@ pub(crate) fn promoted<'a>(
     after.voters().filter(|id| !before.is_voter(*id))
 }
 
-/// Returns the joint configuration between two with different voters, or `None` if the voters are the same (§4.3).
+/// Returns the joint configuration between two with different voters, or `None` if the voters are the same
+/// (§4.3).
 ///
 /// It needs a quorum of the old and one of the new voters. Removed voters stay members until it is complete.
 pub(crate) fn joint(current: &Configuration, next: &Configuration) -> Option<Configuration> {
@@ -116,7 +117,8 @@ pub(crate) fn completed(joint: &Configuration) -> Configuration {
 
 /// Checks the size of a change, which may come from any client.
 ///
-/// The entry with the new configuration must fit into a message to the followers. Otherwise they would never get it.
+/// The entry with the new configuration must fit into a message to the followers. Otherwise they would never
+/// get it.
 fn fits(current: &Configuration, change: &Change) -> Result<(), ChangeRefused> {
     let Change { add, set_kind, set_priority, remove, .. } = change;
     if add.len() > limits::MEMBERS {
@@ -164,8 +166,8 @@ fn contradicts_itself(change: &Change) -> bool {
 
 /// Returns a remaining member with the same address as a server that is promoted to voter.
 ///
-/// A server that lost its disk returns at its old address with a new id. It may join there as a learner. Before it votes, its old id
-/// must be removed.
+/// A server that lost its disk returns at its old address with a new id. It may join there as a learner.
+/// Before it votes, its old id must be removed.
 fn address_conflict(current: &Configuration, next: &Configuration) -> Option<ServerId> {
     let promoted: Vec<ServerId> = promoted(current, next).collect();
     let new = next.members.iter().filter(|member| promoted.contains(&member.id));

@@ -41,8 +41,8 @@ pub enum Output {
         /// Whether only the lease confirms them.
         ///
         /// Then read the state first, and the clock after it. The answer is valid if
-        /// [`Raft::lease_holds`](crate::Raft::lease_holds) at that time. Otherwise request the read again with
-        /// [`Raft::read_by_round`](crate::Raft::read_by_round).
+        /// [`Raft::lease_holds`](crate::Raft::lease_holds) at that time. Otherwise request the read again
+        /// with [`Raft::read_by_round`](crate::Raft::read_by_round).
         lease: bool,
     },
     /// These reads cannot be confirmed, because this server no longer leads.
@@ -71,8 +71,8 @@ pub enum Output {
         /// The configuration.
         configuration: Configuration,
     },
-    /// The transfer that [`Raft::transfer`](crate::Raft::transfer) began has failed. This server still leads, and accepts proposals
-    /// again.
+    /// The transfer that [`Raft::transfer`](crate::Raft::transfer) began has failed. This server still leads,
+    /// and accepts proposals again.
     TransferFailed {
         /// The intended successor.
         to: ServerId,
@@ -101,10 +101,12 @@ pub enum Output {
     },
     /// Write a chunk of the leader's snapshot to a separate place.
     ///
-    /// Offset zero starts a new snapshot. Any other offset continues the same snapshot. If its earlier chunks are gone, report
-    /// [`ChunkOutcome::Bad`](crate::ChunkOutcome::Bad). After the last chunk, verify the whole snapshot.
+    /// Offset zero starts a new snapshot. Any other offset continues the same snapshot. If its earlier chunks
+    /// are gone, report [`ChunkOutcome::Bad`](crate::ChunkOutcome::Bad). After the last chunk, verify the
+    /// whole snapshot.
     ///
-    /// Several writes may be outstanding. Report [`Input::ChunkWritten`](crate::Input::ChunkWritten) for each, in order.
+    /// Several writes may be outstanding. Report [`Input::ChunkWritten`](crate::Input::ChunkWritten) for
+    /// each, in order.
     WriteChunk {
         /// The snapshot.
         meta: SnapshotMeta,

@@ -9,7 +9,8 @@ use crate::chunks::SnapshotTransfer;
 use crate::log::Log;
 use crate::pipeline::Pipeline;
 
-/// Number of the leader's own snapshots for which the log stays complete behind a snapshot that a follower has installed.
+/// Number of the leader's own snapshots for which the log stays complete behind a snapshot that a follower
+/// has installed.
 ///
 /// Without this, fast writes could force the follower to install one snapshot after another forever.
 const SNAPSHOTS_OUTLASTED: u8 = 4;
@@ -31,8 +32,8 @@ pub(crate) enum Mode {
 pub(crate) struct Progress {
     /// Last index through which the follower holds the leader's log durably.
     ///
-    /// Invariant: at most what was sent. It decreases only to zero, when the follower reports a shorter log because its log was
-    /// damaged.
+    /// Invariant: at most what was sent. It decreases only to zero, when the follower reports a shorter log
+    /// because its log was damaged.
     match_index: Index,
     /// Next entry to send. Invariant: greater than `match_index`.
     next_index: Index,
@@ -43,7 +44,8 @@ pub(crate) struct Progress {
     ///
     /// Invariant: none while `mode` holds a snapshot.
     replacement: Option<Box<SnapshotTransfer>>,
-    /// Number of further snapshots of the leader for which the log keeps the entries that this follower needs.
+    /// Number of further snapshots of the leader for which the log keeps the entries that this follower
+    /// needs.
     catching_up: u8,
     in_flight: Pipeline,
     /// `prev` of the last heartbeat since the pipeline was last cleared.
@@ -75,12 +77,14 @@ pub(crate) struct Removal {
     pub(crate) index: Index,
     /// When that configuration was appended.
     pub(crate) since: LocalTime,
-    /// First round that informs the server: it holds that configuration, which is committed. If it answers, it knows.
+    /// First round that informs the server: it holds that configuration, which is committed. If it answers,
+    /// it knows.
     pub(crate) informed_by: Option<Round>,
 }
 
 impl Progress {
-    /// Returns what a new leader knows of a follower: nothing. `next_index` is right behind the leader's last entry (§3.3).
+    /// Returns what a new leader knows of a follower: nothing. `next_index` is right behind the leader's last
+    /// entry (§3.3).
     pub(crate) fn new(last: Index, now: LocalTime) -> Self {
         Progress { next_index: last.next(), highest_sent: last, contact: now, ..Progress::default() }
     }
@@ -119,14 +123,16 @@ impl Progress {
         self.highest_sent = self.highest_sent.max(last);
     }
 
-    /// Returns the `prev` of the next heartbeat: the last entry sent, so that the reply reveals a loss. `None` during a snapshot.
+    /// Returns the `prev` of the next heartbeat: the last entry sent, so that the reply reveals a loss.
+    /// `None` during a snapshot.
     pub(crate) fn heartbeat_prev(&mut self) -> Option<Index> {
         let snapshot = matches!(self.mode, Mode::Snapshot(_));
         self.heartbeat_prev = (!snapshot).then(|| self.next_index.previous());
         self.heartbeat_prev
     }
 
-    /// Records that the follower holds everything through `index` durably. Returns whether `match_index` increased.
+    /// Records that the follower holds everything through `index` durably. Returns whether `match_index`
+    /// increased.
     pub(crate) fn durable(&mut self, index: Index) -> bool {
         if index > self.highest_sent {
             return false;
@@ -143,12 +149,13 @@ impl Progress {
         increased
     }
 
-    /// Processes a reply to `round` that the follower has no entry `prev`. `hint` is its last entry that could match.
+    /// Processes a reply to `round` that the follower has no entry `prev`. `hint` is its last entry that
+    /// could match.
     ///
     /// Returns false for a late reply, which answers nothing outstanding and is ignored.
     ///
-    /// If the follower holds less than it acknowledged in an earlier round, it has lost entries since. Then `match_index` returns to
-    /// zero.
+    /// If the follower holds less than it acknowledged in an earlier round, it has lost entries since. Then
+    /// `match_index` returns to zero.
     pub(crate) fn mismatch(&mut self, prev: EntryId, hint: EntryId, round: Round, log: &Log) -> bool {
         let outstanding = self.heartbeat_prev == Some(prev.index) || self.in_flight.follows(prev.index);
         let plausible = hint.index < prev.index && log.contains(prev);
@@ -223,7 +230,8 @@ impl Progress {
         self.mode = Mode::Snapshot(Box::new(transfer));
     }
 
-    /// Records that the follower has installed a snapshot through `index`, from the current transfer or an earlier one.
+    /// Records that the follower has installed a snapshot through `index`, from the current transfer or an
+    /// earlier one.
     pub(crate) fn installed(&mut self, index: Index) {
         self.replacement.take_if(|transfer| transfer.meta.last.index <= index);
         if self.durable(index) {
@@ -236,7 +244,8 @@ impl Progress {
         }
     }
 
-    /// Stops keeping the log for this follower. Either memory holds all entries that it lacks, or it is silent.
+    /// Stops keeping the log for this follower. Either memory holds all entries that it lacks, or it is
+    /// silent.
     pub(crate) fn caught_up(&mut self) {
         self.catching_up = 0;
     }
@@ -364,7 +373,8 @@ mod tests {
     #[test]
     fn d4_a_follower_that_lost_what_it_acknowledged_is_asked_anew_how_far_it_has_come() {
         let log = log(&[1, 1, 1, 2, 2, 2, 2]);
-        // The follower refuses an entry that it had acknowledged, or a later one while it holds less than it had acknowledged.
+        // The follower refuses an entry that it had acknowledged, or a later one while it holds less than it
+        // had acknowledged.
         for (sent, hint) in [(4, id(1, 2)), (6, id(1, 2)), (6, EntryId::ZERO)] {
             let mut progress = replicating();
             progress.sent(Index(6), 64);

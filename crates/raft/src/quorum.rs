@@ -1,4 +1,5 @@
-//! Majorities of voters, also in joint configurations (§3.3, §4.3). Learners and reserve members do not count.
+//! Majorities of voters, also in joint configurations (§3.3, §4.3). Learners and reserve members do not
+//! count.
 
 use alloc::vec::Vec;
 
@@ -52,7 +53,8 @@ pub(crate) fn tolerance(configuration: &Configuration, answers: impl Fn(ServerId
     let all = all_voters(configuration);
     let incoming = configuration.voters().count();
     let outgoing = configuration.outgoing_voters.as_ref().map_or(incoming, Vec::len);
-    // A server among the old and the new voters counts twice. The smallest quorum contains as many such servers as possible.
+    // A server among the old and the new voters counts twice. The smallest quorum contains as many such
+    // servers as possible.
     let both =
         incoming + outgoing - if configuration.outgoing_voters.is_some() { all.len() } else { incoming };
     let (one, other) = (incoming / 2 + 1, outgoing / 2 + 1);

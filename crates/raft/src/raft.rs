@@ -12,7 +12,8 @@ use crate::server::{Recovered, Server};
 use crate::state::State;
 use crate::{Config, Input, Output, Role, quorum};
 
-/// Greatest plausible step between the own term and that of a message. No cluster gets so far ahead by elections.
+/// Greatest plausible step between the own term and that of a message. No cluster gets so far ahead by
+/// elections.
 const TERM_JUMP: u64 = 1 << 32;
 
 /// Consensus of one server.
@@ -83,7 +84,8 @@ impl Raft {
     pub fn drain(&mut self, now: LocalTime) -> Vec<Output> {
         if let Some(mut leading) = self.leading(now) {
             leading.begin_read_round();
-            // Messages to followers precede the own write, so that both disks write at the same time (§10.2.1).
+            // Messages to followers precede the own write, so that both disks write at the same time
+            // (§10.2.1).
             leading.replicate();
         }
         let committed = self.server.take_committed_configurations();
@@ -117,7 +119,8 @@ impl Raft {
         Some(Leading { leader, server: &mut self.server, now })
     }
 
-    /// The same, for a reply that names `term`. A later term ends the leadership, and replies of an earlier one do not count.
+    /// The same, for a reply that names `term`. A later term ends the leadership, and replies of an earlier
+    /// one do not count.
     fn leading_in(&mut self, now: LocalTime, term: Term) -> Option<Leading<'_>> {
         self.adopt_term(now, term);
         self.leading(now).filter(|leading| leading.server.hard_state.term == term)
@@ -171,11 +174,12 @@ impl Raft {
 
     /// Whether this server processes a message of another one. Messages of removed servers are ignored.
     ///
-    /// Server ids ascend and are never reused. So an id that was given out and names no member belongs to a removed server.
-    /// An unknown higher id may belong to a new leader or candidate, since this server may be behind (§4.1).
+    /// Server ids ascend and are never reused. So an id that was given out and names no member belongs to a
+    /// removed server. An unknown higher id may belong to a new leader or candidate, since this server may be
+    /// behind (§4.1).
     ///
-    /// There are two exceptions. The leader of this term is heard even after its removal, while it hands over. A leader also
-    /// accepts replies of removed servers that it still informs of their removal.
+    /// There are two exceptions. The leader of this term is heard even after its removal, while it hands
+    /// over. A leader also accepts replies of removed servers that it still informs of their removal.
     fn accepts(&self, from: ServerId, message: &PeerMessage) -> bool {
         let (committed, latest) = (&self.server.committed_configuration, self.server.log.configuration());
         let replies =
@@ -188,7 +192,8 @@ impl Raft {
             || (replies && informed)
     }
 
-    /// Continues what waited for a write that is now durable: messages, the own vote, acknowledgements, commits.
+    /// Continues what waited for a write that is now durable: messages, the own vote, acknowledgements,
+    /// commits.
     fn on_written(&mut self, now: LocalTime, token: u64) {
         if !self.server.on_written(token) {
             return;

@@ -1,15 +1,17 @@
 //! Repair of a damaged log. Until it is complete the server does not vote.
 //!
-//! The server acknowledged entries that it has lost, and a leader may have counted those copies. So for elections it counts as
-//! down: it neither votes nor campaigns. Otherwise it acts as a follower: it acknowledges what is durable now, answers
-//! rounds, and installs snapshots.
+//! The server acknowledged entries that it has lost, and a leader may have counted those copies. So for
+//! elections it counts as down: it neither votes nor campaigns. Otherwise it acts as a follower: it
+//! acknowledges what is durable now, answers rounds, and installs snapshots.
 //!
-//! This is safe. An acknowledgement means "I hold a copy" and "I vote for no candidate without this entry". The copy is lost, but
-//! the second part still holds. So every leader elected meanwhile has the committed entries.
+//! This is safe. An acknowledgement means "I hold a copy" and "I vote for no candidate without this entry".
+//! The copy is lost, but the second part still holds. So every leader elected meanwhile has the committed
+//! entries.
 //!
 //! The repair is complete under two conditions:
 //! - An entry of the current leader's own term is known to be committed.
-//! - This log agrees durably with the leader's, through the last index that was ever acknowledged or through the leader's last one.
+//! - This log agrees durably with the leader's, through the last index that was ever acknowledged or through
+//!   the leader's last one.
 
 use atomix_protocol::Index;
 
@@ -22,7 +24,8 @@ impl Server {
 
     /// Records that the log of this term's leader reaches at least `last`.
     ///
-    /// Messages to an earlier process ended with its links. So `last` covers everything that the leader had at the restart.
+    /// Messages to an earlier process ended with its links. So `last` covers everything that the leader had
+    /// at the restart.
     pub(crate) fn record_leaders_last(&mut self, last: Index) {
         let known = &mut self.following.leaders_last;
         *known = (*known).max(Some(last));
@@ -33,7 +36,8 @@ impl Server {
         let (Some(until), Some(last)) = (self.repair_until, self.following.leaders_last) else {
             return false;
         };
-        // Entries behind one of the leader's own term belong to that term as well, so all of them agree with the leader's log.
+        // Entries behind one of the leader's own term belong to that term as well, so all of them agree with
+        // the leader's log.
         let own_term_committed = self.log.term(self.commit_index) == Some(self.hard_state.term);
         own_term_committed && self.durability.index() >= until.min(last)
     }

@@ -1,4 +1,5 @@
-//! What a caller requests of the leader: commands, reads, changes of the configuration, transfers. Other roles refuse.
+//! What a caller requests of the leader: commands, reads, changes of the configuration, transfers. Other
+//! roles refuse.
 
 use atomix_protocol::change::{Change, ChangeRefused, Plan, TransferRefused};
 use atomix_protocol::peer::PeerMessage;
@@ -13,8 +14,8 @@ use crate::{Raft, Refused, quorum};
 impl Raft {
     /// Appends an entry to the leader's log. The next [`Raft::drain`] sends it to the followers.
     ///
-    /// `decided_in` is set for a decision of the leader itself, such as the end of a session. It names the term in which the
-    /// leader decided. In another term the entry is refused.
+    /// `decided_in` is set for a decision of the leader itself, such as the end of a session. It names the
+    /// term in which the leader decided. In another term the entry is refused.
     ///
     /// # Errors
     /// If nothing was appended.
@@ -52,7 +53,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Requests a linearizable read that the lease must not confirm, because an answer by lease came too late.
+    /// Requests a linearizable read that the lease must not confirm, because an answer by lease came too
+    /// late.
     ///
     /// # Errors
     /// If this server does not lead.
@@ -87,8 +89,8 @@ impl Raft {
 
     /// Begins a change of the configuration.
     ///
-    /// The change is complete when [`Output::ConfigurationCommitted`](crate::Output::ConfigurationCommitted) names a
-    /// configuration that is not joint, at or behind the returned index.
+    /// The change is complete when [`Output::ConfigurationCommitted`](crate::Output::ConfigurationCommitted)
+    /// names a configuration that is not joint, at or behind the returned index.
     ///
     /// # Errors
     /// If nothing was changed.
@@ -138,14 +140,17 @@ impl Raft {
 
     /// Begins to hand leadership over to `to`, and returns the successor.
     ///
-    /// With `None` the successor is a voter that answers. Free disk space, then the highest priority, then the longest log
-    /// decide. The successor starts its election when it holds the leader's whole log durably.
+    /// With `None` the successor is a voter that answers. Free disk space, then the highest priority, then
+    /// the longest log decide. The successor starts its election when it holds the leader's whole log
+    /// durably.
     ///
-    /// Until another server leads, this one refuses proposals, and confirms reads by rounds only. After the longest election
-    /// timeout it reports [`Output::TransferFailed`](crate::Output::TransferFailed) and continues to lead.
+    /// Until another server leads, this one refuses proposals, and confirms reads by rounds only. After the
+    /// longest election timeout it reports [`Output::TransferFailed`](crate::Output::TransferFailed) and
+    /// continues to lead.
     ///
     /// # Errors
-    /// If the transfer was not begun. [`TransferRefused::Nobody`] also means that the server named does not answer.
+    /// If the transfer was not begun. [`TransferRefused::Nobody`] also means that the server named does not
+    /// answer.
     pub fn transfer(&mut self, now: LocalTime, to: Option<ServerId>) -> Result<ServerId, TransferRefused> {
         match self.leading(now) {
             Some(mut leading) => leading.transfer(to),
@@ -155,8 +160,8 @@ impl Raft {
 
     /// Returns the last message of a leader whose disk has failed, and the voter that it makes the successor.
     ///
-    /// The message needs no disk, and the lease ends before it is sent. The value is consumed because this server can do nothing
-    /// more.
+    /// The message needs no disk, and the lease ends before it is sent. The value is consumed because this
+    /// server can do nothing more.
     #[must_use]
     pub fn abdicate(mut self, now: LocalTime) -> Option<(ServerId, PeerMessage)> {
         self.leading(now)?.abdicate()
@@ -169,11 +174,11 @@ impl Raft {
         self.leading(now).is_some_and(|mut leading| leading.replace_state(to))
     }
 
-    /// Returns a follower that lost entries it had acknowledged in this term, without noticing the damage. Each loss is
-    /// returned once.
+    /// Returns a follower that lost entries it had acknowledged in this term, without noticing the damage.
+    /// Each loss is returned once.
     ///
-    /// One cause is an older copy of its data directory. Entries that were committed with its copy may be lost when the next
-    /// leader is elected.
+    /// One cause is an older copy of its data directory. Entries that were committed with its copy may be
+    /// lost when the next leader is elected.
     pub fn take_forgetful(&mut self) -> Option<ServerId> {
         self.require_leader().ok()?.forgetful.take()
     }

@@ -34,7 +34,8 @@ pub struct Recovered {
     /// The entries after the snapshot.
     pub entries: Vec<Entry>,
     /// Set if part of the log is lost: the last index that this server may have acknowledged, or
-    /// [`REACH_UNKNOWN`](atomix_protocol::durable::REACH_UNKNOWN). The server does not vote until its log is repaired.
+    /// [`REACH_UNKNOWN`](atomix_protocol::durable::REACH_UNKNOWN). The server does not vote until its log is
+    /// repaired.
     pub abstention: Option<Index>,
 }
 
@@ -48,13 +49,15 @@ pub(crate) struct Server {
     pub(crate) hard_state: HardState,
     pub(crate) log: Log,
     pub(crate) durability: Durability,
-    /// Set while a damaged log is repaired: this server does not vote until its log is whole through this index.
+    /// Set while a damaged log is repaired: this server does not vote until its log is whole through this
+    /// index.
     ///
     /// Invariant: set at the start only, and cleared only after the disk has recorded the end of the repair.
     pub(crate) repair_until: Option<Index>,
     /// Whether the disk has free space beyond its reserve.
     pub(crate) room: bool,
-    /// Earliest time at which this server, as a leader with a full disk, hands over again. Holds across terms.
+    /// Earliest time at which this server, as a leader with a full disk, hands over again. Holds across
+    /// terms.
     pub(crate) yield_full_at: LocalTime,
     /// Last entry known to be committed. Invariant: never decreases, and lies within the log.
     pub(crate) commit_index: Index,
@@ -113,29 +116,33 @@ impl Server {
         let before = snapshot.as_ref().map_or(&configuration, |meta| &meta.configuration);
         let committed_configuration = later(before.clone(), configuration.clone());
         let mut log = Log::new(base, time, before.clone(), entries);
-        // A log that holds the committed configuration also holds the one before it. Any other log either ends before that
-        // configuration or contradicts it.
+        // A log that holds the committed configuration also holds the one before it. Any other log either
+        // ends before that configuration or contradicts it.
         if !log.carries(&committed_configuration) {
             log.learn_committed(committed_configuration.clone());
         }
-        // A snapshot may be durable before the term of its last entry is: a server applies entries that its own disk lacks.
+        // A snapshot may be durable before the term of its last entry is: a server applies entries that its
+        // own disk lacks.
         let durable = hard_state;
         if log.last().term > hard_state.term {
             hard_state = HardState { term: log.last().term, voted_for: None };
         }
         let mut durability = Durability::new(durable, log.last().index, configuration.index);
         if rebuilds {
-            // The log on disk may end before the snapshot or contradict it, so it restarts behind the snapshot.
+            // The log on disk may end before the snapshot or contradict it, so it restarts behind the
+            // snapshot.
             durability.reset(base);
         }
-        // A server that never had a term has promised nothing. Nor has the only member that the cluster ever had.
+        // A server that never had a term has promised nothing. Nor has the only member that the cluster ever
+        // had.
         let alone = log.configuration().members.len() == 1 && log.configuration().next_server_id <= 2;
         let promise = if hard_state.term == Term::ZERO || alone {
             Promise::default()
         } else {
             Promise::unknown(now, hard_state.term, &config)
         };
-        // A configuration that removes this server may never be committed, so membership in any known one is enough.
+        // A configuration that removes this server may never be committed, so membership in any known one is
+        // enough.
         let known = [&configuration, &committed_configuration, log.configuration()];
         assert!(
             known.iter().any(|known| known.member(id).is_some()),
@@ -175,7 +182,8 @@ impl Server {
         }
     }
 
-    /// Records that a write is durable, and sends the messages that waited for it. Returns false for an unknown token.
+    /// Records that a write is durable, and sends the messages that waited for it. Returns false for an
+    /// unknown token.
     pub(crate) fn on_written(&mut self, token: u64) -> bool {
         let Some(entries) = self.durability.complete(token) else { return false };
         self.counters.syncs += 1;
@@ -197,8 +205,8 @@ impl Server {
         }
     }
 
-    /// Whether this server may become leader: it votes, its log is whole, no snapshot is replacing its state, and its disk
-    /// responds.
+    /// Whether this server may become leader: it votes, its log is whole, no snapshot is replacing its state,
+    /// and its disk responds.
     pub(crate) fn is_eligible(&self, now: LocalTime) -> bool {
         self.counts_as_voter()
             && !self.is_repairing()
@@ -208,15 +216,16 @@ impl Server {
 
     /// Whether this server votes, or did until a configuration that may not be committed.
     ///
-    /// In the second case it may be the only server that can win: other voters may need its vote, and it votes for no
-    /// shorter log (§4.2.2).
+    /// In the second case it may be the only server that can win: other voters may need its vote, and it
+    /// votes for no shorter log (§4.2.2).
     fn counts_as_voter(&self) -> bool {
         let latest = self.log.configuration();
         let before = self.log.configuration_before().filter(|_| !self.is_configuration_committed());
         quorum::votes(latest, self.id) || before.is_some_and(|before| quorum::votes(before, self.id))
     }
 
-    /// Whether this server, which does not lead, may campaign: it is eligible, and no promise to a leader binds it.
+    /// Whether this server, which does not lead, may campaign: it is eligible, and no promise to a leader
+    /// binds it.
     pub(crate) fn may_campaign(&self, now: LocalTime) -> bool {
         self.is_eligible(now) && !self.promise.binds(now, None)
     }
@@ -267,7 +276,8 @@ impl Server {
         !self.is_configuration_committed() || self.log.configuration().outgoing_voters.is_some()
     }
 
-    /// Whether the configuration in use is known to be committed, from the log, from the disk, or from a Configure message.
+    /// Whether the configuration in use is known to be committed, from the log, from the disk, or from a
+    /// Configure message.
     fn is_configuration_committed(&self) -> bool {
         self.log.configuration().index <= self.commit_index.max(self.committed_configuration.index)
     }

@@ -17,7 +17,8 @@ pub(crate) struct Snapshots {
     pub(crate) applied_time: ClusterTime,
     /// Bytes of the entries applied since `published`.
     pub(crate) bytes_since: u64,
-    /// Index before the entries that the log keeps although `published` covers them. Followers that are a little behind need them.
+    /// Index before the entries that the log keeps although `published` covers them. Followers that are a
+    /// little behind need them.
     pub(crate) tail: Index,
     pub(crate) receiving: Option<Receiving>,
     /// This server's state is wrong and waits for the leader's. Until then nothing is committed.
@@ -77,7 +78,8 @@ impl Snapshots {
         self.stage() == Some(Stage::Replacing)
     }
 
-    /// Stops waiting for the sender of a snapshot, unless it is already replacing the state. Returns whether there was one.
+    /// Stops waiting for the sender of a snapshot, unless it is already replacing the state. Returns whether
+    /// there was one.
     pub(crate) fn abandon(&mut self) -> bool {
         self.waits = false;
         let gathering = self.receiving.as_mut().filter(|receiving| receiving.stage == Stage::Gathering);
@@ -135,7 +137,8 @@ impl Server {
         }
     }
 
-    /// Continues behind a received snapshot, from which the state machine was restored (Figure 5.3, rules 6 to 8).
+    /// Continues behind a received snapshot, from which the state machine was restored (Figure 5.3, rules 6
+    /// to 8).
     pub(crate) fn on_installed(&mut self, now: LocalTime, last: EntryId) {
         let ours = |r: &mut Receiving| r.stage == Stage::Replacing && r.meta.last == last;
         let Some(Receiving { from, term, meta, .. }) = self.snapshots.receiving.take_if(ours) else { return };
@@ -161,7 +164,8 @@ impl Server {
         self.counters.snapshots_installed += 1;
         self.stats.snapshot_installed += 1;
         if term == self.hard_state.term && self.following.leader == Some(from) {
-            // The snapshot is committed and came from the leader of this term, so the logs agree through its last entry.
+            // The snapshot is committed and came from the leader of this term, so the logs agree through its
+            // last entry.
             self.following.matched = self.following.matched.max(last.index);
             self.restart_election(now);
         }

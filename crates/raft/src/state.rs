@@ -81,17 +81,19 @@ impl Raft {
         true
     }
 
-    /// Whether this server must not vote, because a promise or its own lease binds it. `lifted` is the round that a TimeoutNow
-    /// named: the leader gave up the promises through that round.
+    /// Whether this server must not vote, because a promise or its own lease binds it. `lifted` is the round
+    /// that a TimeoutNow named: the leader gave up the promises through that round.
     pub(crate) fn is_bound(&self, now: LocalTime, lifted: Option<RoundId>) -> bool {
         // A TimeoutNow ends the lease of its sender, so what is left of a lease belongs to later rounds.
         let leases = self.as_leader().is_some_and(|leader| leader.lease.holds(now));
         leases || self.server.promise.binds(now, lifted)
     }
 
-    /// Whether this server believes that a leader other than `candidate` is alive, and so refuses its vote (§4.2.3).
+    /// Whether this server believes that a leader other than `candidate` is alive, and so refuses its vote
+    /// (§4.2.3).
     ///
-    /// A closed link to the leader ends that belief. So does a vote request of the leader itself, which has stepped down.
+    /// A closed link to the leader ends that belief. So does a vote request of the leader itself, which has
+    /// stepped down.
     pub(crate) fn is_sticky(&self, now: LocalTime, candidate: ServerId) -> bool {
         let shortest = self.server.config.election_timeout.0;
         if let Some(leader) = self.as_leader() {

@@ -5,7 +5,8 @@ use atomix_protocol::change::ChangeRefused;
 /// Number of occurrences of rare events since the start. No decision depends on them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// A quorum held an entry of an earlier term, and the leader did not commit it by counting copies (§3.6.2).
+    /// A quorum held an entry of an earlier term, and the leader did not commit it by counting copies
+    /// (§3.6.2).
     pub old_term_entry_on_majority_uncommitted: u64,
     /// A follower removed entries that conflicted with the leader's (§3.5).
     pub suffix_truncated: u64,

@@ -45,7 +45,8 @@ impl Timers {
         self.election = now + between(config.election_timeout, rng);
     }
 
-    /// Draws the first election timeout after a message of the leader. It exceeds the shortest timeout by at most a third.
+    /// Draws the first election timeout after a message of the leader. It exceeds the shortest timeout by at
+    /// most a third.
     ///
     /// If that election splits the votes, the next one uses the whole range.
     pub(crate) fn await_leader(&mut self, now: LocalTime, config: &Config, rng: &mut Xoshiro256PlusPlus) {

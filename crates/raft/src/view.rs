@@ -14,14 +14,15 @@ use crate::state::State;
 use crate::{Raft, Role, Stats, quorum};
 
 impl Raft {
-    /// Returns the last round that this leader began, or zero. If a later round is confirmed, this server still led when it
-    /// received what it has received until now.
+    /// Returns the last round that this leader began, or zero. If a later round is confirmed, this server
+    /// still led when it received what it has received until now.
     #[must_use]
     pub fn round(&self) -> Round {
         self.as_leader().map_or(Round::ZERO, |leader| leader.reads.round)
     }
 
-    /// Returns cluster time: what a leader stamps on an entry now, or the time from which another server would go on as leader.
+    /// Returns cluster time: what a leader stamps on an entry now, or the time from which another server
+    /// would go on as leader.
     #[must_use]
     pub fn cluster_time(&self, now: LocalTime) -> ClusterTime {
         self.server.cluster_time(now)
@@ -86,7 +87,8 @@ impl Raft {
         self.server.commit_index
     }
 
-    /// Returns the commit index in the last AppendEntries of this term's leader. This log may not reach it yet.
+    /// Returns the commit index in the last AppendEntries of this term's leader. This log may not reach it
+    /// yet.
     #[must_use]
     pub fn leaders_commit(&self) -> Option<Index> {
         self.server.following.fresh.map(|(_, commit)| commit)
@@ -132,7 +134,8 @@ impl Raft {
 
     /// Whether this server may take a snapshot of its own state: not while it receives or sends one.
     ///
-    /// Storage keeps only the newest snapshot. If writes were faster than every transfer, no transfer would ever end.
+    /// Storage keeps only the newest snapshot. If writes were faster than every transfer, no transfer would
+    /// ever end.
     #[must_use]
     pub fn may_take_snapshot(&self) -> bool {
         let sends = |leader: &Leader| leader.progress.values().any(|progress| progress.transfer().is_some());
@@ -141,8 +144,8 @@ impl Raft {
 
     /// Returns the index through which storage may compact the log.
     ///
-    /// The newest snapshot covers everything through it. Some older entries stay for followers that are a little behind, or that
-    /// are receiving a snapshot.
+    /// The newest snapshot covers everything through it. Some older entries stay for followers that are a
+    /// little behind, or that are receiving a snapshot.
     #[must_use]
     pub fn compactable_index(&self) -> Index {
         let tail = self.server.snapshots.tail;
@@ -164,7 +167,8 @@ impl Raft {
         self.repair_until()
     }
 
-    /// Returns the voters that refused this server's pre-vote although they know no leader. They may have fallen silent since.
+    /// Returns the voters that refused this server's pre-vote although they know no leader. They may have
+    /// fallen silent since.
     ///
     /// Either their log is longer than the own one, or they are repairing a damaged log.
     pub fn refused_by(&self) -> impl Iterator<Item = ServerId> + '_ {
@@ -175,12 +179,14 @@ impl Raft {
         refused.into_iter().flatten().copied()
     }
 
-    /// Whether the servers for which `of` holds are a majority of the voters. During a change: of the old and of the new voters.
+    /// Whether the servers for which `of` holds are a majority of the voters. During a change: of the old and
+    /// of the new voters.
     pub fn is_majority(&self, of: impl Fn(ServerId) -> bool) -> bool {
         quorum::holds(self.server.log.configuration(), of)
     }
 
-    /// Returns the followers of this leader, each with its last index known to be durable. Empty if this server does not lead.
+    /// Returns the followers of this leader, each with its last index known to be durable. Empty if this
+    /// server does not lead.
     pub fn matches(&self) -> impl Iterator<Item = (ServerId, Index)> + '_ {
         let progress = self.as_leader().into_iter().flat_map(|leader| &leader.progress);
         progress.map(|(id, progress)| (*id, progress.match_index()))
@@ -208,8 +214,8 @@ impl Raft {
 
     /// Whether this server may answer reads that tolerate data of that age.
     ///
-    /// An established leader may. A follower may if it received an AppendEntries of the current term within `age`, and has applied
-    /// the commit index in it.
+    /// An established leader may. A follower may if it received an AppendEntries of the current term within
+    /// `age`, and has applied the commit index in it.
     #[must_use]
     pub fn is_fresh(&self, now: LocalTime, age: Duration) -> bool {
         let fresh = |(at, commit)| now.since(at) <= age && commit <= self.applied_index();
@@ -219,7 +225,8 @@ impl Raft {
 
     /// Returns until when this leader may answer linearizable reads without a round, if it has a lease.
     ///
-    /// No other server leads before then, provided that all clocks keep within [`Config::drift_ppm`](crate::Config::drift_ppm).
+    /// No other server leads before then, provided that all clocks keep within
+    /// [`Config::drift_ppm`](crate::Config::drift_ppm).
     #[must_use]
     pub fn lease_until(&self) -> Option<LocalTime> {
         self.as_leader()?.lease_until(&self.server)
@@ -227,8 +234,9 @@ impl Raft {
 
     /// Whether this leader may answer a linearizable read without a round.
     ///
-    /// Read the state first, then the clock, and pass that time as `now`. A process may pause for any time between the two, and
-    /// the lease must hold after the state was read. If it does not, use [`Raft::read_by_round`].
+    /// Read the state first, then the clock, and pass that time as `now`. A process may pause for any time
+    /// between the two, and the lease must hold after the state was read. If it does not, use
+    /// [`Raft::read_by_round`].
     #[must_use]
     pub fn lease_holds(&self, now: LocalTime) -> bool {
         self.lease_until().is_some_and(|until| now <= until)
@@ -258,7 +266,8 @@ impl Raft {
         self.server.log.get(index)
     }
 
-    /// Returns the term of the entry at an index. It is known at least for all entries since the newest snapshot.
+    /// Returns the term of the entry at an index. It is known at least for all entries since the newest
+    /// snapshot.
     #[must_use]
     pub fn entry_term(&self, index: Index) -> Option<Term> {
         self.server.log.term(index)

@@ -1,5 +1,5 @@
-//! Rules of Figure 3.1 (the RPCs and what servers do) and of docs/internals/protocol.md, one test each. Every scenario and random
-//! history checks the properties of Figure 3.2 after each step.
+//! Rules of Figure 3.1 (the RPCs and what servers do) and of docs/internals/protocol.md, one test each. Every
+//! scenario and random history checks the properties of Figure 3.2 after each step.
 //!
 //! A [`Machine`] is one server. The test plays the other servers.
 

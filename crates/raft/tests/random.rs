@@ -1,8 +1,8 @@
 //! A few hundred random histories.
 //!
-//! Messages are lost, repeated and reordered. Links are cut. Crashes lose unwritten data, and disks lose written data.
-//! Snapshots are taken at any time. The cluster checks every step against Figure 3.2. At the end all faults stop, and the
-//! servers must agree.
+//! Messages are lost, repeated and reordered. Links are cut. Crashes lose unwritten data, and disks lose
+//! written data. Snapshots are taken at any time. The cluster checks every step against Figure 3.2. At the
+//! end all faults stop, and the servers must agree.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -186,7 +186,8 @@ impl Run {
         self.cluster.restart(id);
     }
 
-    /// Ends all faults. Within about ten election timeouts all servers must agree, and a new command must be committed.
+    /// Ends all faults. Within about ten election timeouts all servers must agree, and a new command must be
+    /// committed.
     fn mend(&mut self) {
         self.cluster.heal();
         (0..self.servers.len()).for_each(|_| self.restart_one());

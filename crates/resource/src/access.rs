@@ -18,8 +18,8 @@ use crate::resource::Resource;
 use crate::state::Slot;
 use crate::stopped::guarded;
 
-/// A configuration that does not decode. An opening with it finds a resource that exists, and creates none. Servers of all releases
-/// apply it alike, because they read a configuration only to create a resource.
+/// A configuration that does not decode. An opening with it finds a resource that exists, and creates none.
+/// Servers of all releases apply it alike, because they read a configuration only to create a resource.
 const NO_CONFIGURATION: Bytes = Bytes::from_static(&[0xff; 61]);
 
 impl Registry {
@@ -28,7 +28,8 @@ impl Registry {
         machine.downcast_ref()
     }
 
-    /// Returns the resource that a command will find. One of another kind does not count if it can go before the command is applied.
+    /// Returns the resource that a command will find. One of another kind does not count if it can go before
+    /// the command is applied.
     fn existing(&self, open: &OpenResource) -> Option<ResourceId> {
         let resource = *self.state.paths.get(open.path.as_str())?;
         let kind = self.kinds.get(self.state.resources.get(&resource)?.kind)?;
@@ -39,7 +40,8 @@ impl Registry {
     /// Returns the right that creates a resource.
     fn right_to_create(&self, open: &OpenResource) -> Right {
         match self.kinds.get(open.kind.as_str()) {
-            // A subscriber may come before the first publisher. It chooses no settings, and the resource goes with it.
+            // A subscriber may come before the first publisher. It chooses no settings, and the resource goes
+            // with it.
             Some(kind) if kind.is_removed_unused && !kind.has_settings && open.configuration.is_empty() => {
                 Right::Read
             }
@@ -48,7 +50,8 @@ impl Registry {
         }
     }
 
-    /// Returns whether the resource exists, and an opening with [`NO_CONFIGURATION`] can't create it again if it goes meanwhile.
+    /// Returns whether the resource exists, and an opening with [`NO_CONFIGURATION`] can't create it again if
+    /// it goes meanwhile.
     fn can_only_find(&self, open: &OpenResource) -> bool {
         let creates = |kind: &Kind| matches!(guarded(|| (kind.create)(&NO_CONFIGURATION)), Ok(Ok(_)));
         self.existing(open).is_some() && !self.kinds.get(open.kind.as_str()).is_some_and(creates)
@@ -89,7 +92,8 @@ impl Registry {
             Ok(Envelope::Delete(delete)) => may(Right::Manage, &delete.path),
             Ok(Envelope::Exists(path)) => may(Right::Read, &path),
             Ok(Envelope::Operation(operation, _)) => {
-                // A client can guess the id of an instance whose opening is not applied yet. Its path is still unknown.
+                // A client can guess the id of an instance whose opening is not applied yet. Its path is
+                // still unknown.
                 let Some(resource) = self.state.instance_of(session, operation.instance) else {
                     return false;
                 };

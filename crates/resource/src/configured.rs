@@ -13,8 +13,9 @@ use crate::handle::Handle;
 use crate::operation::{Answer, Operation};
 use crate::resource::Resource;
 
-/// Opens a resource that needs a configuration, and creates it if there is none. An existing one must have the same configuration,
-/// which `found` takes from the reply to `inspect`. `None` opens an existing resource as it is.
+/// Opens a resource that needs a configuration, and creates it if there is none. An existing one must have
+/// the same configuration, which `found` takes from the reply to `inspect`. `None` opens an existing resource
+/// as it is.
 ///
 /// # Errors
 /// [`ResourceError::OtherConfiguration`]; [`ResourceError::NotConfigured`]; otherwise as [`Handle::open`].

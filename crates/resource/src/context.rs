@@ -124,9 +124,10 @@ impl Context<'_> {
         self.entry.index()
     }
 
-    /// Returns the fencing token for a grant that this resource makes now: the index of the entry. From then on,
-    /// [fenced](crate::fencing) commands with its earlier tokens are refused, unless
-    /// [`Resource::held_tokens`](crate::Resource::held_tokens) lists them. [`Grants`](crate::grant::Grants) calls this by itself.
+    /// Returns the fencing token for a grant that this resource makes now: the index of the entry. From then
+    /// on, [fenced](crate::fencing) commands with its earlier tokens are refused, unless
+    /// [`Resource::held_tokens`](crate::Resource::held_tokens) lists them. [`Grants`](crate::grant::Grants)
+    /// calls this by itself.
     pub fn grant_token(&mut self) -> Index {
         *self.has_granted = true;
         self.index()
@@ -188,22 +189,24 @@ impl Context<'_> {
         left_out
     }
 
-    /// Returns the bytes of the events of earlier entries that a session has not acknowledged, according to the log. All replicas agree on
-    /// them. A resource can hold back large events while this is high.
+    /// Returns the bytes of the events of earlier entries that a session has not acknowledged, according to
+    /// the log. All replicas agree on them. A resource can hold back large events while this is high.
     #[must_use]
     pub fn backlog_bytes(&self, session: SessionId) -> u64 {
         self.entry.backlog_bytes(session)
     }
 
-    /// Returns whether a session's [backlog](Context::backlog_bytes) is so large that further large events should wait. Otherwise
-    /// they could end the session. It is never so while a server has an earlier version.
+    /// Returns whether a session's [backlog](Context::backlog_bytes) is so large that further large events
+    /// should wait. Otherwise they could end the session. It is never so while a server has an earlier
+    /// version.
     #[must_use]
     pub fn is_congested(&self, session: SessionId) -> bool {
         self.entry.is_congested(session)
     }
 
-    /// Returns the size of the events that count against the limit of [`Deadlines`](crate::parts::Deadlines). From the level
-    /// [`EVENT_ROOM`] on, these include the events of other resources in this entry, because a client gets them all in one frame.
+    /// Returns the size of the events that count against the limit of [`Deadlines`](crate::parts::Deadlines).
+    /// From the level [`EVENT_ROOM`] on, these include the events of other resources in this entry, because a
+    /// client gets them all in one frame.
     pub(crate) fn event_bytes(&mut self) -> usize {
         let of_entry = usize::try_from(self.entry.entry_event_bytes()).unwrap_or(usize::MAX);
         self.spent.event_bytes.max(of_entry)
@@ -293,8 +296,8 @@ impl CommandContext<'_> {
         self.caller
     }
 
-    /// The clients that get an event of this command acknowledge it at once. The handle waits for that if it submits the command with
-    /// [`Handle::command_delivered`](crate::Handle::command_delivered) (E6).
+    /// The clients that get an event of this command acknowledge it at once. The handle waits for that if it
+    /// submits the command with [`Handle::command_delivered`](crate::Handle::command_delivered) (E6).
     pub fn confirm_delivery(&mut self) {
         self.context.entry.confirm_delivery();
     }

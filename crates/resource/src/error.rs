@@ -20,8 +20,8 @@ const UNKNOWN: &str = "unknown whether it was done: ";
 
 /// Why an operation has no reply.
 ///
-/// [`HasEffect::effect`] tells whether the operation was done. After *not done* or a refusal, it certainly was not
-/// ([`ResourceError::is_not_done`]). After *unknown*, it may have been done, or may yet be
+/// [`HasEffect::effect`] tells whether the operation was done. After *not done* or a refusal, it certainly
+/// was not ([`ResourceError::is_not_done`]). After *unknown*, it may have been done, or may yet be
 /// ([`ResourceError::is_unknown`]). After *done*, only its result is missing.
 ///
 /// A resource can also refuse an operation itself, for example because a key is too long. Such a refusal is
@@ -70,11 +70,12 @@ pub enum ResourceError {
         /// The kind of the resource at the path.
         found: String,
     },
-    /// The cluster has no level for this kind yet: not all servers are known to support it. In a new cluster, that lasts until each
-    /// server has reported its kinds to the leader.
+    /// The cluster has no level for this kind yet: not all servers are known to support it. In a new cluster,
+    /// that lasts until each server has reported its kinds to the leader.
     #[error("not all servers of the cluster know a kind of resource named {}", kind_name(.0))]
     UnknownKind(&'static str),
-    /// The path is invalid. A path is `/` and a name, once or more, at most 512 bytes in total. Of a very long one, the error has the beginning.
+    /// The path is invalid. A path is `/` and a name, once or more, at most 512 bytes in total. Of a very
+    /// long one, the error has the beginning.
     #[error("not a path: {}", bad_path(.0))]
     BadPath(String),
     /// The configuration is invalid.
@@ -151,7 +152,8 @@ impl ResourceError {
         }
     }
 
-    /// Converts the error of a command that the client sends again by itself. After a passing refusal, it may still take effect.
+    /// Converts the error of a command that the client sends again by itself. After a passing refusal, it may
+    /// still take effect.
     pub(crate) fn sent_again(self) -> Self {
         use NotDone::{Busy, Full, TooFast, TooManyBytes};
         match self {
@@ -168,7 +170,8 @@ impl ResourceError {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether a rule or a limit of resources has refused the operation. A retry does not help until that has changed.
+    /// Returns whether a rule or a limit of resources has refused the operation. A retry does not help until
+    /// that has changed.
     #[must_use]
     pub fn is_denied(&self) -> bool {
         matches!(
@@ -289,7 +292,8 @@ impl<E> From<ResourceError> for CallError<E> {
 }
 
 impl<E> CallError<E> {
-    /// Returns whether the operation certainly was not done, and never will be. That is so after a refusal too.
+    /// Returns whether the operation certainly was not done, and never will be. That is so after a refusal
+    /// too.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone

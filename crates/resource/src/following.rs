@@ -123,8 +123,8 @@ impl<T> Following<T> {
         self.values.poll(cx).map_err(StreamEnd::from)
     }
 
-    /// Makes the stream watch again after its client has recovered, or after it has lagged. If the stream began with the present value, the
-    /// present value also follows each gap.
+    /// Makes the stream watch again after its client has recovered, or after it has lagged. If the stream
+    /// began with the present value, the present value also follows each gap.
     pub fn resubscribing(self) -> Resubscribing<T, StreamEnd> {
         (self.resubscribe)(self.values)
     }

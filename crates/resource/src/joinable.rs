@@ -9,7 +9,8 @@ use pin_project_lite::pin_project;
 use tokio::sync::mpsc;
 
 pin_project! {
-    /// A future whose output is no `Result`, such as the loss of a lock. Await it, or call [`Joinable::join`].
+    /// A future whose output is no `Result`, such as the loss of a lock. Await it, or call
+    /// [`Joinable::join`].
     ///
     /// Futures with a `Result` get their `join` from the trait `atomix::Join`.
     ///
@@ -30,7 +31,8 @@ pin_project! {
 }
 
 impl<F: Future> Joinable<F> {
-    /// Wraps a future that needs no runtime on the thread that polls it. The timers of a [`Session`](crate::Session) need none.
+    /// Wraps a future that needs no runtime on the thread that polls it. The timers of a
+    /// [`Session`](crate::Session) need none.
     pub fn new(future: F) -> Self {
         Joinable { future }
     }
@@ -44,7 +46,8 @@ impl<F: Future> Joinable<F> {
         let (sender, mut wakes) = mpsc::channel(1);
         let waker = Waker::from(Arc::new(Unblock(sender)));
         let mut future = pin!(self.future);
-        // The first poll also follows a wake. So a call in async code always panics, and not only when it has to wait.
+        // The first poll also follows a wake. So a call in async code always panics, and not only when it has
+        // to wait.
         waker.wake_by_ref();
         loop {
             wakes.blocking_recv();

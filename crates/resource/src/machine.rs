@@ -49,7 +49,8 @@ impl Drop for AnyMachine {
     }
 }
 
-/// Runs code of a kind. The state and the arguments of a program's own kind can be of any depth, so its code gets a large stack.
+/// Runs code of a kind. The state and the arguments of a program's own kind can be of any depth, so its code
+/// gets a large stack.
 fn run<R: Resource, T>(code: impl FnOnce() -> T) -> T {
     if is_guarded(R::KIND) { on_large_stack(code) } else { code() }
 }
@@ -210,7 +211,8 @@ impl Kind {
 }
 
 fn admits<R: Resource>(number: Option<u16>, body: &Bytes) -> bool {
-    // Atomix's own kinds have flat operations, and the self-describing form has limits that hold for logged entries too.
+    // Atomix's own kinds have flat operations, and the self-describing form has limits that hold for logged
+    // entries too.
     if !is_guarded(R::KIND) || encoding_of::<R>() != Encoding::Postcard {
         return true;
     }

@@ -66,7 +66,8 @@ pub enum Resumed {
     Resumed,
     /// No resource has stopped at the path.
     NotStopped,
-    /// Not all servers have later code than when the resource stopped. See [`Resource::REVISION`](crate::Resource::REVISION).
+    /// Not all servers have later code than when the resource stopped. See
+    /// [`Resource::REVISION`](crate::Resource::REVISION).
     SameCode,
     /// The code panicked again while it handled a timer or the end of a session that it had missed.
     StoppedAgain,

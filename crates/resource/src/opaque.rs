@@ -15,8 +15,8 @@ const ENCODER: Encoder = Encoder::new(32 << 20);
 
 /// A value that the state of a resource keeps, and never reads. Clients encode and decode it.
 ///
-/// So the program can change `T` after a release, by serde's rules for changed types. If a `T` were an argument itself,
-/// it could never change.
+/// So the program can change `T` after a release, by serde's rules for changed types. If a `T` were an
+/// argument itself, it could never change.
 ///
 /// ```
 /// use atomix_resource::Opaque;

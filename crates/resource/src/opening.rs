@@ -39,7 +39,8 @@ pub struct Opening<R> {
 }
 
 impl<R: Resource> Opening<R> {
-    /// Submits the request immediately. While the kind has no level, the future repeats the request until `patience` has passed.
+    /// Submits the request immediately. While the kind has no level, the future repeats the request until
+    /// `patience` has passed.
     pub(crate) fn new(
         session: &Arc<dyn Session>,
         path: &str,
@@ -94,7 +95,8 @@ impl<R: Resource> Opening<R> {
         Opening { path: shown, handle: Some(handle), session: Some(spawner), abandon: Self::abandon }
     }
 
-    /// The request is under way, so the servers will open an instance. The client waits for it in the background, and closes it.
+    /// The request is under way, so the servers will open an instance. The client waits for it in the
+    /// background, and closes it.
     fn abandon(&mut self) {
         let (Some(mut handle), Some(session)) = (self.handle.take(), self.session.take()) else { return };
         if handle.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {

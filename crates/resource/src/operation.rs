@@ -23,8 +23,8 @@ use crate::encoding::{self, Encoding};
 
 /// A command or a query. [`operations!`](crate::operations) implements this trait.
 ///
-/// On the wire, an operation has the [`Encoding`] of its kind. The number, fields and reply of a released operation
-/// never change. To change what an operation does, add a new one with a new number.
+/// On the wire, an operation has the [`Encoding`] of its kind. The number, fields and reply of a released
+/// operation never change. To change what an operation does, add a new one with a new number.
 pub trait Operation: Serialize + DeserializeOwned {
     /// Number of the operation, unique among the commands and queries of its resource.
     const NUMBER: u16;
@@ -52,7 +52,8 @@ pub trait Operations<S> {
     /// Numbers of the commands and queries.
     const NUMBERS: &'static [u16] = &[];
 
-    /// Number of the operation that closes a handle's instance. Without one, an instance stays until its session ends.
+    /// Number of the operation that closes a handle's instance. Without one, an instance stays until its
+    /// session ends.
     const CLOSE: Option<u16> = None;
 
     /// Encoding of the operations, replies, events, configuration and snapshots of this kind.
@@ -186,12 +187,12 @@ pub const fn level(numbers: &[u16]) -> u16 {
 /// Numbers are part of the wire format: never change or reuse one. Give a new operation a number above all
 /// others. This raises the kind's level, and the cluster refuses the new operation until all servers know it.
 ///
-/// With parentheses, as in `1: Add(amount: u64) -> u64`, the macro declares the operation's type: a struct with
-/// these fields. A struct with one field can be created from it, by `From`. This needs the crate `serde`. Without
-/// parentheses, name a type that derives `Serialize` and `Deserialize`, by a single identifier. The optional list
-/// `fenced` gives commands a second form, which carries the fencing token of a lock (see
-/// [`fencing`](crate::fencing)). With `encoding { SelfDescribing }` at the end, the kind has that [`Encoding`]. It
-/// never changes after a release.
+/// With parentheses, as in `1: Add(amount: u64) -> u64`, the macro declares the operation's type: a struct
+/// with these fields. A struct with one field can be created from it, by `From`. This needs the crate
+/// `serde`. Without parentheses, name a type that derives `Serialize` and `Deserialize`, by a single
+/// identifier. The optional list `fenced` gives commands a second form, which carries the fencing token of a
+/// lock (see [`fencing`](crate::fencing)). With `encoding { SelfDescribing }` at the end, the kind has that
+/// [`Encoding`]. It never changes after a release.
 ///
 /// ```
 /// atomix_resource::operations! {
@@ -342,7 +343,8 @@ macro_rules! operations {
     };
 }
 
-/// Declares the type of an operation, if it has a list of fields. [`operations!`](crate::operations) calls this.
+/// Declares the type of an operation, if it has a list of fields. [`operations!`](crate::operations) calls
+/// this.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! operation_type {

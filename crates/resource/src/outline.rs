@@ -1,8 +1,9 @@
-//! The fields and variants of types, as `serde` sees them. A test compares them with those of the released program.
+//! The fields and variants of types, as `serde` sees them. A test compares them with those of the released
+//! program.
 //!
-//! Each type is deserialized from made-up values, several times, so that an enum gets each of its variants. The names of all
-//! fields and variants are always listed. What they contain is listed up to a field that contains its own type, or refuses
-//! made-up values, as an IP address does.
+//! Each type is deserialized from made-up values, several times, so that an enum gets each of its variants.
+//! The names of all fields and variants are always listed. What they contain is listed up to a field that
+//! contains its own type, or refuses made-up values, as an IP address does.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -32,8 +32,8 @@ pub(crate) fn is_below(path: &str, prefix: &str) -> bool {
     prefix == "/" || path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Returns the prefixes of a path below which the registry counts resources, shortest first. The bound on their number keeps long paths
-/// cheap.
+/// Returns the prefixes of a path below which the registry counts resources, shortest first. The bound on
+/// their number keeps long paths cheap.
 pub(crate) fn counted_prefixes(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices('/').skip(1).take(4).map(|(end, _)| &path[..end])
 }

@@ -14,7 +14,8 @@ use crate::fencing::Announcement;
 use crate::management::exists;
 use crate::unwritten;
 
-/// The opening of a resource in one session. Dropping it closes the instance, if handles of this kind can be closed.
+/// The opening of a resource in one session. Dropping it closes the instance, if handles of this kind can be
+/// closed.
 pub(crate) struct Place {
     pub(crate) session: Arc<dyn Session>,
     pub(crate) instance: InstanceId,
@@ -24,7 +25,8 @@ pub(crate) struct Place {
     /// Precedes the fenced commands of this opening.
     pub(crate) announcement: Announcement,
     close: Option<Bytes>,
-    /// Whether the resource was [unwritten] when it was opened. Then servers may remove it between two sessions.
+    /// Whether the resource was [unwritten] when it was opened. Then servers may remove it between two
+    /// sessions.
     is_unwritten: bool,
 }
 
@@ -101,7 +103,8 @@ impl Opened {
         }
     }
 
-    /// Returns whether this opening reaches the same resource as a later one, now or after the recovery that is under way.
+    /// Returns whether this opening reaches the same resource as a later one, now or after the recovery that
+    /// is under way.
     pub(crate) fn continues_as(&self, later: &Opened) -> bool {
         let (place, later) = (self.place(), later.place());
         let is_created_again = matches!(self, Opened::Again(reopened) if reopened.again.is_removed_unused || place.is_unwritten)
@@ -137,7 +140,8 @@ pub(crate) type Check = Box<dyn Fn(Arc<Place>) -> Checking + Send + Sync>;
 pub(crate) type Checking = Pin<Box<dyn Future<Output = Result<bool, ResourceError>> + Send>>;
 
 impl Again {
-    /// Opens in `session` what was open at `last`. Never reaches a later resource at the same path, unless servers remove unused ones.
+    /// Opens in `session` what was open at `last`. Never reaches a later resource at the same path, unless
+    /// servers remove unused ones.
     async fn open(&self, session: &Arc<dyn Session>, last: &Place) -> Result<Arc<Place>, ResourceError> {
         let may_be_removed = self.is_removed_unused || last.is_unwritten;
         if may_be_removed || exists(session, &self.path).await?.is_some() {
@@ -146,7 +150,8 @@ impl Again {
             } else {
                 self.open.clone()
             };
-            // If the resource is deleted in between, this creates an empty one, which the handle does not use.
+            // If the resource is deleted in between, this creates an empty one, which the handle does not
+            // use.
             let outcome = session.submit(open, &mut |_| ()).await?;
             let reply = unwritten::read_reply(&**session, &self.path, &outcome.body);
             if let Some((OpenReply::Opened { instance, resource }, is_unwritten)) = reply {

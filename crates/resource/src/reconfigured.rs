@@ -1,7 +1,9 @@
-//! Resources whose configuration an opening replaces while they are unused: see [`Resource::KEEPS_CONFIGURATION`].
+//! Resources whose configuration an opening replaces while they are unused: see
+//! [`Resource::KEEPS_CONFIGURATION`].
 //!
-//! Released servers removed such a resource when it was unused, so that the next opening chose its configuration. Programs rely on that.
-//! A client that recovers must not undo a later change of the configuration, so it [marks](crate::unwritten) its opening.
+//! Released servers removed such a resource when it was unused, so that the next opening chose its
+//! configuration. Programs rely on that. A client that recovers must not undo a later change of the
+//! configuration, so it [marks](crate::unwritten) its opening.
 
 use atomix_protocol::envelope::{Envelope, OpenResource};
 use bytes::Bytes;
@@ -13,7 +15,8 @@ use crate::resource::Resource;
 use crate::unwritten::{is_marked, marked};
 
 impl Registry {
-    /// Passes the configuration of an opening to its resource, if no session has the resource open. `command` is the encoded opening.
+    /// Passes the configuration of an opening to its resource, if no session has the resource open. `command`
+    /// is the encoded opening.
     pub(crate) fn reconfigure_unused(&mut self, command: &[u8], open: &OpenResource) {
         if !self.kinds.get(open.kind.as_str()).is_some_and(|kind| kind.keeps_configuration) {
             return;

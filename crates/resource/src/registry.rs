@@ -275,7 +275,8 @@ impl Registry {
         }
     }
 
-    /// Tells the resources of a session that its client has closed it. Later entries of the clean-up don't know why a session has ended.
+    /// Tells the resources of a session that its client has closed it. Later entries of the clean-up don't
+    /// know why a session has ended.
     fn note_closing(&mut self, session: SessionId) {
         let opened = self.state.opened.range((session, ResourceId(0), InstanceId(0))..);
         for (_, resource, _) in opened.take_while(|(owner, ..)| *owner == session) {

@@ -13,8 +13,8 @@ use crate::resource::Resource;
 /// Pause after a failed attempt to renew something.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
-/// What a handle attaches to its open resource. It is attached when it is first used, and again in each later session of a client that
-/// recovers.
+/// What a handle attaches to its open resource. It is attached when it is first used, and again in each later
+/// session of a client that recovers.
 pub struct Renewed<T>(Mutex<Option<(Arc<Place>, Arc<T>)>>);
 
 impl<T> Renewed<T> {
@@ -49,7 +49,8 @@ impl<T> fmt::Debug for Renewed<T> {
 
 /// Repeats an attempt to renew `owner` in a new session, until the attempt returns true or the session ends.
 ///
-/// Between the attempts, the future does not keep `owner` alive. It ends when the program has dropped `owner`.
+/// Between the attempts, the future does not keep `owner` alive. It ends when the program has dropped
+/// `owner`.
 #[doc(hidden)]
 pub fn keep_trying<T, F>(owner: &Arc<T>, session: Arc<dyn Session>, attempt: fn(Arc<T>) -> F) -> Renewing
 where

@@ -29,8 +29,9 @@ where
     N: Resource<Configuration = ()>,
     E: Resource<Configuration = ()>,
 {
-    /// Opens the resource at a path, whichever of the two kinds it has. If there is none, one of the newer kind is created.
-    /// While a server of the cluster does not know that kind, one of the earlier kind is created.
+    /// Opens the resource at a path, whichever of the two kinds it has. If there is none, one of the newer
+    /// kind is created. While a server of the cluster does not know that kind, one of the earlier kind is
+    /// created.
     ///
     /// # Errors
     /// As [`Handle::open`].
@@ -39,7 +40,8 @@ where
         path: &str,
         sharing: Sharing,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<N, E> {
-        // The first attempt does not wait for the level of the newer kind: the path may have a resource already.
+        // The first attempt does not wait for the level of the newer kind: the path may have a resource
+        // already.
         let opening = Opening::<N>::new(session, path, &(), sharing, Duration::ZERO);
         let (session, path) = (session.clone(), Arc::<str>::from(path));
         async move {
@@ -48,10 +50,12 @@ where
                 if let Err(ResourceError::UnknownKind(_)) = current
                     && management::exists(&session, &path).await?.is_none()
                 {
-                    // The servers of a cluster that has just formed take a moment to find out what all of them know.
+                    // The servers of a cluster that has just formed take a moment to find out what all of
+                    // them know.
                     current = Handle::open(&session, &path, &(), sharing).await;
                     if let Err(ResourceError::UnknownKind(_)) = current {
-                        // If one of them is away, both kinds get their levels at once when it returns. Then the newer one must win.
+                        // If one of them is away, both kinds get their levels at once when it returns. Then
+                        // the newer one must win.
                         wait_for_level::<E>(&session).await?;
                         current = Opening::new(&session, &path, &(), sharing, Duration::ZERO).await;
                     }
@@ -72,7 +76,8 @@ where
     }
 }
 
-/// Waits until the cluster has a level for a kind, and creates nothing: servers check the level first, and then refuse the empty path.
+/// Waits until the cluster has a level for a kind, and creates nothing: servers check the level first, and
+/// then refuse the empty path.
 async fn wait_for_level<R: Resource<Configuration = ()>>(
     session: &Arc<dyn Session>,
 ) -> Result<(), ResourceError> {

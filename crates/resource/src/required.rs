@@ -1,7 +1,8 @@
 //! Configurations of `#[create]` that have no `Default`.
 //!
-//! [`Resource::Configuration`](crate::Resource::Configuration) demands `Default`, and a macro can't see whether a type has it. So the
-//! written code asks the compiler through [`Probe`], and wraps a type without it in [`Required`].
+//! [`Resource::Configuration`](crate::Resource::Configuration) demands `Default`, and a macro can't see
+//! whether a type has it. So the written code asks the compiler through [`Probe`], and wraps a type without
+//! it in [`Required`].
 
 use std::marker::PhantomData;
 
@@ -12,7 +13,8 @@ use crate::error::ResourceError;
 use crate::opaque::Opaque;
 use crate::resource::BadConfiguration;
 
-/// A configuration without a default. It is encoded as `C` itself, so a later release of the program can give `C` a default.
+/// A configuration without a default. It is encoded as `C` itself, so a later release of the program can give
+/// `C` a default.
 ///
 /// The default of this type is no configuration. It opens an existing resource, and creates none.
 #[derive(Debug)]
@@ -45,7 +47,8 @@ impl<'de, C: Deserialize<'de>> Deserialize<'de> for Required<C> {
     }
 }
 
-/// Tells whether the concrete type `C` has `Default`. The inherent constant hides that of [`LacksDefault`] where it applies.
+/// Tells whether the concrete type `C` has `Default`. The inherent constant hides that of [`LacksDefault`]
+/// where it applies.
 #[derive(Debug)]
 pub struct Probe<C>(PhantomData<C>);
 

@@ -19,10 +19,11 @@ use crate::snapshot;
 /// Every replica holds a copy of the state and makes the same calls in the same order, on one thread. The
 /// result of a call may depend only on the state and the arguments. If it depends on a clock, the system's
 /// random numbers, the order of a hash map or a file, the replicas diverge. Use [`Context::time`] and
-/// [`Context::random`] instead. Servers compare their copies, and stop a resource of which no majority has equal ones.
+/// [`Context::random`] instead. Servers compare their copies, and stop a resource of which no majority has
+/// equal ones.
 ///
-/// A panic stops the resource on all servers, and changes nothing else: the state is cloned before each call. See
-/// [`Resource::REVISION`].
+/// A panic stops the resource on all servers, and changes nothing else: the state is cloned before each call.
+/// See [`Resource::REVISION`].
 ///
 /// [`Resource::Operations`] lists the operations. The state implements [`Apply`](crate::Apply) for each
 /// command and [`Answer`](crate::Answer) for each query. This trait covers everything else: creation,
@@ -41,20 +42,22 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// [`Resource::restore`] to read the earlier forms.
     const VERSION: u16 = 1;
 
-    /// Revision of the code. Raise it when you have mended what stopped the resource. A stopped resource goes on when all servers have a
-    /// later revision than when it stopped, and an operator resumes it.
+    /// Revision of the code. Raise it when you have mended what stopped the resource. A stopped resource goes
+    /// on when all servers have a later revision than when it stopped, and an operator resumes it.
     const REVISION: u16 = 1;
 
-    /// Whether servers remove an unused resource, because [`Resource::is_idle`] can be true. A client that recovers then creates it again.
+    /// Whether servers remove an unused resource, because [`Resource::is_idle`] can be true. A client that
+    /// recovers then creates it again.
     const IS_REMOVED_UNUSED: bool = false;
 
-    /// Whether servers remove an unused resource until [`Resource::has_written`] was true once. A client that recovers then creates it
-    /// again. This is for kinds without a configuration that were released without [`Resource::IS_REMOVED_UNUSED`].
+    /// Whether servers remove an unused resource until [`Resource::has_written`] was true once. A client that
+    /// recovers then creates it again. This is for kinds without a configuration that were released without
+    /// [`Resource::IS_REMOVED_UNUSED`].
     #[doc(hidden)]
     const IS_REMOVED_UNWRITTEN: bool = false;
 
-    /// Whether servers call [`Resource::opened_unused`]. This is for a kind that was released without keeping its configuration while
-    /// it is unused.
+    /// Whether servers call [`Resource::opened_unused`]. This is for a kind that was released without keeping
+    /// its configuration while it is unused.
     #[doc(hidden)]
     const KEEPS_CONFIGURATION: bool = false;
 
@@ -62,16 +65,17 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     #[doc(hidden)]
     const NOTES_CLOSING: bool = false;
 
-    /// The right that creates the resource and sends its commands, in a cluster with [rules](crate::permissions). Queries need
-    /// [`Right::Read`].
+    /// The right that creates the resource and sends its commands, in a cluster with
+    /// [rules](crate::permissions). Queries need [`Right::Read`].
     const RIGHT: Right = Right::Write;
 
-    /// Numbers of the commands that need only [`Right::Read`]. They begin or end a watch, or give back what the caller holds.
+    /// Numbers of the commands that need only [`Right::Read`]. They begin or end a watch, or give back what
+    /// the caller holds.
     const COMMANDS_OF_READERS: &'static [u16] = &[];
 
-    /// Whether commands may call [`confirm_delivery`](crate::CommandContext::confirm_delivery), so that a writer waits for the clients
-    /// that watch. A session that has such a resource open only to read it gets the timeout of readers. Set it to `false` if no
-    /// command waits for events.
+    /// Whether commands may call [`confirm_delivery`](crate::CommandContext::confirm_delivery), so that a
+    /// writer waits for the clients that watch. A session that has such a resource open only to read it gets
+    /// the timeout of readers. Set it to `false` if no command waits for events.
     const CONFIRMS_DELIVERY: bool =
         !matches!(Self::KIND.as_bytes(), [b's', b't', b'd', b'/', ..] | b"map" | b"lock");
 
@@ -121,46 +125,51 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
         Deletion::Now
     }
 
-    /// Returns whether the resource holds nothing that a later user would miss. Then it is removed when no session has it
-    /// open any more. A kind that overrides this sets [`Resource::IS_REMOVED_UNUSED`].
+    /// Returns whether the resource holds nothing that a later user would miss. Then it is removed when no
+    /// session has it open any more. A kind that overrides this sets [`Resource::IS_REMOVED_UNUSED`].
     fn is_idle(&self) -> bool {
         false
     }
 
-    /// Returns whether the command with this number, which was just applied, has written to a resource that was unwritten before.
+    /// Returns whether the command with this number, which was just applied, has written to a resource that
+    /// was unwritten before.
     #[doc(hidden)]
     fn has_written(&self, _command: u16) -> bool {
         true
     }
 
-    /// Returns the fencing tokens of the grants that are held now. `None` if this resource grants nothing, or does not tell.
+    /// Returns the fencing tokens of the grants that are held now. `None` if this resource grants nothing, or
+    /// does not tell.
     ///
-    /// A [fenced](crate::fencing) command passes while its token is among them. [`serve_grants!`](crate::serve_grants) writes this method.
-    /// All servers must give the same answer. So add it to a released kind only while no client uses its tokens.
+    /// A [fenced](crate::fencing) command passes while its token is among them.
+    /// [`serve_grants!`](crate::serve_grants) writes this method. All servers must give the same answer. So
+    /// add it to a released kind only while no client uses its tokens.
     fn held_tokens(&self) -> Option<Vec<crate::Index>> {
         None
     }
 
-    /// Decides about the token of a [fenced](crate::fencing) command, in place of [`Resource::held_tokens`]. This is for a resource whose
-    /// tokens are not indexes of entries.
+    /// Decides about the token of a [fenced](crate::fencing) command, in place of [`Resource::held_tokens`].
+    /// This is for a resource whose tokens are not indexes of entries.
     #[doc(hidden)]
     fn judge_token(&self, _token: crate::Index) -> Option<Result<(), FenceRefusal>> {
         None
     }
 
-    /// Gets the configuration of a client that opens the resource while no session has it open. The recovery of a client does not count.
+    /// Gets the configuration of a client that opens the resource while no session has it open. The recovery
+    /// of a client does not count.
     #[doc(hidden)]
     fn opened_unused(&mut self, _configuration: Self::Configuration) {}
 
-    /// Learns that a client has closed its session, before [`Resource::session_ended`]. It is not called after an expiry.
+    /// Learns that a client has closed its session, before [`Resource::session_ended`]. It is not called
+    /// after an expiry.
     #[doc(hidden)]
     fn session_closes(&mut self, _session: SessionId) {}
 
     /// Reads a state from a snapshot that has it in the form `version`.
     ///
     /// # Errors
-    /// If the bytes are not exactly those that a state of this version gives. With [`Encoding::SelfDescribing`], fields that
-    /// have a default may be missing, but nothing may get lost.
+    /// If the bytes are not exactly those that a state of this version gives. With
+    /// [`Encoding::SelfDescribing`], fields that have a default may be missing, but nothing may get lost.
     fn restore(version: u16, state: &Bytes) -> Result<Self, RestoreError> {
         if version != Self::VERSION {
             return Err(RestoreError(format!(

@@ -75,8 +75,8 @@ pub(crate) fn write_state<T: Serialize>(
     }
 }
 
-/// Reads the state of a resource. In the self-describing form, fields that have a default may be missing. Nothing that
-/// the bytes hold may be missing in the state.
+/// Reads the state of a resource. In the self-describing form, fields that have a default may be missing.
+/// Nothing that the bytes hold may be missing in the state.
 pub(crate) fn read_state<T: Serialize + DeserializeOwned>(
     encoding: Encoding,
     bytes: &Bytes,

@@ -1,8 +1,8 @@
 //! Stacks for deeply nested values.
 //!
-//! Serde, `Clone` and `Drop` use stack for each level of a value, and an overflow aborts the process. The stack of a thread may
-//! hold only a few thousand levels. So deep values are handled on larger stacks. The system provides their memory only as far
-//! as it is used.
+//! Serde, `Clone` and `Drop` use stack for each level of a value, and an overflow aborts the process. The
+//! stack of a thread may hold only a few thousand levels. So deep values are handled on larger stacks. The
+//! system provides their memory only as far as it is used.
 
 use std::cell::Cell;
 use std::sync::{Mutex, PoisonError};
@@ -52,7 +52,8 @@ impl Room {
 /// Calls `attempt`. While it uses up its room, calls it again on a larger stack, up to `most` bytes.
 ///
 /// # Panics
-/// If the system has no memory for a stack. An error could give a command another result on this server than on the others.
+/// If the system has no memory for a stack. An error could give a command another result on this server than
+/// on the others.
 pub(crate) fn with_room<T>(most: usize, mut attempt: impl FnMut(&Room) -> T) -> T {
     let mut try_with = |bytes| {
         let room = Room::below_here(bytes);
@@ -70,7 +71,8 @@ pub(crate) fn with_room<T>(most: usize, mut attempt: impl FnMut(&Room) -> T) -> 
     }
 }
 
-/// Runs code on a stack that holds millions of levels. This is for code that can't be interrupted or repeated, such as `Drop`.
+/// Runs code on a stack that holds millions of levels. This is for code that can't be interrupted or
+/// repeated, such as `Drop`.
 pub(crate) fn on_large_stack<T>(call: impl FnOnce() -> T) -> T {
     let unused = || UNUSED.lock().unwrap_or_else(PoisonError::into_inner);
     if !CAN_SWITCH || FLOOR.get() != 0 {
@@ -89,7 +91,8 @@ pub(crate) fn is_nearly_full() -> bool {
     position() < FLOOR.get()
 }
 
-/// Creates a stack of at most a quarter of what the system grants, so that a process with little address space keeps most of it.
+/// Creates a stack of at most a quarter of what the system grants, so that a process with little address
+/// space keeps most of it.
 fn large_stack() -> Option<Stack> {
     let is_modest = |size: &usize| size.checked_mul(4).and_then(Stack::new).is_some();
     LARGE_SIZES.into_iter().find(is_modest).and_then(Stack::new)

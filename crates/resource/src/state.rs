@@ -50,7 +50,8 @@ pub(crate) struct State {
     pub(crate) opened: OrdSet<(SessionId, ResourceId, InstanceId)>,
     /// The shared instance of each session at each resource. Invariant: derived from `instances`.
     pub(crate) shared: OrdMap<(SessionId, ResourceId), InstanceId>,
-    /// Further openings of shared instances, beside the first. Only kinds whose handles can be closed count them.
+    /// Further openings of shared instances, beside the first. Only kinds whose handles can be closed count
+    /// them.
     pub(crate) openings: OrdMap<InstanceId, u64>,
     /// Number of instances of each resource. Invariant: derived from `instances`.
     pub(crate) users: OrdMap<ResourceId, u64>,
@@ -58,7 +59,8 @@ pub(crate) struct State {
     pub(crate) handles: OrdMap<SessionId, u64>,
     /// Number of resources below short prefixes. Invariant: derived from `resources`.
     pub(crate) below: OrdMap<Arc<str>, u64>,
-    /// The resource at the path of the permissions, which each request needs. Invariant: derived from `resources`.
+    /// The resource at the path of the permissions, which each request needs. Invariant: derived from
+    /// `resources`.
     pub(crate) permissions: Option<ResourceId>,
     /// The resource that set each pending timer. Invariant: has exactly the pending timers of the session
     /// table.
@@ -74,8 +76,8 @@ pub(crate) struct State {
     pub(crate) unwritten: Unwritten,
     /// The kind of each deleted resource that still has instances. It tells which operation closes them.
     ///
-    /// Earlier servers keep such instances until the session ends. So only deletions after the announcement of `unwritten` are listed,
-    /// because those servers stop there.
+    /// Earlier servers keep such instances until the session ends. So only deletions after the announcement
+    /// of `unwritten` are listed, because those servers stop there.
     pub(crate) deleted_kinds: OrdMap<ResourceId, String>,
     /// What servers compare. Not replicated.
     pub(crate) tracer: Tracer,

@@ -47,7 +47,8 @@ pub struct Lifetime {
 }
 
 impl Lifetime {
-    /// Returns the lifetime of writes that always set a deadline. It is rounded up, so that no entry goes early.
+    /// Returns the lifetime of writes that always set a deadline. It is rounded up, so that no entry goes
+    /// early.
     #[must_use]
     pub fn of(ttl: Duration) -> Self {
         let keep_ms = u64::try_from(ttl.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);

@@ -1,16 +1,21 @@
-//! Resources that go with their last instance as long as they were never written: see [`Resource::IS_REMOVED_UNWRITTEN`].
+//! Resources that go with their last instance as long as they were never written: see
+//! [`Resource::IS_REMOVED_UNWRITTEN`].
 //!
-//! A client that recovers must be able to create such a resource again, and clients of earlier versions can't. So:
+//! A client that recovers must be able to create such a resource again, and clients of earlier versions
+//! can't. So:
 //!
-//! - A client *marks* its openings: it writes their last number with one byte more than needed, which earlier servers ignore.
-//! - From [`LEVEL`] on, a resource that a marked opening creates counts as *unwritten*. That ends with its first write, or with an
-//!   opening that is not marked.
-//! - A client that may only read can create nothing, so another one may open a resource for it in advance. A resource at a path
-//!   with such a client never counts as unwritten.
-//! - The reply to a marked opening of an unwritten resource has one further byte. After a recovery, this client sends the resource's
-//!   id as the configuration. It then gets whichever resource the path has, or a new one, unless its resource was deleted.
-//! - Nothing is removed before an *announcement*, which the first such reply asks for. A server that lacks the level stops at that
-//!   entry (M2). Without it, such a server would keep a resource that the others remove.
+//! - A client *marks* its openings: it writes their last number with one byte more than needed, which earlier
+//!   servers ignore.
+//! - From [`LEVEL`] on, a resource that a marked opening creates counts as *unwritten*. That ends with its
+//!   first write, or with an opening that is not marked.
+//! - A client that may only read can create nothing, so another one may open a resource for it in advance. A
+//!   resource at a path with such a client never counts as unwritten.
+//! - The reply to a marked opening of an unwritten resource has one further byte. After a recovery, this
+//!   client sends the resource's id as the configuration. It then gets whichever resource the path has, or a
+//!   new one, unless its resource was deleted.
+//! - Nothing is removed before an *announcement*, which the first such reply asks for. A server that lacks
+//!   the level stops at that entry (M2). Without it, such a server would keep a resource that the others
+//!   remove.
 
 use std::collections::VecDeque;
 
@@ -28,7 +33,8 @@ use crate::resource::Resource;
 
 /// Pseudo kind by which servers announce that they can remove unwritten resources.
 pub(crate) const LEVEL: &str = "(unwritten)";
-/// Most deletions that the registry remembers. After that many later ones, a handle that recovers creates its resource again.
+/// Most deletions that the registry remembers. After that many later ones, a handle that recovers creates its
+/// resource again.
 const MOST_DELETED: usize = 4_096;
 /// The bit of a varint's byte that says that another byte follows.
 const MORE: u8 = 0x80;
@@ -151,7 +157,8 @@ pub(crate) fn marked(open: OpenResource) -> Bytes {
     [head, &[last | MORE, 0]].concat().into()
 }
 
-/// Returns whether an encoded opening is marked. The configuration precedes the sharing and may end with any byte, so only the length tells.
+/// Returns whether an encoded opening is marked. The configuration precedes the sharing and may end with any
+/// byte, so only the length tells.
 pub(crate) fn is_marked(command: &[u8], open: &OpenResource) -> bool {
     command.len() == Envelope::Open(open.clone()).encode().len() + 1
 }
@@ -164,7 +171,8 @@ pub(crate) fn reopening(open: &Bytes, resource: ResourceId) -> Bytes {
     marked(OpenResource { configuration: codec::to_bytes(&resource), ..open })
 }
 
-/// Decodes the reply to an opening of `path`, and whether the resource is unwritten. Submits the announcement if the servers ask for it.
+/// Decodes the reply to an opening of `path`, and whether the resource is unwritten. Submits the announcement
+/// if the servers ask for it.
 pub(crate) fn read_reply(session: &dyn Session, path: &str, reply: &Bytes) -> Option<(OpenReply, bool)> {
     let (reply, rest) = codec::take_from_bytes::<OpenReply>(reply).ok()?;
     if rest.is_empty() {

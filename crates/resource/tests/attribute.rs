@@ -1,4 +1,5 @@
-//! What `#[resource]` makes of configurations, refusals, opaque values, and types that a later release has changed.
+//! What `#[resource]` makes of configurations, refusals, opaque values, and types that a later release has
+//! changed.
 
 use std::collections::BTreeMap;
 

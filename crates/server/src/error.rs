@@ -4,8 +4,8 @@ use atomix_engine::StopReason;
 use atomix_storage::StorageError;
 use thiserror::Error;
 
-/// Why a server did not start, or stopped by itself. Such an error is final: remove its cause, then start the server
-/// again.
+/// Why a server did not start, or stopped by itself. Such an error is final: remove its cause, then start the
+/// server again.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ServerError {

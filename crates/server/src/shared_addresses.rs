@@ -12,7 +12,8 @@ use crate::options::ServerOptions;
 /// Longest delay of a start by a slow resolver.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Returns those that matter when a server checks the cluster of its directory: the ones that its configuration lacks.
+/// Returns those that matter when a server checks the cluster of its directory: the ones that its
+/// configuration lacks.
 pub(crate) async fn shared_addresses(
     transport: &dyn Transport,
     options: &ServerOptions,

@@ -1,6 +1,7 @@
 //! Follows commands from their receipt to their reply, with one `tracing` span each.
 //!
-//! The engine can't use `tracing`, so this module reads its inputs and outputs. It decodes nothing while spans are disabled.
+//! The engine can't use `tracing`, so this module reads its inputs and outputs. It decodes nothing while
+//! spans are disabled.
 
 use std::collections::BTreeMap;
 use std::mem;

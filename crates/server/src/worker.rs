@@ -15,8 +15,9 @@ use tokio::sync::oneshot;
 
 use crate::ServerError;
 
-/// Message from a disk thread to the event loop: the engine's next input, or the error that ended the thread. The
-/// channel needs no limit, because the engine requests only one write at a time, and one chunk per follower.
+/// Message from a disk thread to the event loop: the engine's next input, or the error that ended the thread.
+/// The channel needs no limit, because the engine requests only one write at a time, and one chunk per
+/// follower.
 pub(crate) type Done = Result<Input, ServerError>;
 
 /// The time at which a worker must be called even without a job, or the error that ends it.
@@ -39,8 +40,8 @@ impl Drop for WakesOnDrop {
 }
 
 impl<J: Send + 'static> Worker<J> {
-    /// Calls `work` on a new thread: with each job, and without one at the start and whenever it is due. A panic is reported like
-    /// an error.
+    /// Calls `work` on a new thread: with each job, and without one at the start and whenever it is due. A
+    /// panic is reported like an error.
     pub(crate) fn spawn(
         host: &Arc<dyn Host>,
         name: &str,
@@ -54,7 +55,8 @@ impl<J: Send + 'static> Worker<J> {
         Ok(Worker { jobs, thread: WakesOnDrop(thread.map_err(no_thread)?), ended })
     }
 
-    /// Queues a job. If the thread has ended, the job is dropped; the thread has already reported why it ended.
+    /// Queues a job. If the thread has ended, the job is dropped; the thread has already reported why it
+    /// ended.
     pub(crate) fn give(&self, job: J) {
         let _ = self.jobs.send(job);
         self.thread.0.wake_by_ref();

@@ -4,7 +4,8 @@ use atomix_protocol::access::AccessToken;
 use atomix_protocol::{Index, InstanceId, SessionId};
 use bytes::Bytes;
 
-/// Replicated rules and tokens. A server consults them before it logs or answers a request, never while it applies an entry.
+/// Replicated rules and tokens. A server consults them before it logs or answers a request, never while it
+/// applies an entry.
 pub trait Access {
     /// Returns a value that changes whenever rules or tokens change.
     fn version(&self) -> Index;
@@ -18,14 +19,16 @@ pub trait Access {
     /// Returns whether a rule allows an action to a client.
     fn allows(&self, client: &str, action: Action<'_>) -> bool;
 
-    /// Returns whether a command only begins or ends a watch, closes a handle, or gives back what its session holds.
+    /// Returns whether a command only begins or ends a watch, closes a handle, or gives back what its session
+    /// holds.
     fn is_for_readers(&self, session: SessionId, command: &Bytes) -> bool;
 
     /// Returns what a client uses already, if the command opens a resource.
     fn usage(&self, client: &str, session: SessionId, command: &Bytes) -> Option<Usage>;
 
-    /// Returns what to log in place of an allowed command, if the command could exceed the client's rights by the time it is applied.
-    /// The replacement has the same effect while the rights cover it, and no effect otherwise.
+    /// Returns what to log in place of an allowed command, if the command could exceed the client's rights by
+    /// the time it is applied. The replacement has the same effect while the rights cover it, and no effect
+    /// otherwise.
     fn confine(&self, _client: &str, _command: &Bytes) -> Option<Bytes> {
         None
     }

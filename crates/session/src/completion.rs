@@ -44,8 +44,8 @@ impl Completion {
         completion
     }
 
-    /// Adds the client that submitted the command. If the session has ended, the error then shows whether a retry may
-    /// succeed.
+    /// Adds the client that submitted the command. If the session has ended, the error then shows whether a
+    /// retry may succeed.
     #[must_use]
     pub fn of(self, client: Option<Arc<Sessions>>) -> Self {
         Completion { client, ..self }
@@ -59,7 +59,8 @@ impl Completion {
         Completion { _queued: Some(queued), ..self }
     }
 
-    /// Takes the result of a call in one session, if it is there. The waker of an earlier poll stays registered.
+    /// Takes the result of a call in one session, if it is there. The waker of an earlier poll stays
+    /// registered.
     pub(crate) fn try_take(&mut self) -> Option<Result<Outcome, SessionError>> {
         let Source::Session(receiver) = &mut self.source else { return None };
         match receiver.try_recv() {

@@ -1,4 +1,5 @@
-//! The leader's record of the events that were sent and acknowledged. It lasts for one term and is not replicated.
+//! The leader's record of the events that were sent and acknowledged. It lasts for one term and is not
+//! replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +14,8 @@ use crate::table::{Backlog, Event, SessionInfo, Table};
 const EVENTS_IN_FLIGHT: u64 = 256;
 /// Most bytes of unacknowledged events on one link.
 const BYTES_IN_FLIGHT: u64 = 1 << 20;
-/// Large events get room for this many of them instead, up to [`LARGE_BYTES_IN_FLIGHT`]. One at a time, they would fall behind a
-/// writer that has several large values in flight.
+/// Large events get room for this many of them instead, up to [`LARGE_BYTES_IN_FLIGHT`]. One at a time, they
+/// would fall behind a writer that has several large values in flight.
 const LARGE_EVENTS_IN_FLIGHT: u64 = 16;
 const LARGE_BYTES_IN_FLIGHT: u64 = 16 << 20;
 /// Acknowledgements are logged when they exceed this part of a session's bound.
@@ -32,8 +33,8 @@ pub struct Deliveries {
     most: Backlog,
     /// The sessions that were in contact in this term.
     sessions: BTreeMap<SessionId, Delivery>,
-    /// Sessions that may have acknowledged events or replies that the log has not trimmed. All sessions with such
-    /// acknowledgements are in it.
+    /// Sessions that may have acknowledged events or replies that the log has not trimmed. All sessions with
+    /// such acknowledgements are in it.
     untrimmed: BTreeSet<SessionId>,
     /// Those among them that may have acknowledged enough for a log entry.
     worth_logging: BTreeSet<SessionId>,
@@ -44,7 +45,8 @@ pub struct Deliveries {
 struct Delivery {
     /// Index of the last event acknowledged. The session has had an event at this index.
     acknowledged: Index,
-    /// Lowest sequence without a reply, as reported by the client. At most one above the last sequence applied.
+    /// Lowest sequence without a reply, as reported by the client. At most one above the last sequence
+    /// applied.
     lowest_unanswered: Sequence,
     link: Option<Link>,
 }
@@ -70,8 +72,8 @@ pub struct EventFrame {
 }
 
 impl Deliveries {
-    /// Creates an empty record, as on a server that is not the leader. A session with more than `most` unacknowledged
-    /// events is [`overflowing`](Self::overflowing).
+    /// Creates an empty record, as on a server that is not the leader. A session with more than `most`
+    /// unacknowledged events is [`overflowing`](Self::overflowing).
     #[must_use]
     pub fn new(most: Backlog) -> Self {
         Deliveries {
@@ -87,15 +89,16 @@ impl Deliveries {
         *self = Deliveries::new(self.most);
     }
 
-    /// Notes that a session has a link and that its client has the events up to `last_event`. Later events are sent on
-    /// the link. Returns whether this acknowledges further events.
+    /// Notes that a session has a link and that its client has the events up to `last_event`. Later events
+    /// are sent on the link. Returns whether this acknowledges further events.
     pub fn attached(&mut self, table: &Table, session: SessionId, last_event: Index) -> bool {
         let Some(info) = table.session(session) else {
             return false;
         };
         let news = self.acknowledged(table, session, last_event, None);
         let delivery = self.sessions.entry(session).or_default();
-        // A client can't have an event that was never published. It then gets all events that it has not acknowledged.
+        // A client can't have an event that was never published. It then gets all events that it has not
+        // acknowledged.
         let sent = if last_event <= info.event_index { last_event } else { delivery.acknowledged };
         delivery.link = Some(Link { sent, since: table.applied().0 });
         news
@@ -116,8 +119,8 @@ impl Deliveries {
     }
 
     /// Notes an acknowledgement outside the log: the events through `event` and, if given, the replies below
-    /// `lowest_unanswered`. Values that are impossible by the table are ignored. Returns whether this acknowledges
-    /// further events.
+    /// `lowest_unanswered`. Values that are impossible by the table are ignored. Returns whether this
+    /// acknowledges further events.
     pub fn acknowledged(
         &mut self,
         table: &Table,
@@ -145,15 +148,16 @@ impl Deliveries {
         news
     }
 
-    /// Returns the last event that a session has acknowledged outside the log in this term; zero if there is none.
+    /// Returns the last event that a session has acknowledged outside the log in this term; zero if there is
+    /// none.
     #[must_use]
     pub fn last_acknowledged(&self, session: SessionId) -> Index {
         self.sessions.get(&session).map_or(Index::ZERO, |delivery| delivery.acknowledged)
     }
 
-    /// Takes the events to send on a session's link now, in order. It returns all events through `at_least`, because a
-    /// reply that requires them follows. Further events are limited by the bytes and events in flight. The next
-    /// acknowledgement makes room for more.
+    /// Takes the events to send on a session's link now, in order. It returns all events through `at_least`,
+    /// because a reply that requires them follows. Further events are limited by the bytes and events in
+    /// flight. The next acknowledgement makes room for more.
     pub fn send(&mut self, table: &Table, session: SessionId, at_least: Index) -> Vec<EventFrame> {
         let Some(delivery) = self.sessions.get_mut(&session) else {
             return Vec::new();
@@ -191,8 +195,8 @@ impl Deliveries {
     pub fn overflowing(&self, table: &Table, session: SessionId) -> bool {
         let (backlog, most) = match self.sessions.get(&session) {
             Some(delivery) => (table.backlog(session, delivery.acknowledged), self.most),
-            // The client may have sent acknowledgements to an earlier leader that did not log them. So the bound is
-            // half as large again.
+            // The client may have sent acknowledgements to an earlier leader that did not log them. So the
+            // bound is half as large again.
             None => {
                 let Backlog { events, bytes } = self.most;
                 let most = Backlog { events: events + events / 2, bytes: bytes + bytes / 2 };
@@ -213,8 +217,8 @@ impl Deliveries {
         false
     }
 
-    /// Returns the contents of an Acknowledge entry: a bounded number of sessions, beginning with those that have
-    /// acknowledged most.
+    /// Returns the contents of an Acknowledge entry: a bounded number of sessions, beginning with those that
+    /// have acknowledged most.
     pub fn fold(&mut self, table: &Table) -> Vec<Acknowledged> {
         let mut list = Vec::new();
         let mut done = Vec::new();
@@ -235,7 +239,8 @@ impl Deliveries {
         list
     }
 
-    /// Returns whether the reply of an index must wait, because a client has not acknowledged the events of that index.
+    /// Returns whether the reply of an index must wait, because a client has not acknowledged the events of
+    /// that index.
     #[must_use]
     pub fn is_held(&self, table: &Table, index: Index) -> bool {
         self.holding(table, index).next().is_some()
@@ -246,8 +251,8 @@ impl Deliveries {
         table.awaited(index).filter(move |session| self.last_acknowledged(*session) < index)
     }
 
-    /// Returns the first event that a session must acknowledge at once and has not. Until it does, its keep-alives
-    /// don't extend its life.
+    /// Returns the first event that a session must acknowledge at once and has not. Until it does, its
+    /// keep-alives don't extend its life.
     #[must_use]
     pub fn first_atomic(&self, table: &Table, session: SessionId) -> Option<Index> {
         table.first_atomic(session, self.last_acknowledged(session))
@@ -294,7 +299,8 @@ fn untrimmed(table: &Table, session: SessionId, acknowledged: Index) -> Backlog 
 }
 
 fn is_worth_logging(untrimmed: Backlog, most: Backlog) -> bool {
-    // The room for events that clients may miss does not grow with the bound, and untrimmed events take from it.
+    // The room for events that clients may miss does not grow with the bound, and untrimmed events take from
+    // it.
     untrimmed.events > most.events.min(limits::OUTBOX_EVENTS) / FOLD_PART
         || untrimmed.bytes > most.bytes.min(limits::OUTBOX_BYTES) / FOLD_PART
 }

@@ -3,15 +3,16 @@
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-/// Pseudo kind by which servers announce that they can keep the list of recent leaderships. Replicas keep it once all
-/// members can.
+/// Pseudo kind by which servers announce that they can keep the list of recent leaderships. Replicas keep it
+/// once all members can.
 pub const LEADERSHIPS: &str = "(leaderships)";
 
-/// Pseudo kind by which servers announce more room for events: see [`ROOM_EVENTS`](atomix_protocol::limits::ROOM_EVENTS).
+/// Pseudo kind by which servers announce more room for events: see
+/// [`ROOM_EVENTS`](atomix_protocol::limits::ROOM_EVENTS).
 pub const EVENT_ROOM: &str = "(event room)";
 
-/// The highest operation of each kind that may be applied, as committed in the log. At level zero the kind must not be
-/// created yet.
+/// The highest operation of each kind that may be applied, as committed in the log. At level zero the kind
+/// must not be created yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Levels(OrdMap<String, u16>);
 

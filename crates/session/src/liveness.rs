@@ -5,26 +5,27 @@ use std::time::Duration;
 
 use atomix_protocol::{LocalTime, Round, SessionId};
 
-/// Most contacts of one session that wait for different rounds. Further ones are merged into the latest, which delays
-/// their confirmation.
+/// Most contacts of one session that wait for different rounds. Further ones are merged into the latest,
+/// which delays their confirmation.
 const CONTACTS_WAITING: usize = 8;
 
-/// Decides when the leader proposes to expire a session, and which keep-alives are confirmed. Only a committed entry
-/// ends a session.
+/// Decides when the leader proposes to expire a session, and which keep-alives are confirmed. Only a
+/// committed entry ends a session.
 ///
-/// A *contact* is any frame of a session's client. A keep-alive is a contact with a number, which the leader confirms.
+/// A *contact* is any frame of a session's client. A keep-alive is a contact with a number, which the leader
+/// confirms.
 ///
-/// If the leader's process stalls, clients must not pay for it. So between two calls with `now`, at most one heartbeat
-/// counts as silence. The leader makes such a call, preferably [`Liveness::due`], at every step, and takes a step with
-/// every heartbeat.
+/// If the leader's process stalls, clients must not pay for it. So between two calls with `now`, at most one
+/// heartbeat counts as silence. The leader makes such a call, preferably [`Liveness::due`], at every step,
+/// and takes a step with every heartbeat.
 #[derive(Debug)]
 pub struct Liveness {
     heartbeat: Duration,
     /// `None` while this server is not the leader.
     clock: Option<Clock>,
     sessions: BTreeMap<SessionId, Watched>,
-    /// When to check each session again. Sessions whose expiry was proposed are not in it. An entry is never later than
-    /// the session's deadline. It moves when it is reached, not with every contact.
+    /// When to check each session again. Sessions whose expiry was proposed are not in it. An entry is never
+    /// later than the session's deadline. It moves when it is reached, not with every contact.
     checks: BTreeSet<(LocalTime, SessionId)>,
     /// Sessions with unconfirmed keep-alives, by the round of the earliest one.
     unconfirmed: BTreeSet<(Round, SessionId)>,
@@ -44,8 +45,8 @@ struct Watched {
     last_contact: LocalTime,
     /// The session's entry in `checks`. `None` after its expiry was proposed.
     check: Option<LocalTime>,
-    /// Unconfirmed keep-alives in ascending order: the last round begun when each arrived, and its number. Empty while
-    /// the session's contacts don't count.
+    /// Unconfirmed keep-alives in ascending order: the last round begun when each arrived, and its number.
+    /// Empty while the session's contacts don't count.
     contacts: VecDeque<(Round, u64)>,
     withheld: Option<Withheld>,
 }
@@ -60,8 +61,8 @@ struct Withheld {
 }
 
 impl Watched {
-    /// Returns when the session has been silent for its timeout. If the client is in contact but its contacts don't
-    /// count, it gets a full timeout from the moment at which they stopped counting.
+    /// Returns when the session has been silent for its timeout. If the client is in contact but its contacts
+    /// don't count, it gets a full timeout from the moment at which they stopped counting.
     fn deadline(&self) -> LocalTime {
         let in_contact = self.withheld.filter(|withheld| withheld.seen);
         in_contact.map_or(self.last_contact, |withheld| withheld.since.max(self.last_contact)) + self.timeout
@@ -77,8 +78,8 @@ impl Clock {
 }
 
 impl Liveness {
-    /// Creates an empty record, as on a server that is not the leader. A jump of the clock counts for at most one
-    /// `heartbeat`.
+    /// Creates an empty record, as on a server that is not the leader. A jump of the clock counts for at most
+    /// one `heartbeat`.
     #[must_use]
     pub fn new(heartbeat: Duration) -> Self {
         Liveness {
@@ -132,13 +133,14 @@ impl Liveness {
         }
     }
 
-    /// Notes a contact. `contact` is the number of a keep-alive. `round` is the last quorum round begun: only a later
-    /// one can confirm the keep-alive.
+    /// Notes a contact. `contact` is the number of a keep-alive. `round` is the last quorum round begun: only
+    /// a later one can confirm the keep-alive.
     pub fn contact(&mut self, now: LocalTime, session: SessionId, contact: Option<u64>, round: Round) {
         let Some(now) = self.read_clock(now) else {
             return;
         };
-        // Once an expiry has been proposed, the session may end in spite of new contacts. So none of them is confirmed.
+        // Once an expiry has been proposed, the session may end in spite of new contacts. So none of them is
+        // confirmed.
         let Some(watched) = self.sessions.get_mut(&session).filter(|watched| watched.check.is_some()) else {
             return;
         };
@@ -163,9 +165,9 @@ impl Liveness {
         }
     }
 
-    /// Stops counting a session's contacts, and drops its unconfirmed keep-alives. The leader does so for a session
-    /// that leaves urgent events unacknowledged or was given up. If the client stays in contact, the session expires
-    /// one timeout from now at the earliest. A repeated call has no effect.
+    /// Stops counting a session's contacts, and drops its unconfirmed keep-alives. The leader does so for a
+    /// session that leaves urgent events unacknowledged or was given up. If the client stays in contact, the
+    /// session expires one timeout from now at the earliest. A repeated call has no effect.
     pub fn withhold(&mut self, now: LocalTime, session: SessionId) {
         let Some(since) = self.read_clock(now) else {
             return;
@@ -193,8 +195,8 @@ impl Liveness {
         }
     }
 
-    /// Notes a completed quorum round of this term. The caller has applied its own no-op. Returns the last keep-alive
-    /// that the round confirms for each session. Sessions whose expiry was proposed are left out.
+    /// Notes a completed quorum round of this term. The caller has applied its own no-op. Returns the last
+    /// keep-alive that the round confirms for each session. Sessions whose expiry was proposed are left out.
     pub fn confirmed(&mut self, round: Round) -> Vec<(SessionId, u64)> {
         let mut confirmed = Vec::new();
         while let Some((first, session)) =
@@ -218,8 +220,8 @@ impl Liveness {
         confirmed
     }
 
-    /// Returns the sessions that have been silent for their timeout, each once. The caller proposes their expiry in its
-    /// own term.
+    /// Returns the sessions that have been silent for their timeout, each once. The caller proposes their
+    /// expiry in its own term.
     pub fn due(&mut self, now: LocalTime) -> Vec<SessionId> {
         let Some(now) = self.read_clock(now) else {
             return Vec::new();
@@ -248,7 +250,8 @@ impl Liveness {
         Some(*check + self.clock?.stalled)
     }
 
-    /// Returns the time on the leader's clock without the stalls of its process. `None` while this server is not the leader.
+    /// Returns the time on the leader's clock without the stalls of its process. `None` while this server is
+    /// not the leader.
     pub fn read_clock(&mut self, now: LocalTime) -> Option<LocalTime> {
         self.clock.as_mut().map(|clock| clock.read(now, self.heartbeat))
     }
@@ -347,8 +350,8 @@ mod tests {
         assert_eq!(liveness.confirmed(Round(2)), []);
     }
 
-    /// Sends a keep-alive from `ONE` with every heartbeat, and completes a round after each. Returns the sessions that
-    /// became due, and the keep-alives confirmed.
+    /// Sends a keep-alive from `ONE` with every heartbeat, and completes a round after each. Returns the
+    /// sessions that became due, and the keep-alives confirmed.
     fn talk(liveness: &mut Liveness, from: u64, until: u64) -> (Vec<(u64, SessionId)>, Vec<u64>) {
         let (mut due, mut confirmed) = (Vec::new(), Vec::new());
         for millis in (from..=until).step_by(50) {

@@ -20,7 +20,8 @@ struct Table {
 }
 
 impl Locals {
-    /// Returns the value at `path`, if it is alive and `fits` accepts it. Otherwise `create` makes the value that takes its place.
+    /// Returns the value at `path`, if it is alive and `fits` accepts it. Otherwise `create` makes the value
+    /// that takes its place.
     ///
     /// Both closures run with the table's lock held, so they must not use the table.
     pub fn get_or_create<T: Send + Sync + 'static>(

@@ -7,8 +7,8 @@ use thiserror::Error;
 
 use crate::sessions::HeldUp;
 
-/// Result of a command that took effect, or of a query that was answered. The state machine's reply may itself be a
-/// refusal.
+/// Result of a command that took effect, or of a query that was answered. The state machine's reply may
+/// itself be a refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     /// Index at which the command took effect, or whose state was read.
@@ -33,12 +33,14 @@ pub enum SessionError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum NotDone {
-    /// The calls that wait at this client have reached its limit in bytes. A client whose limit is zero also reports a busy server so.
+    /// The calls that wait at this client have reached its limit in bytes. A client whose limit is zero also
+    /// reports a busy server so.
     #[error(
         "too many calls wait at this client, or the server is busy; make fewer calls at once, or raise `waiting_bytes`"
     )]
     Busy,
-    /// The servers' disks are full. Until there is room again, servers accept only commands that free something.
+    /// The servers' disks are full. Until there is room again, servers accept only commands that free
+    /// something.
     #[error("the servers' disks are full")]
     Full,
     /// The command is larger than the limit.
@@ -55,8 +57,8 @@ pub enum NotDone {
     /// The command would create a resource of a kind that not all servers are known to support yet.
     #[error("not all servers know that kind of resource")]
     UnknownKind,
-    /// The session ended before the command was sent. A retry does not help: the client opens no other session, or does
-    /// so only after the program has dropped the guards of this one.
+    /// The session ended before the command was sent. A retry does not help: the client opens no other
+    /// session, or does so only after the program has dropped the guards of this one.
     ///
     /// While guards hold up the recovery of a client in this process, the text names them.
     #[error("the session has ended{}", HeldUp)]
@@ -64,7 +66,8 @@ pub enum NotDone {
     /// The time limit passed for a query, or for a command that was still waiting for its turn.
     #[error("timed out")]
     TimedOut,
-    /// The session ended before the command was sent, and the client is opening the next one. A retry may succeed.
+    /// The session ended before the command was sent, and the client is opening the next one. A retry may
+    /// succeed.
     #[error("the session has ended, and the client is opening the next one")]
     Recovering,
     /// The client has too many bytes in flight: [`Limit::BytesInFlight`]. A retry may succeed.

@@ -1,7 +1,8 @@
 //! The client core behind a lock, shared by the session's handles and the driver that owns the links.
 //!
-//! A handle calls the core directly, so a command takes its sequence during the call. It then wakes the driver, which
-//! carries out the outputs. The driver supplies the clock, and this module decides when to read it.
+//! A handle calls the core directly, so a command takes its sequence during the call. It then wakes the
+//! driver, which carries out the outputs. The driver supplies the clock, and this module decides when to read
+//! it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -99,12 +100,12 @@ impl SharedCore {
         action(&mut self.lock().core)
     }
 
-    /// Takes one turn of the driver: processes inputs until `next` returns `None`. The caller gives the returned
-    /// outputs to [`SharedCore::complete`].
+    /// Takes one turn of the driver: processes inputs until `next` returns `None`. The caller gives the
+    /// returned outputs to [`SharedCore::complete`].
     pub fn turn(&self, next: &mut dyn FnMut() -> Option<Input>) -> Vec<Output> {
         let mut inner = self.lock();
-        // The clock is read before the inputs are taken, because the validity that a keep-alive promises is counted
-        // from this reading.
+        // The clock is read before the inputs are taken, because the validity that a keep-alive promises is
+        // counted from this reading.
         let now = self.clock.now();
         while let Some(input) = next() {
             inner.core.step(now, input);
@@ -115,12 +116,15 @@ impl SharedCore {
         inner.core.drain(now)
     }
 
-    /// Completes commands and queries, and gives events to their sinks. Returns the outputs that concern links.
+    /// Completes commands and queries, and gives events to their sinks. Returns the outputs that concern
+    /// links.
     ///
-    /// All of it happens under one lock. Tasks that wake up meanwhile submit their next commands together once the lock
-    /// is free. Otherwise the driver and the tasks would alternate, with a thread switch for each command.
+    /// All of it happens under one lock. Tasks that wake up meanwhile submit their next commands together
+    /// once the lock is free. Otherwise the driver and the tasks would alternate, with a thread switch for
+    /// each command.
     pub fn complete(&self, outputs: Vec<Output>) -> Vec<Output> {
-        // Declared before the lock is taken, so that it is dropped after the lock is free. Dropping a sink may call the session.
+        // Declared before the lock is taken, so that it is dropped after the lock is free. Dropping a sink
+        // may call the session.
         let mut panicked = Vec::new();
         let (mut inner, mut rest) = (self.lock(), Vec::new());
         for output in outputs {
@@ -138,14 +142,15 @@ impl SharedCore {
                 Output::Event { instance, index, body } => {
                     // An instance has no sink after its handle was dropped.
                     let Some(sinks) = inner.sinks.get_mut(&instance) else { continue };
-                    // A sink may run the program's `Deserialize`. A panic there ends that sink's stream, and not the session.
+                    // A sink may run the program's `Deserialize`. A panic there ends that sink's stream, and
+                    // not the session.
                     let panics = |(_, sink): &mut (u64, EventSink)| {
                         catch_unwind(AssertUnwindSafe(|| sink(index, &body))).is_err()
                     };
                     panicked.extend(sinks.extract_if(.., panics));
                 }
-                // Reported without the lock, because a task that waits for a state may call the session while it holds
-                // the lock of that state.
+                // Reported without the lock, because a task that waits for a state may call the session while
+                // it holds the lock of that state.
                 Output::Opened(session) => {
                     drop(inner);
                     self.opened.send_replace(Some(session));
@@ -206,8 +211,8 @@ impl SharedCore {
         self.lock().last_failure = why;
     }
 
-    /// Reports that the machine, and its clock, may have stood still for this time. Tasks that wait for a deadline read
-    /// the clock again.
+    /// Reports that the machine, and its clock, may have stood still for this time. Tasks that wait for a
+    /// deadline read the clock again.
     pub fn add_missed_time(&self, missed: Duration) {
         self.lock().core.add_missed_time(missed);
         self.states.send_modify(|_| ());
@@ -332,8 +337,8 @@ impl Session for CoreSession {
     fn submit(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion {
         self.shared.request(|inner, now, completer| {
             let sequence = inner.core.submit(now, command, self.shared.deadline(now))?;
-            // The command leaves with the driver's next turn, which needs the lock. So `numbered` is called before
-            // the command is sent.
+            // The command leaves with the driver's next turn, which needs the lock. So `numbered` is called
+            // before the command is sent.
             numbered(sequence);
             inner.commands.insert(sequence, completer);
             Ok(())
@@ -355,8 +360,8 @@ impl Session for CoreSession {
 
     fn submit_detached(&self, command: Bytes) {
         let now = self.shared.clock.now();
-        // There is no caller to report a refusal to. The end of the session then releases what the command would have
-        // released.
+        // There is no caller to report a refusal to. The end of the session then releases what the command
+        // would have released.
         let _ = self.shared.lock().core.submit_detached(now, command);
         self.shared.wake.notify_one();
     }
@@ -399,8 +404,8 @@ impl Session for CoreSession {
     }
 
     fn state(&self) -> SessionState {
-        // When a session ends, its callers are notified before the state is published. They must not see a state that
-        // is not final.
+        // When a session ends, its callers are notified before the state is published. They must not see a
+        // state that is not final.
         let state = self.shared.with(|core| core.state());
         if state.is_final() { state } else { *self.shared.states.borrow() }
     }

@@ -20,22 +20,24 @@ use crate::traced::Traced;
 /// Bytes that an event counts for beside its body, when the room for optional events is measured.
 const EVENT_CHARGE: u64 = 32;
 
-/// Bytes of a session's events in one entry from which [`Context::empty_oversized_events`] leaves events out. The rest of the frame is
-/// for the empty ones. All replicas must decide alike, so the value never changes.
+/// Bytes of a session's events in one entry from which [`Context::empty_oversized_events`] leaves events out.
+/// The rest of the frame is for the empty ones. All replicas must decide alike, so the value never changes.
 const FULL_FRAME: u64 = limits::EVENT_BYTES as u64 - (64 << 10);
 
 /// The receivers of an event.
 type Receivers = Vec<(SessionId, InstanceId)>;
 
-/// A deterministic state machine. Every replica makes the same calls in the same order, and must end in the same state.
+/// A deterministic state machine. Every replica makes the same calls in the same order, and must end in the
+/// same state.
 ///
-/// One thread makes all calls. Every method must accept any input. A malformed command gets a reply that reports it,
-/// and leaves the state as it was.
+/// One thread makes all calls. Every method must accept any input. A malformed command gets a reply that
+/// reports it, and leaves the state as it was.
 ///
-/// An implementation must not use clocks, randomness other than [`Context::random`], the iteration order of hash maps,
-/// or I/O. A panic stops the replica.
+/// An implementation must not use clocks, randomness other than [`Context::random`], the iteration order of
+/// hash maps, or I/O. A panic stops the replica.
 ///
-/// In place of a reply or an answer that fits no frame, the client gets a [`ReplyTooLarge`](atomix_protocol::oversize::ReplyTooLarge).
+/// In place of a reply or an answer that fits no frame, the client gets a
+/// [`ReplyTooLarge`](atomix_protocol::oversize::ReplyTooLarge).
 pub trait StateMachine: Send {
     /// Applies a command of a session and returns its reply. Called exactly once per command, in log order.
     fn apply(&mut self, cx: &mut Context<'_>, command: &Bytes) -> Bytes;
@@ -49,7 +51,8 @@ pub trait StateMachine: Send {
     /// [`Slice::Done`]. After the first call, the session must not be granted anything new.
     fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice;
 
-    /// Handles a timer that was set by [`Context::timers`]. It fires before the entry whose time passes its deadline.
+    /// Handles a timer that was set by [`Context::timers`]. It fires before the entry whose time passes its
+    /// deadline.
     fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId);
 
     /// Returns the resource kinds that this binary supports, with the highest operation of each.
@@ -60,34 +63,35 @@ pub trait StateMachine: Send {
         Vec::new()
     }
 
-    /// Returns the current state as a value that another thread can write out later. The call must be cheap, because it
-    /// delays writes. Equal states must give equal bytes.
+    /// Returns the current state as a value that another thread can write out later. The call must be cheap,
+    /// because it delays writes. Equal states must give equal bytes.
     fn snapshot(&self) -> Box<dyn SnapshotSource>;
 
     /// Replaces the state by a snapshot.
     ///
     /// # Errors
-    /// If the bytes are not a snapshot that this binary can read. The state is then unspecified, and the replica stops.
+    /// If the bytes are not a snapshot that this binary can read. The state is then unspecified, and the
+    /// replica stops.
     fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError>;
 
-    /// Returns an empty state machine with the same kinds. Another thread restores a snapshot into it while this one
-    /// still serves, and it then takes this one's place.
+    /// Returns an empty state machine with the same kinds. Another thread restores a snapshot into it while
+    /// this one still serves, and it then takes this one's place.
     ///
-    /// By default there is none. The snapshot is then restored into this state machine, and the server stands still
-    /// meanwhile.
+    /// By default there is none. The snapshot is then restored into this state machine, and the server stands
+    /// still meanwhile.
     fn fresh(&self) -> Option<Box<dyn StateMachine>> {
         None
     }
 
     /// Returns whether a leader may log a command. The client of a refused one gets
-    /// [`NotDone::Malformed`](crate::NotDone::Malformed). [`StateMachine::apply`] must accept such a command all the same, because
-    /// another leader may have logged it.
+    /// [`NotDone::Malformed`](crate::NotDone::Malformed). [`StateMachine::apply`] must accept such a command
+    /// all the same, because another leader may have logged it.
     fn admits(&self, _session: SessionId, _command: &Bytes) -> bool {
         true
     }
 
-    /// Returns whether a command only opens or closes something that a client reads. A server whose disk is full still
-    /// logs some of these.
+    /// Returns whether a command only opens or closes something that a client reads. A server whose disk is
+    /// full still logs some of these.
     fn serves_readers(&self, _command: &Bytes) -> bool {
         false
     }
@@ -105,8 +109,8 @@ pub trait StateMachine: Send {
 
 /// A state that another thread can write out.
 pub trait SnapshotSource: Send {
-    /// Writes the whole state. If `out` has failed, the caller may call again, and the same state is written from its
-    /// beginning.
+    /// Writes the whole state. If `out` has failed, the caller may call again, and the same state is written
+    /// from its beginning.
     ///
     /// # Errors
     /// If `out` fails.
@@ -224,8 +228,8 @@ impl<'a> Context<'a> {
         Context { is_closing, ..self }
     }
 
-    /// Returns whether this call is the first step of the clean-up after a session that its client has closed. Later steps don't know why
-    /// the session has ended.
+    /// Returns whether this call is the first step of the clean-up after a session that its client has
+    /// closed. Later steps don't know why the session has ended.
     #[must_use]
     pub fn is_closing(&self) -> bool {
         self.is_closing
@@ -257,8 +261,8 @@ impl<'a> Context<'a> {
         self.published.holds_reply = savepoint.holds_reply;
     }
 
-    /// Replaces each event since a savepoint by an empty one, for each session whose frame has no room left for it. The client then
-    /// learns that an event is missing. Otherwise it would lose its session.
+    /// Replaces each event since a savepoint by an empty one, for each session whose frame has no room left
+    /// for it. The client then learns that an event is missing. Otherwise it would lose its session.
     pub fn empty_oversized_events(&mut self, savepoint: &Savepoint) {
         let charge = |event: &Publication| event.body.len() as u64 + EVENT_CHARGE;
         let events = &mut self.published.events;
@@ -287,8 +291,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Encodes the events and timer changes since a savepoint. All replicas get the same bytes, which are hashed to compare
-    /// them.
+    /// Encodes the events and timer changes since a savepoint. All replicas get the same bytes, which are
+    /// hashed to compare them.
     #[must_use]
     pub fn done_since(&self, savepoint: &Savepoint) -> Bytes {
         let events = self.published.events.get(savepoint.events..).unwrap_or_default();
@@ -320,9 +324,9 @@ impl<'a> Context<'a> {
         self.sequence
     }
 
-    /// Returns the level of a kind, that is, the highest operation that may be applied; zero if the kind has none. The
-    /// state machine must refuse operations above the level. A binary that lacks an operation up to the level must
-    /// stop.
+    /// Returns the level of a kind, that is, the highest operation that may be applied; zero if the kind has
+    /// none. The state machine must refuse operations above the level. A binary that lacks an operation up to
+    /// the level must stop.
     #[must_use]
     pub fn level(&self, kind: &str) -> u16 {
         self.levels.of(kind)
@@ -333,8 +337,9 @@ impl<'a> Context<'a> {
         self.timers
     }
 
-    /// Publishes an event to sessions, each with the instance that it is for. Sessions that are not open are skipped. A
-    /// session gets the events of one index together, in order, and before the reply of that index.
+    /// Publishes an event to sessions, each with the instance that it is for. Sessions that are not open are
+    /// skipped. A session gets the events of one index together, in order, and before the reply of that
+    /// index.
     pub fn publish(&mut self, to: Vec<(SessionId, InstanceId)>, body: Bytes) {
         self.published.events.push(Publication { to, body });
     }
@@ -395,7 +400,8 @@ impl<'a> Context<'a> {
         self.tally.bodies(&self.published.events)
     }
 
-    /// Returns the events of earlier entries that a session has not acknowledged, according to the log. All replicas agree on them.
+    /// Returns the events of earlier entries that a session has not acknowledged, according to the log. All
+    /// replicas agree on them.
     #[must_use]
     pub fn backlog(&self, session: SessionId) -> Backlog {
         self.outboxes.map(|outboxes| outboxes.backlog(session)).unwrap_or_default()
@@ -407,8 +413,8 @@ impl<'a> Context<'a> {
         self.published.atomic = true;
     }
 
-    /// Does the same as [`Context::confirm_delivery`], and delays the reply to this command until the acknowledgements
-    /// have arrived.
+    /// Does the same as [`Context::confirm_delivery`], and delays the reply to this command until the
+    /// acknowledgements have arrived.
     pub fn hold_reply(&mut self) {
         self.confirm_delivery();
         self.published.holds_reply = true;
@@ -435,8 +441,9 @@ pub struct QueryContext<'a> {
 }
 
 impl QueryContext<'_> {
-    /// Returns the level of a kind, that is, the highest operation that may be used, queries included. The state
-    /// machine must refuse operations above the level. A binary that lacks an operation up to the level must stop.
+    /// Returns the level of a kind, that is, the highest operation that may be used, queries included. The
+    /// state machine must refuse operations above the level. A binary that lacks an operation up to the level
+    /// must stop.
     #[must_use]
     pub fn level(&self, kind: &str) -> u16 {
         self.levels.of(kind)

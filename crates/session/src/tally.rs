@@ -6,7 +6,8 @@ use atomix_protocol::SessionId;
 
 use crate::state_machine::Publication;
 
-/// Bytes that a body counts for beside its own, and that each receiver counts for. They cover what the frame of a session needs.
+/// Bytes that a body counts for beside its own, and that each receiver counts for. They cover what the frame
+/// of a session needs.
 const CHARGE: u64 = 16;
 
 /// Sums over the events of an entry. The list of events may only grow, and each event is counted once.
@@ -56,7 +57,8 @@ fn charges(event: &Publication) -> u64 {
     CHARGE * (1 + event.to.len() as u64)
 }
 
-/// Returns the bytes that an event takes in the frame of each session. The instances of a session share the body.
+/// Returns the bytes that an event takes in the frame of each session. The instances of a session share the
+/// body.
 fn shares(event: &Publication) -> BTreeMap<SessionId, u64> {
     let mut shares = BTreeMap::new();
     for (session, _) in &event.to {

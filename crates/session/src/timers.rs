@@ -17,15 +17,15 @@ pub struct TimerId(pub u64);
 pub struct Timers {
     /// Id of the next timer, greater than all earlier ones.
     next: u64,
-    /// Pending timers in the order in which they fire: by deadline, then by creation. Always the same timers as in
-    /// `deadlines`.
+    /// Pending timers in the order in which they fire: by deadline, then by creation. Always the same timers
+    /// as in `deadlines`.
     pending: OrdSet<(ClusterTime, TimerId)>,
     deadlines: OrdMap<TimerId, ClusterTime>,
 }
 
 impl Timers {
-    /// Sets a timer. It fires before the first entry whose time has reached `deadline`. A timer that is set while
-    /// another one fires waits for the next entry, even if it is already due.
+    /// Sets a timer. It fires before the first entry whose time has reached `deadline`. A timer that is set
+    /// while another one fires waits for the next entry, even if it is already due.
     pub fn set(&mut self, deadline: ClusterTime) -> TimerId {
         let id = TimerId(self.next);
         self.next = self.next.saturating_add(1);

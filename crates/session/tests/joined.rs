@@ -1,5 +1,5 @@
-//! Clients and servers joined by an unreliable link, without consensus. One test checks all promises at random, and the
-//! others check one rule each.
+//! Clients and servers joined by an unreliable link, without consensus. One test checks all promises at
+//! random, and the others check one rule each.
 
 mod ledger;
 mod world;

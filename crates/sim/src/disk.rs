@@ -52,7 +52,8 @@ type Names = BTreeMap<String, u64>;
 #[derive(Clone, Default)]
 struct Image {
     names: Names,
-    /// The names before each change since the last sync of the directory. A power cut may return to any of them.
+    /// The names before each change since the last sync of the directory. A power cut may return to any of
+    /// them.
     earlier_names: Vec<Names>,
     files: BTreeMap<u64, File>,
     last_file: u64,
@@ -88,7 +89,8 @@ impl File {
         }
     }
 
-    /// Keeps each unsynced write with this probability. Half of the others are torn: some of their sectors survive.
+    /// Keeps each unsynced write with this probability. Half of the others are torn: some of their sectors
+    /// survive.
     fn lose_power(&mut self, keep: f64, random: &mut Random) {
         for (offset, bytes) in self.unsynced.drain(..) {
             if random.random_bool(keep) {
@@ -251,7 +253,8 @@ mod tests {
     use super::*;
     use crate::shared::stream;
 
-    /// Returns the possible contents of the file `a` after a power cut: the first byte of each of its two sectors.
+    /// Returns the possible contents of the file `a` after a power cut: the first byte of each of its two
+    /// sectors.
     fn outcomes(prepare: impl Fn(&mut SimDisk) -> io::Result<()>) -> BTreeSet<Option<[u8; 2]>> {
         let one = |seed| {
             let mut disk = SimDisk::default();

@@ -1,4 +1,5 @@
-//! Writes the `tracing` events of all processes to the timeline, and learns leaders and sessions from those of Atomix.
+//! Writes the `tracing` events of all processes to the timeline, and learns leaders and sessions from those
+//! of Atomix.
 
 use std::fmt::{self, Write};
 
@@ -120,7 +121,8 @@ impl Visit for Fields {
 }
 
 impl State {
-    /// Follows the cluster through its log lines. They also come from servers that a program embeds, which the simulator can't ask.
+    /// Follows the cluster through its log lines. They also come from servers that a program embeds, which
+    /// the simulator can't ask.
     fn learn(&mut self, life: Life, fields: &Fields) {
         let machine = life.machine;
         match &*fields.message {

@@ -17,9 +17,11 @@ thread_local! {
     static OWNER: Cell<usize> = const { Cell::new(NO_MACHINE) };
 }
 
-/// An allocator that counts the heap of each simulated machine, for [`Process::heap_bytes`](crate::Process::heap_bytes).
+/// An allocator that counts the heap of each simulated machine, for
+/// [`Process::heap_bytes`](crate::Process::heap_bytes).
 ///
-/// A block counts for the machine whose task has allocated it, until it is freed. Jobs of `spawn_blocking` and the timeline are not counted.
+/// A block counts for the machine whose task has allocated it, until it is freed. Jobs of `spawn_blocking`
+/// and the timeline are not counted.
 ///
 /// ```standalone_crate
 /// #[global_allocator]
@@ -67,7 +69,8 @@ fn with_owner(layout: Layout) -> Option<Layout> {
     Layout::from_size_align(layout.size().checked_add(size_of::<usize>())?, layout.align()).ok()
 }
 
-// SAFETY: Each block is one of `System`, with the same alignment and with room for one more word. Only that word is accessed here.
+// SAFETY: Each block is one of `System`, with the same alignment and with room for one more word. Only that
+// word is accessed here.
 #[expect(unsafe_code, reason = "an allocator")]
 unsafe impl GlobalAlloc for CountedHeap {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {

@@ -48,8 +48,8 @@ impl State {
     }
 }
 
-/// Counts that the run has reached a situation. [`Simulation::must_reach`](crate::Simulation::must_reach) fails a test in which no seed
-/// reaches it, because such a test shows nothing about the situation.
+/// Counts that the run has reached a situation. [`Simulation::must_reach`](crate::Simulation::must_reach)
+/// fails a test in which no seed reaches it, because such a test shows nothing about the situation.
 ///
 /// ```
 /// # use atomix_sim::{Simulation, mark};
@@ -66,7 +66,8 @@ pub fn mark(name: &str) {
     }
 }
 
-/// Returns the true time since the run began. Checks use it to compare events of different machines, whose own clocks differ.
+/// Returns the true time since the run began. Checks use it to compare events of different machines, whose
+/// own clocks differ.
 #[must_use]
 pub fn now() -> Duration {
     Duration::from_micros(state().now)

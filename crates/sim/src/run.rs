@@ -102,7 +102,8 @@ pub struct Summary {
     pub time: Duration,
     /// Number of drawn faults.
     pub faults: u64,
-    /// How often the runs have reached each [mark](crate::mark). The simulator sets marks too, such as `fault: Pause`.
+    /// How often the runs have reached each [mark](crate::mark). The simulator sets marks too, such as
+    /// `fault: Pause`.
     pub marks: BTreeMap<String, u64>,
 }
 

@@ -1,6 +1,7 @@
 //! What the scheduler shares with the simulated processes.
 //!
-//! A run has a process of the operating system to itself, so its state is one static. Code of a program never runs under its lock.
+//! A run has a process of the operating system to itself, so its state is one static. Code of a program never
+//! runs under its lock.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -50,7 +51,8 @@ pub(crate) fn micros(time: Duration) -> Time {
     Time::try_from(time.as_micros()).map_or(NEVER, |time| time.min(NEVER))
 }
 
-/// Returns the random stream with this name. Each has its own, so a shrunk or changed run keeps most of its draws.
+/// Returns the random stream with this name. Each has its own, so a shrunk or changed run keeps most of its
+/// draws.
 pub(crate) fn stream(seed: u64, name: &str) -> Random {
     let first: u64 = Random::seed_from_u64(seed).random();
     Random::seed_from_u64(first ^ u64::from(crc32c::crc32c(name.as_bytes())))
@@ -187,7 +189,8 @@ impl State {
         self.life(life.machine) == life
     }
 
-    /// Whether the running code belongs to a process that has ended. A real process runs no destructors then, so they must not count.
+    /// Whether the running code belongs to a process that has ended. A real process runs no destructors then,
+    /// so they must not count.
     pub(crate) fn runs_dead_code(&self) -> bool {
         self.current.is_some_and(|life| !self.is_alive(life))
     }
@@ -209,7 +212,8 @@ impl State {
         self.at(at, move |world| world.restart(machine));
     }
 
-    /// Returns the time at which something that a machine's process sends now leaves. A pause at a call holds back all that follows.
+    /// Returns the time at which something that a machine's process sends now leaves. A pause at a call holds
+    /// back all that follows.
     pub(crate) fn departure(&self, machine: usize) -> Time {
         self.machines[machine].paused_until.unwrap_or(self.now).max(self.now)
     }
@@ -243,7 +247,8 @@ impl State {
         }
     }
 
-    /// Ends a process for all others. Its code can then reach neither the network nor the disk, not even in destructors.
+    /// Ends a process for all others. Its code can then reach neither the network nor the disk, not even in
+    /// destructors.
     pub(crate) fn end_life(&mut self, machine: usize, loses_power: bool) {
         let life = self.life(machine);
         let ended = &mut self.machines[machine];

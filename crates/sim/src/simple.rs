@@ -6,8 +6,8 @@ use tokio::time::Instant;
 
 /// Starts a server on the present runtime, and returns a client of it. Neither uses ports, files or threads.
 ///
-/// The call pauses tokio's clock. Time then jumps to the next timer whenever all tasks wait, so a test may sleep for hours. The server
-/// runs until the test ends.
+/// The call pauses tokio's clock. Time then jumps to the next timer whenever all tasks wait, so a test may
+/// sleep for hours. The server runs until the test ends.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), atomix::Error> {
@@ -30,7 +30,8 @@ pub async fn atomix() -> Atomix {
     atomix
 }
 
-/// As [`atomix()`], but returns a builder for a whole cluster. Use it for several clients, for resources of your own, or to stop a server.
+/// As [`atomix()`], but returns a builder for a whole cluster. Use it for several clients, for resources of
+/// your own, or to stop a server.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), atomix::Error> {

@@ -4,7 +4,8 @@ use atomix_protocol::{ClusterTime, Entry, EntryId, WriteBatch};
 
 use crate::format::{ALIGNMENT, HEADER, Kind, RecordHeader, record_bytes};
 
-/// Longest payload that is copied next to its header. A batch of short entries is then one part of a write, instead of two for each entry.
+/// Longest payload that is copied next to its header. A batch of short entries is then one part of a write,
+/// instead of two for each entry.
 const COPIED: usize = 1_024;
 
 /// Position and key that all records of a batch share.
@@ -26,7 +27,8 @@ pub(crate) fn entry_bytes(entry: &Entry) -> u64 {
     record_bytes(entry.payload.len() as u64)
 }
 
-/// The bytes of a batch. Headers and short payloads are in `own`; long payloads are borrowed from the entries.
+/// The bytes of a batch. Headers and short payloads are in `own`; long payloads are borrowed from the
+/// entries.
 #[derive(Debug)]
 pub(crate) struct Encoded<'a> {
     own: Vec<u8>,
@@ -42,7 +44,8 @@ pub(crate) struct Encoded<'a> {
 }
 
 impl<'a> Encoded<'a> {
-    /// Encodes a batch. `front` precedes it: the header of a new segment, or nothing. `scratch` is a buffer to reuse.
+    /// Encodes a batch. `front` precedes it: the header of a new segment, or nothing. `scratch` is a buffer
+    /// to reuse.
     pub(crate) fn new(
         place: Place,
         chain: u32,

@@ -14,8 +14,8 @@ pub(crate) struct Catalog {
     runs: Vec<Run>,
     /// First index of each term. Invariant: ascending in both fields, and covers all entries.
     terms: Vec<(Index, Term)>,
-    /// Whether a truncation followed the last entry. Then the next entry starts a new run, because the records in
-    /// between belong to removed entries.
+    /// Whether a truncation followed the last entry. Then the next entry starts a new run, because the
+    /// records in between belong to removed entries.
     broken: bool,
 }
 
@@ -85,8 +85,8 @@ impl Catalog {
         }
     }
 
-    /// Adds an entry whose record is at `offset` of a segment. Invariant: it follows the last entry, and its term is
-    /// not lower.
+    /// Adds an entry whose record is at `offset` of a segment. Invariant: it follows the last entry, and its
+    /// term is not lower.
     pub(crate) fn append(&mut self, segment: u64, seed: u32, offset: u64, id: EntryId) {
         let last = self.last();
         assert_eq!(id.index, last.index.next(), "the log has a gap: {id:?} follows {last:?}");

@@ -4,11 +4,11 @@ use std::io;
 
 use atomix_storage::StorageError;
 
-/// One flat directory of files. [`FolderDisk`](crate::FolderDisk) is the real one. The simulator has its own, which
-/// can drop unsynced data in a simulated crash.
+/// One flat directory of files. [`FolderDisk`](crate::FolderDisk) is the real one. The simulator has its own,
+/// which can drop unsynced data in a simulated crash.
 ///
-/// Names are plain file names. All calls are synchronous. The storage repeats no call after an error. A handle from
-/// [`Disk::fork`] may be used on another thread at the same time.
+/// Names are plain file names. All calls are synchronous. The storage repeats no call after an error. A
+/// handle from [`Disk::fork`] may be used on another thread at the same time.
 pub trait Disk: Send {
     /// Returns whether the files may have been restored from an older copy since a process last used them.
     fn may_be_a_copy(&mut self) -> bool {
@@ -21,15 +21,16 @@ pub trait Disk: Send {
     /// The error of the operating system.
     fn list(&mut self) -> io::Result<Vec<(String, u64)>>;
 
-    /// Creates a file of `length` zeros, and replaces an existing one. The zeros are really written, so that later
-    /// syncs need no new space. Content and name are durable only after `sync` and `sync_dir`.
+    /// Creates a file of `length` zeros, and replaces an existing one. The zeros are really written, so that
+    /// later syncs need no new space. Content and name are durable only after `sync` and `sync_dir`.
     ///
     /// # Errors
     /// The error of the operating system.
     fn allocate(&mut self, name: &str, length: u64) -> io::Result<()>;
 
-    /// Creates a file of `length` zeros for which space is reserved. The zeros need not be written yet, so the first
-    /// writes to the file may be slow. Otherwise like [`Disk::allocate`], which is the default implementation.
+    /// Creates a file of `length` zeros for which space is reserved. The zeros need not be written yet, so
+    /// the first writes to the file may be slow. Otherwise like [`Disk::allocate`], which is the default
+    /// implementation.
     ///
     /// # Errors
     /// The error of the operating system.
@@ -37,8 +38,9 @@ pub trait Disk: Send {
         self.allocate(name, length)
     }
 
-    /// Announces a later call of `allocate` with the same arguments. A disk may create the file in the background, so
-    /// that `allocate` returns at once. After a crash that file may be complete, partial or missing.
+    /// Announces a later call of `allocate` with the same arguments. A disk may create the file in the
+    /// background, so that `allocate` returns at once. After a crash that file may be complete, partial or
+    /// missing.
     fn prepare(&mut self, name: &str, length: u64) {
         let _ = (name, length);
     }
@@ -49,8 +51,8 @@ pub trait Disk: Send {
     /// The error of the operating system; `NotFound` if the file does not exist.
     fn read_at(&mut self, name: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
 
-    /// Writes all parts in order, starting at `offset`, in one system call where possible. Extends the file if
-    /// necessary. The bytes are durable only after `sync`.
+    /// Writes all parts in order, starting at `offset`, in one system call where possible. Extends the file
+    /// if necessary. The bytes are durable only after `sync`.
     ///
     /// # Errors
     /// The error of the operating system; `NotFound` if the file does not exist.
@@ -92,7 +94,8 @@ pub(crate) fn failed(what: &str, name: &str) -> impl FnOnce(io::Error) -> Storag
     move |error| StorageError::Failed(format!("can't {what} {name}: {error}"))
 }
 
-/// Like [`failed`], for operations that change nothing on a full disk. Their caller may try again when there is room.
+/// Like [`failed`], for operations that change nothing on a full disk. Their caller may try again when there
+/// is room.
 pub(crate) fn failed_or_full(what: &str, name: &str) -> impl FnOnce(io::Error) -> StorageError {
     move |error| match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {

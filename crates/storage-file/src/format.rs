@@ -1,7 +1,8 @@
-//! The binary format of the files: headers of manifests, segments, records and marks. All numbers are little-endian.
+//! The binary format of the files: headers of manifests, segments, records and marks. All numbers are
+//! little-endian.
 //!
-//! Three fields have the same place in every version: the magic number, the version after it, and the CRC in the last
-//! four of the first 64 bytes. So an older program can distinguish a newer format from damage.
+//! Three fields have the same place in every version: the magic number, the version after it, and the CRC in
+//! the last four of the first 64 bytes. So an older program can distinguish a newer format from damage.
 
 use atomix_protocol::{ClusterTime, EntryId, GroupId, Identity, Index, Term};
 
@@ -13,8 +14,8 @@ pub(crate) const CRC_32C: u8 = 1;
 pub(crate) const HEADER: usize = 64;
 /// Records start at multiples of this number.
 pub(crate) const ALIGNMENT: u64 = 8;
-/// Length of the mark file. It has two slots in separate disk sectors, which are written in turn. So a torn write
-/// leaves the previous mark intact.
+/// Length of the mark file. It has two slots in separate disk sectors, which are written in turn. So a torn
+/// write leaves the previous mark intact.
 pub(crate) const MARK_BYTES: u64 = 1024;
 
 const MANIFEST_MAGIC: [u8; 8] = *b"ATOMIXMF";
@@ -142,8 +143,8 @@ impl ManifestHeader {
 pub(crate) struct SegmentHeader {
     /// Number of the segment, as in its name. It is greater than that of the previous segment.
     pub(crate) segment: u64,
-    /// Number of the previous segment; zero if the log starts here. Segments with numbers between the two were
-    /// damaged, and are no longer part of the log.
+    /// Number of the previous segment; zero if the log starts here. Segments with numbers between the two
+    /// were damaged, and are no longer part of the log.
     pub(crate) follows: u64,
     /// Offset at which the last batch in the previous segment ends. Bytes behind it are not part of the log.
     pub(crate) at: u64,
@@ -197,8 +198,8 @@ pub(crate) enum Kind {
     TruncateAfter = 1,
     /// An entry. The payload of the record is the payload of the entry.
     Entry = 2,
-    /// End of a batch. The payload is the number of its records. Index and term are those of the last entry in the
-    /// log.
+    /// End of a batch. The payload is the number of its records. Index and term are those of the last entry
+    /// in the log.
     Trailer = 3,
 }
 
@@ -221,16 +222,16 @@ pub(crate) struct RecordHeader {
     pub(crate) batch: u64,
     pub(crate) id: EntryId,
     pub(crate) time: ClusterTime,
-    /// CRC of the previous record's header, which covers that whole record. In the first record of a segment, the
-    /// segment's seed.
+    /// CRC of the previous record's header, which covers that whole record. In the first record of a segment,
+    /// the segment's seed.
     pub(crate) chain: u32,
 }
 
 impl RecordHeader {
     /// Returns the bytes, and the value of `chain` for the next record.
     ///
-    /// The segment's seed is the initial value of the CRC. No client knows it, so a payload that looks like a record
-    /// is never accepted as one.
+    /// The segment's seed is the initial value of the CRC. No client knows it, so a payload that looks like a
+    /// record is never accepted as one.
     pub(crate) fn encode(&self, seed: u32) -> ([u8; HEADER], u32) {
         let bytes = Fields::new()
             .put(self.length.to_le_bytes())
@@ -247,8 +248,8 @@ impl RecordHeader {
         (bytes, u32_at(&bytes, CRC_AT))
     }
 
-    /// Returns the header, and the value of `chain` for the next record. Returns `None` if the bytes are not a record
-    /// header of this segment.
+    /// Returns the header, and the value of `chain` for the next record. Returns `None` if the bytes are not
+    /// a record header of this segment.
     #[inline(always)]
     pub(crate) fn decode(bytes: &[u8; HEADER], segment: u64, seed: u32) -> Option<(RecordHeader, u32)> {
         // The cheapest checks come first, because a search for records tries many positions.
@@ -319,15 +320,16 @@ impl Mark {
         })
     }
 
-    /// Returns the newer of the two marks in a mark file. An invalid mark was torn by a crash, because marks are never
-    /// synced.
+    /// Returns the newer of the two marks in a mark file. An invalid mark was torn by a crash, because marks
+    /// are never synced.
     pub(crate) fn newest(file: &[u8]) -> Option<Mark> {
         let slots = file.chunks((MARK_BYTES / 2) as usize).filter_map(|slot| slot.first_chunk());
         slots.filter_map(Mark::decode).max_by_key(|mark| mark.batch)
     }
 }
 
-/// Returns the key of the first segment of a log. It depends on the server's identity, so that no client can know it.
+/// Returns the key of the first segment of a log. It depends on the server's identity, so that no client can
+/// know it.
 pub(crate) fn first_seed(identity: Option<Identity>, segment: u64) -> u32 {
     let identity = identity.map_or([0; 16], |identity| identity.incarnation.0.to_le_bytes());
     crc32c::crc32c_append(crc32c::crc32c(&identity), &segment.to_le_bytes())

@@ -1,8 +1,8 @@
 //! Stores identity, hard state, log and snapshots of one server in the files of one directory.
 //!
-//! Not in here: consensus, a runtime and clocks. All file access goes through the small [`Disk`] trait. The log is
-//! append-only: a truncation is a record of its own and erases nothing. `docs/internals/storage-format.md` describes the files, the
-//! order of durable steps, and recovery.
+//! Not in here: consensus, a runtime and clocks. All file access goes through the small [`Disk`] trait. The
+//! log is append-only: a truncation is a record of its own and erases nothing.
+//! `docs/internals/storage-format.md` describes the files, the order of durable steps, and recovery.
 //!
 //! | module | what it holds |
 //! |---|---|

@@ -31,8 +31,8 @@ pub(crate) struct Log {
     segments: VecDeque<(u64, u64)>,
     /// Damaged segments. They are kept until a leader has sent their entries again.
     abandoned: Vec<(u64, u64)>,
-    /// Whether nothing was written since recovery found a damaged end. Then the next start would find the damage
-    /// again.
+    /// Whether nothing was written since recovery found a damaged end. Then the next start would find the
+    /// damage again.
     ends_damaged: bool,
     /// A truncation that found no room. It is written with the next entries.
     deferred: Option<EntryId>,
@@ -57,8 +57,8 @@ impl Log {
             if restarts { Catalog::after(survey.usable_snapshot()) } else { survey.scanned.catalog.clone() };
         let mut tail = survey.scanned.tail.filter(|_| !restarts);
         if let Some(tail) = tail.as_mut().filter(|_| damaged) {
-            // A damaged segment gets no more batches, and no number that a batch behind the damage may have had is
-            // used again.
+            // A damaged segment gets no more batches, and no number that a batch behind the damage may have
+            // had is used again.
             (tail.length, tail.next_batch) = (tail.offset, survey.ending.batches + 1);
         }
         let reached = if restarts { 0 } else { survey.scanned.reached };
@@ -82,8 +82,8 @@ impl Log {
             scratch: Vec::new(),
         };
         for (number, length) in dead {
-            // The next segment may get the number of this one. If it also got the same file, the remains of one torn
-            // batch could complete another one.
+            // The next segment may get the number of this one. If it also got the same file, the remains of
+            // one torn batch could complete another one.
             if survey.ending.remains_in.contains(&number) {
                 log.spares.discard(disk, number)?;
             } else {
@@ -99,8 +99,8 @@ impl Log {
         Ok(log)
     }
 
-    /// Makes the files match the result of recovery. A crash may interrupt this at any point, because the next
-    /// recovery decides the same again.
+    /// Makes the files match the result of recovery. A crash may interrupt this at any point, because the
+    /// next recovery decides the same again.
     fn repair(&mut self, disk: &mut dyn Disk, survey: &Survey) -> Result<(), StorageError> {
         let Some(tail) = self.tail else { return Ok(()) };
         let name = names::segment(tail.segment);
@@ -109,17 +109,19 @@ impl Log {
         // The mark covers whole batches only. It does not cover a header without a batch.
         let unsure = !marked || last.end == HEADER as u64;
         if unsure {
-            // After a failed sync, these bytes may exist only in the system's cache, which then treats them as
-            // written. Another sync would not write them. Writing the same bytes again can't tear anything.
+            // After a failed sync, these bytes may exist only in the system's cache, which then treats them
+            // as written. Another sync would not write them. Writing the same bytes again can't tear
+            // anything.
             let mut bytes = vec![0; usize::try_from(last.end - last.start).unwrap_or(usize::MAX)];
             disk.read_at(&name, last.start, &mut bytes).map_err(failed("read", &name))?;
             disk.write_at(&name, last.start, &[&bytes]).map_err(failed("write", &name))?;
         }
-        // The next batch gets the number of the torn one and overwrites it, but may be shorter. Older records behind
-        // it would be invalid, because their `chain` does not match. Zeros make sure that no old record remains at
-        // all.
+        // The next batch gets the number of the torn one and overwrites it, but may be shorter. Older records
+        // behind it would be invalid, because their `chain` does not match. Zeros make sure that no old
+        // record remains at all.
         let mut at = tail.offset;
-        // A torn record may claim more bytes than its file has. Writing beyond the end of the file would need room.
+        // A torn record may claim more bytes than its file has. Writing beyond the end of the file would need
+        // room.
         let remains = survey.ending.remains.min(tail.length);
         while at < remains {
             let piece = usize::try_from(remains - at).unwrap_or(usize::MAX).min(ZEROS.len());
@@ -201,8 +203,8 @@ impl Log {
     /// Appends a batch with one write and one sync. The caller must call [`Log::mark`] next.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no room for a new segment; then nothing was written. After other errors the
-    /// batch may or may not be written.
+    /// [`StorageError::Full`] if there is no room for a new segment; then nothing was written. After other
+    /// errors the batch may or may not be written.
     ///
     /// # Panics
     /// If the batch does not continue the log. Then consensus and storage disagree about what is durable.
@@ -256,8 +258,8 @@ impl Log {
         last
     }
 
-    /// Starts a new segment. Returns its first position and its header. The caller writes the header together with the
-    /// first batch.
+    /// Starts a new segment. Returns its first position and its header. The caller writes the header together
+    /// with the first batch.
     fn roll(
         &mut self,
         disk: &mut dyn Disk,
@@ -274,9 +276,9 @@ impl Log {
             seed: self.tail.map_or_else(|| first_seed(identity, segment), |tail| tail.chain),
         };
         let length = self.spares.begin(disk, segment, HEADER as u64 + bytes)?;
-        // Sync the name before the first write, because the file may be a reused one. If only its new name were lost
-        // in a crash, the file would be the spare segment again, but contain this batch. The batch would return when
-        // the segment number is used again.
+        // Sync the name before the first write, because the file may be a reused one. If only its new name
+        // were lost in a crash, the file would be the spare segment again, but contain this batch. The batch
+        // would return when the segment number is used again.
         disk.sync_dir().map_err(failed("sync", "the data directory"))?;
         self.next.0 = segment + 1;
         Ok((Tail::begin(&header, length), Some(header.encode())))
@@ -295,8 +297,9 @@ impl Log {
         }
     }
 
-    /// Creates the mark file with its full length, so that later marks need no room. On a full disk it takes the room
-    /// of spare files. Without the mark, a damaged last batch would look like a write that a crash has torn.
+    /// Creates the mark file with its full length, so that later marks need no room. On a full disk it takes
+    /// the room of spare files. Without the mark, a damaged last batch would look like a write that a crash
+    /// has torn.
     ///
     /// # Errors
     /// [`StorageError::Full`] if there is no room.
@@ -331,16 +334,17 @@ impl Log {
         let last = self.catalog.lock().last();
         let mark = Mark { segment: tail.segment, offset: tail.offset, batch: tail.next_batch - 1, last };
         disk.write_at(names::MARK, mark.slot(), &[&mark.encode()]).map_err(failed("write", names::MARK))?;
-        // Prepare the next segment only when this one is half full. A server that runs briefly would otherwise write a
-        // segment of zeros for nothing.
+        // Prepare the next segment only when this one is half full. A server that runs briefly would
+        // otherwise write a segment of zeros for nothing.
         if tail.offset > tail.length / 2 {
             self.spares.prepare(disk, self.next.0);
         }
         Ok(())
     }
 
-    /// Removes the oldest segments, as long as all their entries are at or before `through`. Does nothing while
-    /// damaged segments are kept, because the numbers of the segments between show which segment follows which.
+    /// Removes the oldest segments, as long as all their entries are at or before `through`. Does nothing
+    /// while damaged segments are kept, because the numbers of the segments between show which segment
+    /// follows which.
     ///
     /// # Errors
     /// If the device refused.
@@ -355,8 +359,8 @@ impl Log {
             catalog.drop_until(oldest);
             drop(catalog);
             self.spares.retire(disk, oldest, length)?;
-            // Sync after each removal. After several unsynced removals, a crash could undo any of them and leave a gap
-            // in the sequence of segments.
+            // Sync after each removal. After several unsynced removals, a crash could undo any of them and
+            // leave a gap in the sequence of segments.
             disk.sync_dir().map_err(failed("sync", "the data directory"))?;
             self.segments.pop_front();
         }

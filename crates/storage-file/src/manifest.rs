@@ -1,7 +1,8 @@
 //! The manifest: all durable data of a server except its log and its state, in two copies.
 //!
-//! A change is written to the first copy and synced, then written to the second and synced. So a crash leaves at least
-//! one copy intact. If one copy is damaged, nothing is lost, because the other one contains every acknowledged change.
+//! A change is written to the first copy and synced, then written to the second and synced. So a crash leaves
+//! at least one copy intact. If one copy is damaged, nothing is lost, because the other one contains every
+//! acknowledged change.
 
 use atomix_protocol::{Configuration, EntryId, HardState, Identity, Index, WriteBatch, codec};
 use atomix_storage::StorageError;
@@ -23,13 +24,14 @@ pub(crate) struct Manifest {
     pub(crate) hard_state: HardState,
     pub(crate) configuration: Option<Configuration>,
     pub(crate) repair_until: Option<Index>,
-    /// Newest segment of the log; zero without a log. It is written after the segment itself, so a missing segment
-    /// means that it was lost.
+    /// Newest segment of the log; zero without a log. It is written after the segment itself, so a missing
+    /// segment means that it was lost.
     pub(crate) segment: u64,
     /// Last entry of the log when that segment started.
     pub(crate) segment_base: Index,
-    /// Newest segment with a truncation, and the lowest index that any truncation in the log keeps. It is written
-    /// before the truncation. So recovery can return entries up to this index as soon as it reads them.
+    /// Newest segment with a truncation, and the lowest index that any truncation in the log keeps. It is
+    /// written before the truncation. So recovery can return entries up to this index as soon as it reads
+    /// them.
     pub(crate) truncated: Option<(u64, Index)>,
     /// Newest published snapshot. It is written after the snapshot's file.
     pub(crate) snapshot: Option<EntryId>,
@@ -54,7 +56,8 @@ pub(crate) enum Copy {
     Missing,
     /// The checksums do not match.
     Damaged {
-        /// Whether a valid header shows that the copy was written more than once. Then a complete copy existed before.
+        /// Whether a valid header shows that the copy was written more than once. Then a complete copy
+        /// existed before.
         again: bool,
     },
     /// The copy has the format of another version.
@@ -99,8 +102,8 @@ impl Copies {
         self.0.contains(&Copy::Foreign)
     }
 
-    /// Whether the server can't have acknowledged anything yet. The second copy is created only after the first is
-    /// complete and durable. On a full disk the first may be the only copy, and still change.
+    /// Whether the server can't have acknowledged anything yet. The second copy is created only after the
+    /// first is complete and durable. On a full disk the first may be the only copy, and still change.
     pub(crate) fn was_never_complete(&self) -> bool {
         self.0[1] == Copy::Missing && matches!(self.0[0], Copy::Missing | Copy::Damaged { again: false })
     }
@@ -142,8 +145,8 @@ pub(crate) struct Manifests {
     first: usize,
     /// Whether both copies durably contain `current`.
     settled: bool,
-    /// The copy that recovery used, its generation and its content. It is set until that copy is certainly on the
-    /// disk: the process that wrote it may have ended before its sync.
+    /// The copy that recovery used, its generation and its content. It is set until that copy is certainly on
+    /// the disk: the process that wrote it may have ended before its sync.
     unsure: Option<(usize, u64, Manifest)>,
 }
 
@@ -168,8 +171,8 @@ impl Manifests {
     /// Writes a change to both copies, durably. Also writes unchanged content if it may not be durable yet.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there was no room. Then one copy is valid, and has the old or the new content.
-    /// Otherwise the device refused.
+    /// [`StorageError::Full`] if there was no room. Then one copy is valid, and has the old or the new
+    /// content. Otherwise the device refused.
     pub(crate) fn store(&mut self, disk: &mut dyn Disk, manifest: Manifest) -> Result<(), StorageError> {
         if manifest == self.current && self.settled {
             return self.assure(disk);
@@ -181,11 +184,11 @@ impl Manifests {
         Ok(())
     }
 
-    /// Makes two equal copies durable, unless that is certain. One of them may exist only in the system's cache, if
-    /// the process that wrote it ended before or during its sync.
+    /// Makes two equal copies durable, unless that is certain. One of them may exist only in the system's
+    /// cache, if the process that wrote it ended before or during its sync.
     ///
-    /// Writes the same bytes again, because different content in both copies could leave only one valid copy after a
-    /// crash.
+    /// Writes the same bytes again, because different content in both copies could leave only one valid copy
+    /// after a crash.
     fn assure(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         if let Some((_, generation, found)) = &self.unsure {
             for name in names::MANIFESTS {
@@ -197,24 +200,24 @@ impl Manifests {
         Ok(())
     }
 
-    /// Makes a manifest current that found no room on the disk. It is written with the next change, before anything
-    /// that follows.
+    /// Makes a manifest current that found no room on the disk. It is written with the next change, before
+    /// anything that follows.
     pub(crate) fn defer(&mut self, manifest: Manifest) {
         (self.current, self.settled) = (manifest, false);
     }
 
     fn write(&mut self, disk: &mut dyn Disk, manifest: &Manifest) -> Result<(), StorageError> {
         if let Some((copy, generation, found)) = &self.unsure {
-            // The other copy is about to be overwritten, so this one must be on the disk first. Write the same bytes
-            // again: that can't tear anything. A sync alone would not write bytes that a failed sync has left in the
-            // system's cache.
+            // The other copy is about to be overwritten, so this one must be on the disk first. Write the
+            // same bytes again: that can't tear anything. A sync alone would not write bytes that a failed
+            // sync has left in the system's cache.
             put(disk, names::MANIFESTS[*copy], *generation, found)?;
             disk.sync_dir().map_err(failed("sync", "the data directory"))?;
             self.unsure = None;
         }
-        // Each content gets a new generation, because recovery may find a partly written copy. The exception is the
-        // first generation, which stays until one copy is complete. A later one would mean that there was something to
-        // lose (see `Copies::was_never_complete`).
+        // Each content gets a new generation, because recovery may find a partly written copy. The exception
+        // is the first generation, which stays until one copy is complete. A later one would mean that there
+        // was something to lose (see `Copies::was_never_complete`).
         let generation = self.generation + 1;
         if self.generation > 0 {
             self.generation = generation;

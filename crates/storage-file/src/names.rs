@@ -5,8 +5,8 @@ use std::path::Path;
 use atomix_protocol::{EntryId, Index, Term};
 use atomix_storage::StorageError;
 
-/// The lock file, which shows that a process uses the directory. It is never removed. The lock ends with the process,
-/// however that ends.
+/// The lock file, which shows that a process uses the directory. It is never removed. The lock ends with the
+/// process, however that ends.
 pub(crate) const LOCK: &str = "lock";
 /// The two copies of the manifest.
 pub(crate) const MANIFESTS: [&str; 2] = ["manifest-0", "manifest-1"];
@@ -18,7 +18,8 @@ pub(crate) const RESERVE: &str = "reserve.seg";
 pub(crate) const MARK: &str = "mark";
 /// A snapshot that is being written, or that is finished but not published.
 pub(crate) const UNPUBLISHED: &str = "snapshot.tmp";
-/// Marks a directory that a restore has not completed. Its extension makes earlier versions refuse the directory too.
+/// Marks a directory that a restore has not completed. Its extension makes earlier versions refuse the
+/// directory too.
 pub(crate) const UNFINISHED_RESTORE: &str = "unfinished-restore.snap";
 
 /// Returns the name of a log segment.
@@ -51,7 +52,8 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    /// Sorts the files of a directory. Unknown files are ignored, unless they have the extension of a server's file.
+    /// Sorts the files of a directory. Unknown files are ignored, unless they have the extension of a
+    /// server's file.
     ///
     /// # Errors
     /// [`StorageError::Foreign`] if an unknown file has such an extension.
@@ -93,8 +95,8 @@ pub(crate) fn is_ours(name: &str) -> bool {
     [MARK, SPARE, RESERVE, UNPUBLISHED, UNFINISHED_RESTORE].contains(&name) || has_data(name)
 }
 
-/// Returns whether a path is in a data directory, and has a name that only the server may use there. Another file at
-/// that path would destroy data, or keep the server from starting.
+/// Returns whether a path is in a data directory, and has a name that only the server may use there. Another
+/// file at that path would destroy data, or keep the server from starting.
 #[must_use]
 pub fn is_reserved(path: &Path) -> bool {
     let Some(name) = path.file_name().and_then(|name| name.to_str()) else { return false };

@@ -5,7 +5,8 @@ use atomix_protocol::limits;
 /// Options of the file storage. They may change between two starts with the same directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileOptions {
-    /// Length of a log segment. A longer batch gets a segment of its own length. With the default, the first three are shorter.
+    /// Length of a log segment. A longer batch gets a segment of its own length. With the default, the first
+    /// three are shorter.
     pub segment_bytes: u64,
 }
 

@@ -15,8 +15,9 @@ use crate::reader::FileReader;
 use crate::recovery::{Fit, Survey};
 use crate::{Disk, FolderDisk};
 
-/// Returns what a starting server would recover from a data directory, but repairs nothing. It needs no permission to
-/// write, and refuses all changes. No server can start in the directory while this value exists.
+/// Returns what a starting server would recover from a data directory, but repairs nothing. It needs no
+/// permission to write, and refuses all changes. No server can start in the directory while this value
+/// exists.
 pub struct ReadOnlyStorage {
     disk: FolderDisk,
     /// `None` before recovery.

@@ -15,8 +15,8 @@ use crate::snapshot::{PIECE, SnapshotList, data_at};
 use crate::window::Window;
 use crate::{Disk, names};
 
-/// Reads beside the storage thread. Positions from the catalog stay valid during a read, because no record is ever
-/// overwritten. A file may be deleted during a read; its entries leave the catalog before.
+/// Reads beside the storage thread. Positions from the catalog stay valid during a read, because no record is
+/// ever overwritten. A file may be deleted during a read; its entries leave the catalog before.
 pub(crate) struct FileReader {
     pub(crate) disk: Box<dyn Disk>,
     pub(crate) catalog: Arc<Mutex<Catalog>>,
@@ -32,8 +32,8 @@ struct Request {
 }
 
 impl FileReader {
-    /// Reads entries of one run, starting at a location. Returns false if the request ends there, because enough
-    /// entries were read or the rest is gone.
+    /// Reads entries of one run, starting at a location. Returns false if the request ends there, because
+    /// enough entries were read or the rest is gone.
     fn take_run(&mut self, from: Location, request: &mut Request) -> Result<bool, StorageError> {
         let disk = &mut self.disk;
         let mut read = |segment, offset, buffer: &mut [u8]| {
@@ -99,8 +99,8 @@ impl StorageReader for FileReader {
     fn snapshot(&mut self, last: EntryId, offset: u64, bytes: usize) -> Result<Option<Bytes>, StorageError> {
         let Some(pieces) = self.list.lock().pieces(last) else { return Ok(None) };
         let Some(left) = pieces.size.checked_sub(offset) else { return Ok(None) };
-        // Read whole pieces, because only those can be verified. Bytes that were damaged after they were written must
-        // never be returned.
+        // Read whole pieces, because only those can be verified. Bytes that were damaged after they were
+        // written must never be returned.
         let before = offset % PIECE as u64;
         let wanted = usize::try_from(left).unwrap_or(usize::MAX).min(bytes);
         if wanted == 0 {

@@ -1,8 +1,8 @@
 //! Snapshot files: a header of 64 bytes, the data, and the description.
 //!
-//! A snapshot is synced before it gets its final name. So a file with such a name is complete or damaged, but never
-//! torn. The names show which snapshot is the newest. The manifest names it too, so that recovery notices if it is
-//! lost.
+//! A snapshot is synced before it gets its final name. So a file with such a name is complete or damaged, but
+//! never torn. The names show which snapshot is the newest. The manifest names it too, so that recovery
+//! notices if it is lost.
 
 use std::io;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ const MAGIC: [u8; 8] = *b"ATOMIXSN";
 pub(crate) const PIECE: usize = 64 << 10;
 /// Bytes of one read while a whole snapshot is verified.
 const VERIFIED: usize = 256 << 10;
-/// Bytes between two syncs of a snapshot. A single sync at its end would delay the syncs of the log, for which commits
-/// wait.
+/// Bytes between two syncs of a snapshot. A single sync at its end would delay the syncs of the log, for
+/// which commits wait.
 const SYNC_BYTES: u64 = 1 << 20;
 
 /// Length of a snapshot's data, and the CRC of each piece.
@@ -60,8 +60,8 @@ impl Pieces {
 /// Snapshots as the storage thread, the snapshot writer and the reader share them.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotList {
-    /// Published snapshots, the newest last. One without pieces was not verified by recovery. It is kept in case the
-    /// newest one gets damaged. Invariant: at most two, ascending.
+    /// Published snapshots, the newest last. One without pieces was not verified by recovery. It is kept in
+    /// case the newest one gets damaged. Invariant: at most two, ascending.
     published: Vec<(EntryId, Option<Arc<Pieces>>)>,
     /// A complete and durable snapshot that is not published yet.
     finished: Option<(SnapshotMeta, Arc<Pieces>)>,
@@ -125,8 +125,8 @@ impl Snapshots {
         self.files.last().copied()
     }
 
-    /// Returns the oldest snapshot that is kept. The log after it is needed too, because an older snapshot is useful
-    /// only together with that log.
+    /// Returns the oldest snapshot that is kept. The log after it is needed too, because an older snapshot is
+    /// useful only together with that log.
     pub(crate) fn oldest(&self) -> Option<EntryId> {
         self.list.lock().published.first().map(|(last, _)| *last)
     }
@@ -134,8 +134,8 @@ impl Snapshots {
     /// See [`Storage::publish`](atomix_storage::Storage::publish).
     pub(crate) fn publish(&mut self, disk: &mut dyn Disk, meta: &SnapshotMeta) -> Result<(), StorageError> {
         let last = meta.last;
-        // Hold the lock throughout, because the writer must not start another snapshot in the file that is being
-        // renamed.
+        // Hold the lock throughout, because the writer must not start another snapshot in the file that is
+        // being renamed.
         let mut list = self.list.lock();
         let Some((_, pieces)) = list.finished.clone().filter(|(finished, _)| finished == meta) else {
             return Err(StorageError::BadSnapshot(format!("no finished snapshot ends at {last}")));
@@ -281,8 +281,8 @@ impl FileSnapshotWriter {
     }
 }
 
-/// Turns an I/O error into a [`StorageError`]. On a full disk it also deletes the unfinished snapshot, because the log
-/// needs the space.
+/// Turns an I/O error into a [`StorageError`]. On a full disk it also deletes the unfinished snapshot,
+/// because the log needs the space.
 fn note(disk: &mut dyn Disk, result: io::Result<()>, what: &str) -> Result<(), StorageError> {
     let result = result.map_err(failed_or_full(what, names::UNPUBLISHED));
     if matches!(result, Err(StorageError::Full(_))) {

@@ -6,8 +6,8 @@ use crate::disk::{failed, failed_or_full};
 use crate::names::{self, Listing};
 use crate::{Disk, FileOptions};
 
-/// Largest reserve. On a full disk a server writes only small things: empty entries of new leaders, and ends of
-/// sessions.
+/// Largest reserve. On a full disk a server writes only small things: empty entries of new leaders, and ends
+/// of sessions.
 const RESERVE_BYTES: u64 = 8 << 20;
 
 /// With the default length, segments begin at this length and double. So a new server has few zeros to write.
@@ -43,8 +43,8 @@ impl Spares {
         Ok(Spares { segment_bytes: options.segment_bytes, spare, reserve, prepared: None })
     }
 
-    /// Creates the file of a segment for at least `length` bytes, and returns its real length. Its name is not durable
-    /// yet.
+    /// Creates the file of a segment for at least `length` bytes, and returns its real length. Its name is
+    /// not durable yet.
     ///
     /// # Errors
     /// [`StorageError::Full`] if there is no room, and the reserve is gone or too short.
@@ -91,8 +91,8 @@ impl Spares {
         }
     }
 
-    /// Removes a segment from the log. Its file becomes the spare segment, or is deleted. The change is not durable
-    /// yet.
+    /// Removes a segment from the log. Its file becomes the spare segment, or is deleted. The change is not
+    /// durable yet.
     ///
     /// # Errors
     /// If the device refused.
@@ -119,8 +119,8 @@ impl Spares {
         disk.remove(&name).map_err(failed("remove", &name))
     }
 
-    /// Deletes the spare segment or the reserve, to make room for something more important. Returns whether there was
-    /// one.
+    /// Deletes the spare segment or the reserve, to make room for something more important. Returns whether
+    /// there was one.
     ///
     /// # Errors
     /// If the device refused.

@@ -70,8 +70,8 @@ impl FileStorage {
         self.note(result)
     }
 
-    /// Remembers a final error. Two errors are not final: a full disk, because nothing was changed, and a wrong
-    /// description of a snapshot.
+    /// Remembers a final error. Two errors are not final: a full disk, because nothing was changed, and a
+    /// wrong description of a snapshot.
     fn note<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         if let Err(error) = &result
             && !matches!(error, StorageError::Full(_) | StorageError::BadSnapshot(_))
@@ -125,9 +125,9 @@ impl FileStorage {
     }
 }
 
-/// Restores both copies of the manifest. If acknowledged entries may be lost, also stores the index before which the
-/// server must not vote. This comes before any other write. If there is no room for it, nothing else is written until
-/// there is.
+/// Restores both copies of the manifest. If acknowledged entries may be lost, also stores the index before
+/// which the server must not vote. This comes before any other write. If there is no room for it, nothing
+/// else is written until there is.
 fn recover_manifest(disk: &mut dyn Disk, survey: &mut Survey) -> Result<Manifests, StorageError> {
     let mut manifests = Manifests::resume(&survey.copies);
     if survey.verdict == Verdict::Fresh {
@@ -156,14 +156,14 @@ impl Open {
     fn write(&mut self, disk: &mut dyn Disk, batch: &WriteBatch) -> Result<bool, StorageError> {
         let batch = &*self.log.with_deferred(batch);
         if batch.abstention == Some(None) && self.log.ends_damaged() {
-            // The leader has confirmed the log without any write behind the damage. Write a truncation there, so that
-            // the next start does not report the same damage again.
+            // The leader has confirmed the log without any write behind the damage. Write a truncation there,
+            // so that the next start does not report the same damage again.
             let last = self.log.catalog().lock().last();
             self.write(disk, &WriteBatch { truncate_after: Some(last), ..WriteBatch::default() })?;
             self.log.mark(disk)?;
         }
-        // The manifest becomes durable before the entries. It also announces the truncation, because recovery must
-        // know of it before it reads the log.
+        // The manifest becomes durable before the entries. It also announces the truncation, because recovery
+        // must know of it before it reads the log.
         let mut manifest = self.manifest().with(batch);
         if let Some(id) = batch.truncate_after {
             let lowest = manifest.truncated.map_or(id.index, |(_, lowest)| lowest.min(id.index));
@@ -184,7 +184,8 @@ impl Open {
 
     fn publish(&mut self, disk: &mut dyn Disk, snapshot: &SnapshotMeta) -> Result<(), StorageError> {
         if *self.manifests.current() == Manifest::default() {
-            // Nothing was written yet. A snapshot without a manifest would mean that identity, term and vote are lost.
+            // Nothing was written yet. A snapshot without a manifest would mean that identity, term and vote
+            // are lost.
             self.manifests.store(disk, Manifest::default())?;
         }
         self.snapshots.publish(disk, snapshot)?;
@@ -273,7 +274,8 @@ impl Storage for FileStorage {
             if open.log.fill_reserve(disk)? {
                 return Ok(true);
             }
-            // The older of two snapshots is only a precaution. Remove it, and the log entries that only it needs.
+            // The older of two snapshots is only a precaution. Remove it, and the log entries that only it
+            // needs.
             open.snapshots.drop_older(disk)?;
             open.compact(disk)?;
             open.log.fill_reserve(disk)

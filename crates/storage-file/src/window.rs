@@ -44,8 +44,8 @@ impl<'a, 'b> Window<'a, 'b> {
         Window { read, segment, ahead, start: 0, held: Bytes::new(), former: Bytes::new() }
     }
 
-    /// Returns `length` bytes at `offset`, or `None` if the file ends before. Memory grows only with bytes that exist,
-    /// not with a length that a damaged header claims.
+    /// Returns `length` bytes at `offset`, or `None` if the file ends before. Memory grows only with bytes
+    /// that exist, not with a length that a damaged header claims.
     pub(crate) fn bytes(&mut self, offset: u64, length: usize) -> Result<Option<&[u8]>, StorageError> {
         match self.place(offset, length) {
             Some(at) => Ok(Some(&self.held[at..at + length])),
@@ -64,8 +64,9 @@ impl<'a, 'b> Window<'a, 'b> {
 
     /// Reads from `offset` on until the buffer has `length` bytes, or the file ends.
     fn load(&mut self, offset: u64, length: usize) -> Result<(), StorageError> {
-        // Reuse memory to which no payload refers any more: it need not be cleared, and is still in the processor's
-        // cache. The last buffer is not free yet, because the current batch continues in the next one.
+        // Reuse memory to which no payload refers any more: it need not be cleared, and is still in the
+        // processor's cache. The last buffer is not free yet, because the current batch continues in the next
+        // one.
         let free = mem::replace(&mut self.former, mem::take(&mut self.held));
         let mut data = free.try_into_mut().unwrap_or_else(|_| BytesMut::zeroed(self.ahead));
         let mut filled = 0;
@@ -88,14 +89,14 @@ impl<'a, 'b> Window<'a, 'b> {
         Ok(&self.held)
     }
 
-    /// Whether the last read returned only zeros. Most of a segment is zero, and this comparison is faster than a
-    /// search.
+    /// Whether the last read returned only zeros. Most of a segment is zero, and this comparison is faster
+    /// than a search.
     fn is_zero(&self) -> bool {
         self.held.chunks(WINDOW).all(|piece| piece == &ZEROS[..piece.len()])
     }
 
-    /// Returns the positions in the last read at which a record of this segment could start. They include records that
-    /// continue beyond the read.
+    /// Returns the positions in the last read at which a record of this segment could start. They include
+    /// records that continue beyond the read.
     fn resembling(&self) -> impl Iterator<Item = u64> + '_ {
         let wanted = self.segment.to_le_bytes();
         let here = &self.held;

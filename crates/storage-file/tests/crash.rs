@@ -1,8 +1,8 @@
 //! Particular crashes and errors: torn batches in every detail, failing operations, full disks. The test
 //! `crash_points` covers all crashes of whole workloads.
 //!
-//! After each, everything acknowledged must be found, nothing else may be found, and the storage must continue to
-//! work.
+//! After each, everything acknowledged must be found, nothing else may be found, and the storage must
+//! continue to work.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
@@ -19,8 +19,8 @@ use crash_disk::{CrashDisk, Fate, Image, Opened, Operation, open};
 /// A workload that ran to its end.
 struct Ran {
     disk: CrashDisk,
-    /// Number of operations after each step, and the data that must be found then. The first element is the state
-    /// before any step.
+    /// Number of operations after each step, and the data that must be found then. The first element is the
+    /// state before any step.
     states: Vec<(usize, Model)>,
 }
 
@@ -38,8 +38,8 @@ fn ran(steps: &[Step]) -> Ran {
 }
 
 impl Ran {
-    /// Returns the states that may be found after a crash behind `prefix` operations: everything acknowledged, with or
-    /// without the current step.
+    /// Returns the states that may be found after a crash behind `prefix` operations: everything
+    /// acknowledged, with or without the current step.
     fn allowed(&self, prefix: usize) -> &[(usize, Model)] {
         let acknowledged = self.states.iter().rposition(|(operations, _)| *operations <= prefix).unwrap();
         let under_way = self.states.len().min(acknowledged + 2);
@@ -58,8 +58,8 @@ fn recovers(image: Image, allowed: &[(usize, Model)], text: &str) -> (CrashDisk,
     (disk, model)
 }
 
-/// Writes two more batches and restarts. Their entries are shorter than those of any workload, so that old bytes
-/// behind them would be noticed.
+/// Writes two more batches and restarts. Their entries are shorter than those of any workload, so that old
+/// bytes behind them would be noticed.
 fn goes_on(disk: &CrashDisk, model: &mut Model, text: &str) {
     for _ in 0..2 {
         let mut opened =
@@ -110,8 +110,8 @@ fn segments(image: &Image) -> usize {
     image.named("log-").len()
 }
 
-/// Only the header of a new segment reached the disk. The segment is used, and the older one is deleted when it may
-/// be.
+/// Only the header of a new segment reached the disk. The segment is used, and the older one is deleted when
+/// it may be.
 #[test]
 fn a_segment_that_begins_with_a_torn_batch() {
     let configured = configure(index(0));
@@ -238,8 +238,8 @@ fn failures_are_final() {
     }
 }
 
-/// Checks that the vote survives damage to the first copy of the manifest, together with the loss of all unsynced
-/// data.
+/// Checks that the vote survives damage to the first copy of the manifest, together with the loss of all
+/// unsynced data.
 fn keeps_its_vote_without_the_first_copy(disk: &CrashDisk, text: &str) {
     let mut image = disk.crash(disk.operations().len(), |_| Fate::Dropped);
     image.file_mut("manifest-0")[70] ^= 1;
@@ -247,8 +247,8 @@ fn keeps_its_vote_without_the_first_copy(disk: &CrashDisk, text: &str) {
     assert_eq!(found.recovered.hard_state.term, term(3), "{text}: {:?}", found.recovered);
 }
 
-/// The sync of the manifest's second copy fails. The next process finds that copy in the system's cache, which treats
-/// it as written.
+/// The sync of the manifest's second copy fails. The next process finds that copy in the system's cache,
+/// which treats it as written.
 #[test]
 fn a_second_copy_whose_sync_failed_is_written_again() {
     let disk = CrashDisk::new(Image::default());
@@ -276,8 +276,8 @@ fn a_second_copy_whose_sync_failed_is_written_again() {
     keeps_its_vote_without_the_first_copy(&disk, "after a failed sync");
 }
 
-/// The process dies between any two operations of a vote. Afterwards both copies contain what the next process has
-/// found, whatever the system had written until then.
+/// The process dies between any two operations of a vote. Afterwards both copies contain what the next
+/// process has found, whatever the system had written until then.
 #[test]
 fn a_second_copy_that_was_never_synced_is_written_again() {
     let disk = ran(&[identify(), vote(term(3))]).disk;
@@ -293,8 +293,8 @@ fn a_second_copy_that_was_never_synced_is_written_again() {
     assert!(voted > 2, "{voted}");
 }
 
-/// Without room for a new segment, the reserve is used. Then a batch is refused. Nothing is lost, and the storage
-/// continues when there is room.
+/// Without room for a new segment, the reserve is used. Then a batch is refused. Nothing is lost, and the
+/// storage continues when there is room.
 #[test]
 fn a_full_disk_is_not_final() {
     let disk = CrashDisk::new(Image::default());
@@ -352,8 +352,8 @@ fn a_full_disk_takes_the_older_snapshot() {
     assert_eq!(snapshots(&disk), 1);
 }
 
-/// A start on a full disk succeeds, and continues when there is room. This also holds with damage, a lost copy of the
-/// manifest, a shortened mark, or a log that ends before the snapshot.
+/// A start on a full disk succeeds, and continues when there is room. This also holds with damage, a lost
+/// copy of the manifest, a shortened mark, or a log that ends before the snapshot.
 #[test]
 fn a_start_on_a_full_disk() {
     let installed = [identify(), append(entries(1, 1..=3, 100)), Step::Publish(id(term(2), index(9)))];
@@ -409,8 +409,8 @@ fn a_start_on_a_full_disk() {
     }
 }
 
-/// Before the first write there is no manifest, and a full disk has no room for one. Then no snapshot is published,
-/// because a snapshot without a manifest would mean that identity, term and vote are lost.
+/// Before the first write there is no manifest, and a full disk has no room for one. Then no snapshot is
+/// published, because a snapshot without a manifest would mean that identity, term and vote are lost.
 #[test]
 fn no_snapshot_is_published_without_a_manifest() {
     let disk = CrashDisk::new(Image::default());
@@ -436,8 +436,8 @@ fn no_snapshot_is_published_without_a_manifest() {
     assert_eq!(open(&disk, SEGMENT).unwrap().recovered.snapshot, Some(describe(last)));
 }
 
-/// After a power cut, the file of a new segment ends within its first batch. A start on a full disk removes that batch
-/// all the same.
+/// After a power cut, the file of a new segment ends within its first batch. A start on a full disk removes
+/// that batch all the same.
 #[test]
 fn a_batch_that_is_longer_than_its_file_is_cut_off_without_room() {
     let Ran { disk, states } = ran(&[identify(), append(entries(1, 1..=2, 400))]);

@@ -1,5 +1,5 @@
-//! Rare combinations that could lose data: crashes during repairs, a disk that fills up at the wrong moment, and
-//! damage to repaired data.
+//! Rare combinations that could lose data: crashes during repairs, a disk that fills up at the wrong moment,
+//! and damage to repaired data.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
@@ -14,8 +14,9 @@ use crash_disk::workload::{
 };
 use crash_disk::{CrashDisk, Fate, Image, open};
 
-/// Everything of a segment's first batch reached the disk except the header. The next batch reuses the number, starts
-/// with the same entries, is shorter, and is torn too. The remains of the first one must not complete it.
+/// Everything of a segment's first batch reached the disk except the header. The next batch reuses the
+/// number, starts with the same entries, is shorter, and is torn too. The remains of the first one must not
+/// complete it.
 #[test]
 fn a_torn_batch_does_not_complete_another() {
     let steps = [identify(), append(entries(1, 1..=2, 250)), append(entries(1, 3..=7, 70))];
@@ -55,8 +56,8 @@ fn what_a_torn_segment_left_is_not_erased_in_another() {
     assert_eq!(disk.image().file("log-0000000000000001.seg").len(), before);
 }
 
-/// If there was no room for one copy of the manifest, that copy is written first next time, because the other is
-/// valid.
+/// If there was no room for one copy of the manifest, that copy is written first next time, because the other
+/// is valid.
 #[test]
 fn no_room_in_the_middle_of_a_manifest() {
     let steps = [identify(), vote(term(1)), append(entries(1, 1..=2, 20))];
@@ -129,8 +130,8 @@ fn a_snapshot_without_room_leaves_nothing_behind() {
     assert!(probe > 4, "{probe} operations");
 }
 
-/// The second copy of the manifest is created only after the first is complete. If both are damaged, an identity
-/// existed and is lost.
+/// The second copy of the manifest is created only after the first is complete. If both are damaged, an
+/// identity existed and is lost.
 #[test]
 fn two_damaged_manifests_are_no_fresh_directory() {
     let mut image = after(Image::default(), &[identify(), vote(term(3))]).image();

@@ -1,5 +1,5 @@
-//! Damage that no crash causes: flipped bits, lost files, misdirected writes, foreign files. The storage must detect
-//! it, unless it changed nothing. Damaged data is never returned, and never taken for a torn batch.
+//! Damage that no crash causes: flipped bits, lost files, misdirected writes, foreign files. The storage must
+//! detect it, unless it changed nothing. Damaged data is never returned, and never taken for a torn batch.
 //!
 //! Data before the damage is returned. The server does not vote until a leader has sent the rest again. Then
 //! everything must be as before.
@@ -18,8 +18,8 @@ use crash_disk::workload::{
 };
 use crash_disk::{CrashDisk, Fate, Image, Opened, open};
 
-/// A directory after some steps and a clean end, the data that must be found, and every entry that was ever in the
-/// log.
+/// A directory after some steps and a clean end, the data that must be found, and every entry that was ever
+/// in the log.
 struct Written {
     image: Image,
     model: Model,
@@ -64,8 +64,8 @@ enum Found {
     Unchanged,
 }
 
-/// Writes the missing entries again, as a leader does, and then restores the vote. Afterwards all data must be found.
-/// A power cut at each operation in between must not restore the vote early.
+/// Writes the missing entries again, as a leader does, and then restores the vote. Afterwards all data must
+/// be found. A power cut at each operation in between must not restore the vote early.
 fn repair(before: &Image, written: &Written, text: &str) {
     let disk = CrashDisk::new(before.clone());
     let Opened { mut storage, recovered, entries } = open(&disk, SEGMENT).unwrap();
@@ -122,8 +122,8 @@ fn recovered_index(found: &Opened) -> atomix_protocol::Index {
     found.recovered.snapshot.as_ref().map_or(index(0), |meta| meta.last.index)
 }
 
-/// Opens a damaged directory. Checks that only entries that were written are returned, that every loss is reported,
-/// and that damaged files are not changed.
+/// Opens a damaged directory. Checks that only entries that were written are returned, that every loss is
+/// reported, and that damaged files are not changed.
 fn find(image: Image, written: &Written, text: &str) -> Found {
     let disk = CrashDisk::new(image.clone());
     let found = match open(&disk, SEGMENT) {
@@ -253,7 +253,8 @@ fn damage_of_several_bytes_in_the_log() {
     }
 }
 
-/// Without a mark, a damaged last batch looks like one that a crash has torn. Damage before it is still detected.
+/// Without a mark, a damaged last batch looks like one that a crash has torn. Damage before it is still
+/// detected.
 #[test]
 fn flipped_bits_without_a_mark() {
     let mut written = written(&log());
@@ -289,8 +290,8 @@ fn a_damaged_mark_is_no_mark() {
     assert_eq!(find(missing, &written, "no mark"), Found::Unchanged);
 }
 
-/// Recovery writes the mark again after its sync. So later damage is not taken for a torn batch, even if no batch was
-/// written since.
+/// Recovery writes the mark again after its sync. So later damage is not taken for a torn batch, even if no
+/// batch was written since.
 #[test]
 fn recovery_renews_the_mark() {
     let mut written = written(&log());
@@ -304,7 +305,8 @@ fn recovery_renews_the_mark() {
     assert_eq!(find(damaged, &written, "the last byte"), Found::NeedsRepair);
 }
 
-/// One valid copy of the manifest is enough, and is copied again. Without a valid copy, identity and vote are lost.
+/// One valid copy of the manifest is enough, and is copied again. Without a valid copy, identity and vote are
+/// lost.
 #[test]
 fn damaged_manifests() {
     let written = written(&log());
@@ -344,8 +346,8 @@ fn damaged_manifests() {
     assert_eq!(find(lost, &written, "none"), Found::Refused);
 }
 
-/// On a full disk, the first copy may be the only one, and still change. If it is then damaged, the loss must be
-/// detected.
+/// On a full disk, the first copy may be the only one, and still change. If it is then damaged, the loss must
+/// be detected.
 #[test]
 fn the_only_copy_of_the_manifest_is_missed() {
     let mut written = written(&[identify(), vote(term(1))]);
@@ -395,7 +397,8 @@ fn exchanged_segments() {
     repair(&damaged, &written, "the first twice");
 }
 
-/// A sector of one segment is written to another, or to a wrong place in its own. Or a sector keeps its old content.
+/// A sector of one segment is written to another, or to a wrong place in its own. Or a sector keeps its old
+/// content.
 #[test]
 fn misdirected_and_lost_writes() {
     let written = written(&log());
@@ -463,7 +466,8 @@ fn a_damaged_snapshot_falls_back_to_the_older_one() {
     assert!(model.is(&open(&disk, SEGMENT).unwrap()));
 }
 
-/// The entries of the newest snapshot are nowhere else. The server has no vote until a leader has sent them again.
+/// The entries of the newest snapshot are nowhere else. The server has no vote until a leader has sent them
+/// again.
 #[test]
 fn a_damaged_snapshot_that_nothing_covers() {
     let installed = [
@@ -558,8 +562,8 @@ fn damage_during_a_repair() {
     assert!(needs_repair > 300, "{needs_repair}");
 }
 
-/// The damaged part may have contained no missing entry. After a leader has confirmed that, no later start reports a
-/// loss.
+/// The damaged part may have contained no missing entry. After a leader has confirmed that, no later start
+/// reports a loss.
 #[test]
 fn a_repair_that_ended_without_a_write_does_not_come_back() {
     let last = id(term(1), index(3));

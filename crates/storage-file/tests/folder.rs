@@ -55,8 +55,8 @@ fn files() {
     assert_eq!(kind(disk.read_at("two", 0, &mut [0]).map(|_| ())), std::io::ErrorKind::NotFound);
 }
 
-/// An existing directory is also restricted to its owner, unless it contains other files, which may be meant for other
-/// users.
+/// An existing directory is also restricted to its owner, unless it contains other files, which may be meant
+/// for other users.
 #[test]
 fn a_folder_that_was_there_is_tightened() {
     for (names, from, to) in [

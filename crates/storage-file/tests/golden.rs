@@ -1,5 +1,5 @@
-//! The bytes of every kind of file, as this version writes them. They never change, because another format gets a new
-//! version number.
+//! The bytes of every kind of file, as this version writes them. They never change, because another format
+//! gets a new version number.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 

@@ -1,5 +1,5 @@
-//! Inspects directories for every row of the decision table. The report must match the decision of a start, and
-//! nothing may change.
+//! Inspects directories for every row of the decision table. The report must match the decision of a start,
+//! and nothing may change.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
@@ -70,8 +70,8 @@ fn check(image: &Image, text: &str) -> Report {
     assert_eq!((&report.configuration, report.abstains_until), (&configuration, abstention), "{text}");
     assert!(damage.len() <= report.findings.len(), "{text}: {damage:?}");
     for (finding, damage) in report.findings.iter().zip(&damage) {
-        // The status of the running server reports the missing vote and the progress, so the recovered damage lacks
-        // this part.
+        // The status of the running server reports the missing vote and the progress, so the recovered damage
+        // lacks this part.
         let reported = finding.to_string();
         let rest = reported
             .strip_prefix(damage.as_str())
@@ -303,8 +303,8 @@ fn everything_is_checked() {
     assert_eq!((repairing.findings.len(), repairing.verdict), (1, Verdict::Serve));
 }
 
-/// Damages one byte at each place in turn, in a directory with snapshots and one without, with the mark and without
-/// it.
+/// Damages one byte at each place in turn, in a directory with snapshots and one without, with the mark and
+/// without it.
 #[test]
 fn flipped_bytes() {
     let mut rows = std::collections::BTreeMap::new();
@@ -359,8 +359,8 @@ fn crashes() {
     assert!(torn >= 5 && all > 200, "{torn} of {all}");
 }
 
-/// An older manifest does not know a later truncation. Then the entries that were already returned decide, both at a
-/// start and here.
+/// An older manifest does not know a later truncation. Then the entries that were already returned decide,
+/// both at a start and here.
 #[test]
 fn an_older_manifest() {
     let before = written(&[identify(), append(entries(1, 1..=6, 10))]);

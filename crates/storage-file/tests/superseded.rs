@@ -13,8 +13,8 @@ fn single(of: u64) -> impl Fn(u64) -> Step {
     move |at| append(entries(of, at..=at, 61))
 }
 
-/// Opens a directory. Checks that the entries follow the snapshot and each other, and that the log can continue.
-/// Returns the last index.
+/// Opens a directory. Checks that the entries follow the snapshot and each other, and that the log can
+/// continue. Returns the last index.
 fn check(image: Image, text: &str) -> u64 {
     let disk = CrashDisk::new(image);
     let Opened { mut storage, recovered, entries } = open(&disk, SEGMENT).unwrap();
@@ -33,8 +33,8 @@ fn check(image: Image, text: &str) -> u64 {
     last
 }
 
-/// Checks the directory with each segment lost, and with each damaged at its end. Returns how often the whole log was
-/// found.
+/// Checks the directory with each segment lost, and with each damaged at its end. Returns how often the whole
+/// log was found.
 fn check_losses(image: &Image, last: u64) -> usize {
     let mut whole = 0;
     for name in image.named("log-") {
@@ -86,8 +86,8 @@ fn entries_follow_each_other_after_a_truncation_and_a_loss() {
     assert!(whole > 600, "{whole}");
 }
 
-/// The log continued after a snapshot that a leader had sent. That snapshot was lost, and the next leader sends an
-/// older one.
+/// The log continued after a snapshot that a leader had sent. That snapshot was lost, and the next leader
+/// sends an older one.
 #[test]
 fn entries_from_before_a_lost_snapshot_never_come_back() {
     let mut steps: Vec<Step> = std::iter::once(identify()).chain((1..=10).map(single(1))).collect();

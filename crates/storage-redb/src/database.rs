@@ -1,4 +1,5 @@
-//! Transactions, and opening the database again after an error. After an I/O error, redb accepts nothing more.
+//! Transactions, and opening the database again after an error. After an I/O error, redb accepts nothing
+//! more.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -47,8 +48,8 @@ impl From<StorageError> for Problem {
 pub(crate) struct Shared {
     home: Box<dyn Home>,
     cache_bytes: usize,
-    /// `None` before recovery, and while the database can't be opened again. The write lock is taken only to open it;
-    /// transactions share the read lock.
+    /// `None` before recovery, and while the database can't be opened again. The write lock is taken only to
+    /// open it; transactions share the read lock.
     open: RwLock<Option<Open>>,
     /// Whether the last write found no room.
     full: AtomicBool,
@@ -98,12 +99,12 @@ impl Shared {
         self.with(|database| run(&database.begin_read()?))
     }
 
-    /// Runs a write transaction, which is durable on return. `bytes` is the approximate amount of new data. If there
-    /// is no other room, the reserve is used.
+    /// Runs a write transaction, which is durable on return. `bytes` is the approximate amount of new data.
+    /// If there is no other room, the reserve is used.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no room. The transaction then counts as not done, but may be in the database
-    /// all the same. `run` must allow for both.
+    /// [`StorageError::Full`] if there is no room. The transaction then counts as not done, but may be in the
+    /// database all the same. `run` must allow for both.
     pub(crate) fn write<T>(
         &self,
         bytes: u64,
@@ -212,8 +213,8 @@ fn check_format(database: &Database) -> Result<(), Problem> {
     }
 }
 
-/// Translates an error. redb returns an I/O error only once, and later only reports that there was one. So the error
-/// that `fault` remembers comes first.
+/// Translates an error. redb returns an I/O error only once, and later only reports that there was one. So
+/// the error that `fault` remembers comes first.
 fn explain(problem: Problem, fault: &Fault) -> StorageError {
     let error = match problem {
         Problem::Ours(error) => return error,

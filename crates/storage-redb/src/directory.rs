@@ -1,5 +1,5 @@
-//! The data directory. One process at a time can use it, only its owner can read it, and it keeps some space in
-//! reserve.
+//! The data directory. One process at a time can use it, only its owner can read it, and it keeps some space
+//! in reserve.
 
 use std::fmt;
 use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
@@ -29,8 +29,8 @@ pub(crate) trait Home: fmt::Debug + Send + Sync {
     /// Opens the file of the database. A new file appears only after it is completely formatted.
     fn file(&self, format: Format<'_>) -> Result<Box<dyn StorageBackend>, StorageError>;
 
-    /// Returns whether `bytes` can be written. Called while the disk is full, because a failed write would close the
-    /// database.
+    /// Returns whether `bytes` can be written. Called while the disk is full, because a failed write would
+    /// close the database.
     fn has_space(&self, bytes: u64) -> bool;
 
     /// Returns whether the reserve exists. Creates it if there is room for twice its size.
@@ -71,7 +71,8 @@ impl Directory {
         Ok(Directory { path: path.to_owned(), handle, _lock: lock, reserve_bytes, may_be_a_copy })
     }
 
-    /// Creates the database under a temporary name, then renames it. So a crash leaves a complete database or none.
+    /// Creates the database under a temporary name, then renames it. So a crash leaves a complete database or
+    /// none.
     fn create_database(&self, format: Format<'_>) -> Result<(), StorageError> {
         self.refuse_unknown_files()?;
         let unfinished = self.path.join(UNFINISHED);
@@ -81,7 +82,8 @@ impl Directory {
         std::fs::rename(&unfinished, self.path.join(DATABASE)).map_err(failed("rename to", DATABASE))
     }
 
-    /// Refuses a directory with unknown files. They may belong to another storage that contains this server's vote.
+    /// Refuses a directory with unknown files. They may belong to another storage that contains this server's
+    /// vote.
     fn refuse_unknown_files(&self) -> Result<(), StorageError> {
         for item in std::fs::read_dir(&self.path).map_err(failed("list", "the data directory"))? {
             let name = item.map_err(failed("list", "the data directory"))?.file_name();
@@ -106,8 +108,8 @@ impl Directory {
     }
 }
 
-/// Creates a directory and its parents, durably. If the directory disappeared in a power cut, the server would have
-/// lost its vote.
+/// Creates a directory and its parents, durably. If the directory disappeared in a power cut, the server
+/// would have lost its vote.
 fn create(path: &Path) -> io::Result<()> {
     let missing = path.ancestors().take_while(|folder| !folder.exists()).count();
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;

@@ -1,19 +1,19 @@
 //! Stores all data of one server in one redb database file. It shows that the storage can be replaced.
 //!
-//! Not in here: consensus, and a log format of its own. Each batch is one transaction, so a crash leaves a batch
-//! complete or not at all. redb takes care of torn writes, the order of writes, and checksums of pages. This crate
-//! adds what redb leaves to its users:
+//! Not in here: consensus, and a log format of its own. Each batch is one transaction, so a crash leaves a
+//! batch complete or not at all. redb takes care of torn writes, the order of writes, and checksums of pages.
+//! This crate adds what redb leaves to its users:
 //!
-//! - **Two-phase commits.** With a one-phase commit, redb takes a damaged page of the newest transaction for a crash,
-//!   and silently returns to the previous transaction. An acknowledged write would be lost. With two phases, redb
-//!   reports the damage.
-//! - **Verification.** redb verifies every page when it opens the file, but not when it reads a page later. So each
-//!   value also has a CRC, and damaged values are never returned.
-//! - **Full disks.** redb accepts nothing after an I/O error. This crate then opens the file again; the interrupted
-//!   transaction has no effect. It also keeps some space in reserve.
+//! - **Two-phase commits.** With a one-phase commit, redb takes a damaged page of the newest transaction for
+//!   a crash, and silently returns to the previous transaction. An acknowledged write would be lost. With two
+//!   phases, redb reports the damage.
+//! - **Verification.** redb verifies every page when it opens the file, but not when it reads a page later.
+//!   So each value also has a CRC, and damaged values are never returned.
+//! - **Full disks.** redb accepts nothing after an I/O error. This crate then opens the file again; the
+//!   interrupted transaction has no effect. It also keeps some space in reserve.
 //!
-//! It is slower than the file log, because a commit rewrites pages from leaf to root and syncs twice. Opening reads
-//! the whole file.
+//! It is slower than the file log, because a commit rewrites pages from leaf to root and syncs twice. Opening
+//! reads the whole file.
 //!
 //! | module | what it holds |
 //! |---|---|

@@ -1,5 +1,5 @@
-//! The file as redb uses it. redb returns an I/O error only once, and later only reports that there was one. This file
-//! remembers the error.
+//! The file as redb uses it. redb returns an I/O error only once, and later only reports that there was one.
+//! This file remembers the error.
 
 use std::io;
 use std::ops::Bound;

@@ -1,8 +1,8 @@
 //! Finds out after a start what the database contains, and what is damaged.
 //!
-//! redb has already verified every page. If a value is damaged nevertheless, the log counts as damaged from there on.
-//! Entries before the damage are returned, and the entries behind it are removed. The server does not vote until a
-//! leader has sent them again.
+//! redb has already verified every page. If a value is damaged nevertheless, the log counts as damaged from
+//! there on. Entries before the damage are returned, and the entries behind it are removed. The server does
+//! not vote until a leader has sent them again.
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Entry, EntryId, Index};
@@ -84,8 +84,8 @@ fn examine(transaction: &ReadTransaction) -> Result<(Found, Repair), Problem> {
     let mut end = EntryId::new(start.term, last);
     let there = id_at(transaction, base, start.index)?;
     if there != Some(Some(start)) {
-        // A log that conflicts with the snapshot, or ends before it, is useless. If the cause is a damaged newer
-        // snapshot or a damaged entry, acknowledged entries may be lost.
+        // A log that conflicts with the snapshot, or ends before it, is useless. If the cause is a damaged
+        // newer snapshot or a damaged entry, acknowledged entries may be lost.
         let damaged = there == Some(None);
         if damaged {
             recovered.damage.push(format!("log entry {} is damaged", start.index));
@@ -156,8 +156,8 @@ fn verifies(transaction: &ReadTransaction, meta: &SnapshotMeta, generation: u64)
     }
 }
 
-/// Returns the id of the log entry at an index. `None` means that there is no entry, and `Some(None)` that it is
-/// damaged.
+/// Returns the id of the log entry at an index. `None` means that there is no entry, and `Some(None)` that it
+/// is damaged.
 fn id_at(
     transaction: &ReadTransaction,
     base: EntryId,
@@ -199,8 +199,8 @@ fn apply_repair(
     Ok(())
 }
 
-/// Passes all entries after `intact` to `take`, and updates `intact`. Returns a description of the damage if it does
-/// not reach the end of the log.
+/// Passes all entries after `intact` to `take`, and updates `intact`. Returns a description of the damage if
+/// it does not reach the end of the log.
 fn return_entries(
     transaction: &ReadTransaction,
     intact: &mut EntryId,

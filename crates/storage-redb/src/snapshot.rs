@@ -11,7 +11,8 @@ use redb::WriteTransaction;
 use crate::database::{Problem, Shared};
 use crate::tables::{PIECE_BYTES, PIECES, SNAPSHOTS, StoredSnapshot, decode, encode, key_of, seal};
 
-/// Number of published snapshots that are kept: the newest, and the previous one in case the newest gets damaged.
+/// Number of published snapshots that are kept: the newest, and the previous one in case the newest gets
+/// damaged.
 const KEPT: usize = 2;
 
 /// Snapshots as the storage thread and the snapshot writer share them.

@@ -47,13 +47,13 @@ impl fmt::Debug for RedbStorage {
 }
 
 impl RedbStorage {
-    /// Opens a data directory, creates it and its parents if necessary, and locks it. The lock ends when this value,
-    /// its snapshot writer and its reader are dropped, or when the process ends. [`Storage::recover`] opens or creates
-    /// the database.
+    /// Opens a data directory, creates it and its parents if necessary, and locks it. The lock ends when this
+    /// value, its snapshot writer and its reader are dropped, or when the process ends. [`Storage::recover`]
+    /// opens or creates the database.
     ///
     /// # Errors
-    /// [`StorageError::InUse`] if another process uses the directory, [`StorageError::Unusable`] if it can't be
-    /// created or written.
+    /// [`StorageError::InUse`] if another process uses the directory, [`StorageError::Unusable`] if it can't
+    /// be created or written.
     pub fn open(directory: impl AsRef<Path>, options: RedbOptions) -> Result<RedbStorage, StorageError> {
         let directory = Directory::open(directory.as_ref(), options.reserve_bytes)?;
         let may_be_a_copy = directory.may_be_a_copy;
@@ -133,8 +133,8 @@ fn truncate_after(
     put(transaction, BASE, &id)
 }
 
-/// Returns the entry before the first one in the log. Always reads it from the database, because a transaction that
-/// found no room may have changed it all the same.
+/// Returns the entry before the first one in the log. Always reads it from the database, because a
+/// transaction that found no room may have changed it all the same.
 fn base(transaction: &WriteTransaction) -> Result<EntryId, Problem> {
     let meta = transaction.open_table(META)?;
     let Some(value) = meta.get(BASE)? else { return Ok(EntryId::ZERO) };

@@ -1,5 +1,5 @@
-//! The tables, and the encoding of their values. Every value has a CRC-32C that also covers its key. So a value under
-//! a wrong key counts as damaged.
+//! The tables, and the encoding of their values. Every value has a CRC-32C that also covers its key. So a
+//! value under a wrong key counts as damaged.
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{ClusterTime, Entry, EntryId, EntryKind, Index, Term, codec};
@@ -31,8 +31,8 @@ pub(crate) const REPAIR_UNTIL: &str = "abstention";
 /// The entry before the first one in [`LOG`].
 pub(crate) const BASE: &str = "base";
 
-/// Bytes of a snapshot in one piece. With its key, a piece fits into sixteen pages of redb, which allocates pages in
-/// powers of two.
+/// Bytes of a snapshot in one piece. With its key, a piece fits into sixteen pages of redb, which allocates
+/// pages in powers of two.
 pub(crate) const PIECE_BYTES: usize = 60 << 10;
 
 const CRC_BYTES: usize = 4;

@@ -11,21 +11,22 @@ const BYTES: usize = 256;
 const COPIED: &str = "copied ";
 /// Largest difference between the clock of the file system and the system clock.
 const SLACK: Duration = Duration::from_millis(100);
-/// How long a restored directory counts as a copy, however often it is opened. Clients of the lost history may still
-/// hold locks during that time, and a server that restarts must take them into account too.
+/// How long a restored directory counts as a copy, however often it is opened. Clients of the lost history
+/// may still hold locks during that time, and a server that restarts must take them into account too.
 const REMEMBERED: Duration = Duration::from_secs(3_600);
 /// How often the file is written again when a busy machine took longer than [`SLACK`].
 const TRIES: usize = 3;
 
-/// Returns whether the directory of `file` may have been restored from a copy since the last call. For a new file the
-/// answer is yes.
+/// Returns whether the directory of `file` may have been restored from a copy since the last call. For a new
+/// file the answer is yes.
 ///
-/// The file holds its own inode, its creation time, and the time of the last write. A program that copies a file can't
-/// preserve the creation time or set the change time (`ctime`). So a copy is detected in a new directory, and also
-/// when it overwrites the original files.
+/// The file holds its own inode, its creation time, and the time of the last write. A program that copies a
+/// file can't preserve the creation time or set the change time (`ctime`). So a copy is detected in a new
+/// directory, and also when it overwrites the original files.
 ///
-/// A volume that is rolled back as a whole keeps all these values, and is not detected. If the system can't provide a
-/// value, the answer is yes. `file` must be open for reading and writing, and must contain nothing else.
+/// A volume that is rolled back as a whole keeps all these values, and is not detected. If the system can't
+/// provide a value, the answer is yes. `file` must be open for reading and writing, and must contain nothing
+/// else.
 #[must_use]
 pub fn may_be_a_copy(file: &File) -> bool {
     compare(file).unwrap_or(true)
@@ -41,7 +42,8 @@ fn compare(file: &File) -> io::Result<bool> {
         before.split_once(COPIED).map_or((before, None), |(before, at)| (before, Some(at)));
     let stayed = match before.strip_prefix(&*place) {
         None => false,
-        // An earlier version wrote no time. The time is also missing where the file system can't store it exactly.
+        // An earlier version wrote no time. The time is also missing where the file system can't store it
+        // exactly.
         Some("") => true,
         Some(written) => {
             let time = metadata.modified()?;

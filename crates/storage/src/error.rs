@@ -4,9 +4,9 @@ use thiserror::Error;
 
 /// Why a storage failed.
 ///
-/// After any error but [`StorageError::Full`] and [`StorageError::BadSnapshot`] the server stops using the storage; it
-/// never retries. The texts are for operators: they name the failed step, the file and the error of the operating
-/// system.
+/// After any error but [`StorageError::Full`] and [`StorageError::BadSnapshot`] the server stops using the
+/// storage; it never retries. The texts are for operators: they name the failed step, the file and the error
+/// of the operating system.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StorageError {
@@ -31,7 +31,8 @@ pub enum StorageError {
     /// The data is whole, but its format belongs to another version.
     #[error("{0}")]
     OtherVersion(String),
-    /// The bytes of a snapshot do not match its description, or no snapshot has that description. Nothing has changed.
+    /// The bytes of a snapshot do not match its description, or no snapshot has that description. Nothing has
+    /// changed.
     #[error("snapshot does not verify: {0}")]
     BadSnapshot(String),
 }

@@ -1,7 +1,9 @@
-//! Durable state of a server: the traits that a server writes through, and an implementation in memory for tests.
+//! Durable state of a server: the traits that a server writes through, and an implementation in memory for
+//! tests.
 //!
-//! Not in here: files, threads and consensus. A storage makes no decisions. It keeps what the server writes, in order,
-//! and returns it. To check an implementation of your own, run the conformance suite of `atomix-testkit` against it.
+//! Not in here: files, threads and consensus. A storage makes no decisions. It keeps what the server writes,
+//! in order, and returns it. To check an implementation of your own, run the conformance suite of
+//! `atomix-testkit` against it.
 //!
 //! | item | what it is |
 //! |---|---|

@@ -9,10 +9,11 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::{Recovered, SnapshotWriter, Storage, StorageError, StorageReader, Taken};
 
-/// Keeps everything in memory. Clones share the data: a clone stands for the disk that a restarted server finds.
+/// Keeps everything in memory. Clones share the data: a clone stands for the disk that a restarted server
+/// finds.
 ///
-/// Only the clone that recovered last may write. So a killed server whose thread still runs can't change the data of
-/// its successor.
+/// Only the clone that recovered last may write. So a killed server whose thread still runs can't change the
+/// data of its successor.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStorage {
     image: Arc<Mutex<Image>>,
@@ -81,8 +82,8 @@ impl Storage for MemoryStorage {
         image.finished = None;
         let start = image.published.as_ref().map_or(EntryId::ZERO, |(meta, _)| meta.last);
         if image.id_at(start.index) != Some(start) {
-            // Entries that recovery does not return leave the log, because consensus continues right after the
-            // snapshot.
+            // Entries that recovery does not return leave the log, because consensus continues right after
+            // the snapshot.
             image.truncate_after(start);
         }
         image.entries.iter().filter(|e| e.id.index > start.index).cloned().for_each(entry);

@@ -11,14 +11,14 @@ pub enum Received {
     Next(u64),
     /// The last chunk was written. The whole snapshot verifies and is durable.
     Whole,
-    /// The chunk does not follow the bytes written so far, or the whole snapshot does not verify. The sender must
-    /// start again at offset zero.
+    /// The chunk does not follow the bytes written so far, or the whole snapshot does not verify. The sender
+    /// must start again at offset zero.
     Bad,
 }
 
-/// Appends a chunk to the snapshot that a leader is sending. Offset zero starts a new snapshot. Any other offset must
-/// continue the bytes that were written of the same snapshot. The last chunk makes the snapshot verified and durable,
-/// ready to be published.
+/// Appends a chunk to the snapshot that a leader is sending. Offset zero starts a new snapshot. Any other
+/// offset must continue the bytes that were written of the same snapshot. The last chunk makes the snapshot
+/// verified and durable, ready to be published.
 ///
 /// # Errors
 /// If the device refused.

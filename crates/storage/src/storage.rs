@@ -15,13 +15,15 @@ pub struct Recovered {
     pub hard_state: HardState,
     /// Configuration as last written.
     pub configuration: Option<Configuration>,
-    /// The server must not vote before its log reaches this index. It is the value last written, unless that was
-    /// cleared. If the log is found damaged, it is at least the highest index that the server may have acknowledged.
+    /// The server must not vote before its log reaches this index. It is the value last written, unless that
+    /// was cleared. If the log is found damaged, it is at least the highest index that the server may have
+    /// acknowledged.
     pub abstention: Option<Index>,
     /// Newest published snapshot that verifies.
     pub snapshot: Option<SnapshotMeta>,
-    /// What is damaged, and where, in plain words for an operator; empty without damage. If acknowledged entries may
-    /// be lost, [`abstention`](Recovered::abstention) is set, and durable, before `recover` returns.
+    /// What is damaged, and where, in plain words for an operator; empty without damage. If acknowledged
+    /// entries may be lost, [`abstention`](Recovered::abstention) is set, and durable, before `recover`
+    /// returns.
     pub damage: Vec<String>,
 }
 
@@ -29,123 +31,127 @@ pub struct Recovered {
 ///
 /// # For implementers
 ///
-/// **Calls.** Only the server's storage thread calls these methods, one at a time, in the order in which consensus
-/// requested them. The first call is [`recover`](Storage::recover), once. Right after it come one
-/// [`snapshot_writer`](Storage::snapshot_writer) and one [`reader`](Storage::reader); each of these two objects moves
-/// to a thread of its own. The other methods follow in any order. A call may block while the device works. It must not
-/// wait for the snapshot writer or the reader, because commits wait for [`write`](Storage::write).
+/// **Calls.** Only the server's storage thread calls these methods, one at a time, in the order in which
+/// consensus requested them. The first call is [`recover`](Storage::recover), once. Right after it come one
+/// [`snapshot_writer`](Storage::snapshot_writer) and one [`reader`](Storage::reader); each of these two
+/// objects moves to a thread of its own. The other methods follow in any order. A call may block while the
+/// device works. It must not wait for the snapshot writer or the reader, because commits wait for
+/// [`write`](Storage::write).
 ///
-/// **Durability.** When a call returns `Ok`, its change and all earlier changes are durable. After a crash during a
-/// call, the change is there completely or not at all. The exception is [`write`](Storage::write), of which a prefix
-/// may be there.
+/// **Durability.** When a call returns `Ok`, its change and all earlier changes are durable. After a crash
+/// during a call, the change is there completely or not at all. The exception is [`write`](Storage::write),
+/// of which a prefix may be there.
 ///
-/// **Errors.** Two errors are not final: [`StorageError::Full`] and [`StorageError::BadSnapshot`]. The failed call
-/// changed nothing, apart from the exception described at [`write`](Storage::write), and the server may repeat it or
-/// call other methods. After any other error the server calls no method again and stops serving, because the change
-/// may or may not be durable. An implementation never repeats an operation that the device refused; above all, it
-/// never repeats a failed sync.
+/// **Errors.** Two errors are not final: [`StorageError::Full`] and [`StorageError::BadSnapshot`]. The failed
+/// call changed nothing, apart from the exception described at [`write`](Storage::write), and the server may
+/// repeat it or call other methods. After any other error the server calls no method again and stops serving,
+/// because the change may or may not be durable. An implementation never repeats an operation that the device
+/// refused; above all, it never repeats a failed sync.
 ///
-/// **End.** The storage, its snapshot writer and its reader are dropped in any order, on any thread. Nothing needs to
-/// be written then. As long as one of them exists, another process can't open the same data ([`StorageError::InUse`]).
-/// A killed process leaves no lock behind.
+/// **End.** The storage, its snapshot writer and its reader are dropped in any order, on any thread. Nothing
+/// needs to be written then. As long as one of them exists, another process can't open the same data
+/// ([`StorageError::InUse`]). A killed process leaves no lock behind.
 ///
-/// **Invalid calls.** Consensus passes only batches that continue the log, and compacts only what a snapshot covers. A
-/// violation is a bug in consensus. An implementation may panic on it, which stops the server.
+/// **Invalid calls.** Consensus passes only batches that continue the log, and compacts only what a snapshot
+/// covers. A violation is a bug in consensus. An implementation may panic on it, which stops the server.
 ///
 /// The suite `testkit::conformance::storage` checks all this.
 pub trait Storage: Send {
-    /// Reads the stored state. The server calls it once, before any other method. An implementation may open, lock and
-    /// verify its data here.
+    /// Reads the stored state. The server calls it once, before any other method. An implementation may open,
+    /// lock and verify its data here.
     ///
-    /// `entry` receives every entry after the newest snapshot, in ascending order and without a gap. Truncations are
-    /// already applied. The first index is `snapshot.last.index + 1`, or 1 without a snapshot. Entries are passed one
-    /// by one, because the log may not fit in memory.
+    /// `entry` receives every entry after the newest snapshot, in ascending order and without a gap.
+    /// Truncations are already applied. The first index is `snapshot.last.index + 1`, or 1 without a
+    /// snapshot. Entries are passed one by one, because the log may not fit in memory.
     ///
-    /// The log may conflict with the snapshot: it has another term at the snapshot's index, or ends before that index.
-    /// Then its entries are not returned and leave the log, which continues right after the snapshot.
+    /// The log may conflict with the snapshot: it has another term at the snapshot's index, or ends before
+    /// that index. Then its entries are not returned and leave the log, which continues right after the
+    /// snapshot.
     ///
-    /// If the log or a snapshot is damaged, everything before the damage is returned. Entries behind the damage are
-    /// never returned again; a leader sends them again. Before this call returns, [`Recovered::abstention`] is durable.
-    /// On a full disk it may become durable later, but before anything else is written; until then the next start
-    /// finds the damage again.
+    /// If the log or a snapshot is damaged, everything before the damage is returned. Entries behind the
+    /// damage are never returned again; a leader sends them again. Before this call returns,
+    /// [`Recovered::abstention`] is durable. On a full disk it may become durable later, but before anything
+    /// else is written; until then the next start finds the damage again.
     ///
-    /// Damage is what a crash can't explain. A batch that was being written during a power cut may be missing or
-    /// incomplete, and that is not damage. An implementation that can't tell how much of its data is sound must refuse
-    /// all of it.
+    /// Damage is what a crash can't explain. A batch that was being written during a power cut may be missing
+    /// or incomplete, and that is not damage. An implementation that can't tell how much of its data is sound
+    /// must refuse all of it.
     ///
-    /// Repairs made by this call are durable. A crash during or after the call does not change what the next call
-    /// finds.
+    /// Repairs made by this call are durable. A crash during or after the call does not change what the next
+    /// call finds.
     ///
     /// # Errors
     /// - [`StorageError::InUse`], [`StorageError::Unusable`], [`StorageError::Foreign`],
     ///   [`StorageError::OtherVersion`]: nothing was changed.
-    /// - [`StorageError::Corrupt`]: identity or hard state are lost, so the server can only start again with an empty
-    ///   storage.
+    /// - [`StorageError::Corrupt`]: identity or hard state are lost, so the server can only start again with
+    ///   an empty storage.
     /// - [`StorageError::Failed`]: the data can't be read.
     fn recover(&mut self, entry: &mut dyn FnMut(Entry)) -> Result<Recovered, StorageError>;
 
-    /// Returns whether the data may have been replaced by an older copy since a process last used it. Called once,
-    /// after [`recover`](Storage::recover).
+    /// Returns whether the data may have been replaced by an older copy since a process last used it. Called
+    /// once, after [`recover`](Storage::recover).
     ///
-    /// If so, clients may still hold locks that this data does not contain. The server then grants no lock before the
-    /// sessions of those clients would have expired. The default, `false`, suits data that is never restored from a
-    /// copy.
+    /// If so, clients may still hold locks that this data does not contain. The server then grants no lock
+    /// before the sessions of those clients would have expired. The default, `false`, suits data that is
+    /// never restored from a copy.
     fn may_be_a_copy(&mut self) -> bool {
         false
     }
 
-    /// Writes a batch. The whole batch is durable when the call returns. After a crash during the call, a prefix of
-    /// the batch may be durable, in the order of its fields and entry by entry. The server passes the next batch only
-    /// after the call has returned.
+    /// Writes a batch. The whole batch is durable when the call returns. After a crash during the call, a
+    /// prefix of the batch may be durable, in the order of its fields and entry by entry. The server passes
+    /// the next batch only after the call has returned.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no room. Then the truncation and the entries of the batch have no effect;
-    /// the fields before them may or may not be durable. The next batch may be a different one. A term and a vote need
-    /// little room, and should succeed even when entries do not fit.
+    /// [`StorageError::Full`] if there is no room. Then the truncation and the entries of the batch have no
+    /// effect; the fields before them may or may not be durable. The next batch may be a different one. A
+    /// term and a vote need little room, and should succeed even when entries do not fit.
     ///
     /// After any other error the batch may or may not be durable, and nothing may be written any more.
     fn write(&mut self, batch: &WriteBatch) -> Result<(), StorageError>;
 
-    /// Writes a batch like [`write`](Storage::write), and calls `durable` once, as soon as the batch is durable. Work
-    /// for which the server need not wait follows after that call.
+    /// Writes a batch like [`write`](Storage::write), and calls `durable` once, as soon as the batch is
+    /// durable. Work for which the server need not wait follows after that call.
     ///
     /// # Errors
-    /// Those of [`write`](Storage::write). [`StorageError::Full`] is possible only before `durable` was called.
+    /// Those of [`write`](Storage::write). [`StorageError::Full`] is possible only before `durable` was
+    /// called.
     fn write_and_tell(&mut self, batch: &WriteBatch, durable: &mut dyn FnMut()) -> Result<(), StorageError> {
         self.write(batch)?;
         durable();
         Ok(())
     }
 
-    /// Makes a finished snapshot the newest one, durably. It replaces a published snapshot that ends at the same
-    /// entry.
+    /// Makes a finished snapshot the newest one, durably. It replaces a published snapshot that ends at the
+    /// same entry.
     ///
     /// The log does not change. [`Storage::compact`] removes the entries that the snapshot covers, and
-    /// [`WriteBatch::truncate_after`] those that conflict with it. An implementation should keep the previous snapshot
-    /// and the log behind it: if the newest snapshot is damaged, nothing is lost.
+    /// [`WriteBatch::truncate_after`] those that conflict with it. An implementation should keep the previous
+    /// snapshot and the log behind it: if the newest snapshot is damaged, nothing is lost.
     ///
     /// # Errors
-    /// - [`StorageError::BadSnapshot`]: no finished snapshot has this description, or a newer one is published.
-    ///   Nothing has changed.
+    /// - [`StorageError::BadSnapshot`]: no finished snapshot has this description, or a newer one is
+    ///   published. Nothing has changed.
     /// - [`StorageError::Full`]: there is no room. The snapshot remains finished.
     /// - Any other error: the snapshot may or may not be durable.
     fn publish(&mut self, snapshot: &SnapshotMeta) -> Result<(), StorageError>;
 
-    /// Permits the storage to remove log entries up to and including `through`, as far as a published snapshot covers
-    /// them. An implementation may keep more.
+    /// Permits the storage to remove log entries up to and including `through`, as far as a published
+    /// snapshot covers them. An implementation may keep more.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there was no room for the removal itself; the server calls again later. Otherwise the
-    /// device refused.
+    /// [`StorageError::Full`] if there was no room for the removal itself; the server calls again later.
+    /// Otherwise the device refused.
     fn compact(&mut self, through: Index) -> Result<(), StorageError>;
 
     /// Returns whether there is room beyond the reserve. A storage without a reserve returns true.
     ///
-    /// Without that room the server accepts no commands. Writes that it can't avoid, such as votes, use the reserve.
+    /// Without that room the server accepts no commands. Writes that it can't avoid, such as votes, use the
+    /// reserve.
     ///
-    /// The server calls this method after each write as long as it returns true, so the call should cost almost
-    /// nothing. It also calls it about once a second and after each [`StorageError::Full`]. An implementation should
-    /// refill its reserve during these calls.
+    /// The server calls this method after each write as long as it returns true, so the call should cost
+    /// almost nothing. It also calls it about once a second and after each [`StorageError::Full`]. An
+    /// implementation should refill its reserve during these calls.
     ///
     /// # Errors
     /// If the device refused for another reason than lack of room.
@@ -159,19 +165,20 @@ pub trait Storage: Send {
     /// If the device refused.
     fn snapshot_writer(&mut self) -> Result<Box<dyn SnapshotWriter>, StorageError>;
 
-    /// Creates the object that reads on another thread. Each of its calls sees at least what was durable when the call
-    /// began.
+    /// Creates the object that reads on another thread. Each of its calls sees at least what was durable when
+    /// the call began.
     ///
     /// # Errors
     /// If the device refused.
     fn reader(&mut self) -> Result<Box<dyn StorageReader>, StorageError>;
 }
 
-/// Writes one snapshot at a time: `begin`, any number of `write`, then `finish`. [`Storage::publish`] follows.
+/// Writes one snapshot at a time: `begin`, any number of `write`, then `finish`. [`Storage::publish`]
+/// follows.
 ///
-/// One thread calls it, beside the storage thread. Neither thread waits for more than a single call of the other.
-/// `begin` may follow `finish` before the storage thread publishes. Then the finished snapshot is dropped, and
-/// publishing it fails. Unpublished snapshots do not survive a restart.
+/// One thread calls it, beside the storage thread. Neither thread waits for more than a single call of the
+/// other. `begin` may follow `finish` before the storage thread publishes. Then the finished snapshot is
+/// dropped, and publishing it fails. Unpublished snapshots do not survive a restart.
 ///
 /// [`StorageError::Full`] is not final: the unfinished snapshot is dropped, and `begin` may follow.
 /// [`StorageError::BadSnapshot`] is not final either. After any other error no method is called again.
@@ -182,15 +189,16 @@ pub trait SnapshotWriter: Send {
     /// If the device refused.
     fn begin(&mut self, last: EntryId) -> Result<(), StorageError>;
 
-    /// Appends any number of bytes. They need not be durable, but should be on their way to the device. Otherwise
-    /// `finish` would sync the whole snapshot at once, and delay the syncs of the log, for which commits wait.
+    /// Appends any number of bytes. They need not be durable, but should be on their way to the device.
+    /// Otherwise `finish` would sync the whole snapshot at once, and delay the syncs of the log, for which
+    /// commits wait.
     ///
     /// # Errors
     /// [`StorageError::BadSnapshot`] if `begin` was not called. Otherwise the device refused.
     fn write(&mut self, data: &[u8]) -> Result<(), StorageError>;
 
-    /// Ends the snapshot. It is durable on return, but invisible until it is published. `meta.last` must be the entry
-    /// passed to `begin`; `meta.size` and `meta.checksum` must match the bytes written.
+    /// Ends the snapshot. It is durable on return, but invisible until it is published. `meta.last` must be
+    /// the entry passed to `begin`; `meta.size` and `meta.checksum` must match the bytes written.
     ///
     /// # Errors
     /// [`StorageError::BadSnapshot`] if the description does not match. The written bytes are dropped.
@@ -205,16 +213,17 @@ pub trait SnapshotWriter: Send {
 
 /// Reads durable data beside the storage thread.
 ///
-/// One thread calls it. A call may block, but does not delay the storage thread. All data that one call returns
-/// existed together at some moment during the call: consecutive entries of one log, or bytes of one snapshot. `None`
-/// means that the data is not there, or was removed during the call. That is a normal result; damage is an error.
+/// One thread calls it. A call may block, but does not delay the storage thread. All data that one call
+/// returns existed together at some moment during the call: consecutive entries of one log, or bytes of one
+/// snapshot. `None` means that the data is not there, or was removed during the call. That is a normal
+/// result; damage is an error.
 pub trait StorageReader: Send {
-    /// Reads the entries `from..=through`, as many as fit in `bytes` of [`Entry::weight`], but at least one. Returns
-    /// `None` if `from` was compacted or does not exist. The leader then sends a snapshot instead.
+    /// Reads the entries `from..=through`, as many as fit in `bytes` of [`Entry::weight`], but at least one.
+    /// Returns `None` if `from` was compacted or does not exist. The leader then sends a snapshot instead.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] if the entries are damaged; damaged entries are never returned. Otherwise the device
-    /// refused.
+    /// [`StorageError::Corrupt`] if the entries are damaged; damaged entries are never returned. Otherwise
+    /// the device refused.
     fn entries(
         &mut self,
         from: Index,
@@ -222,14 +231,14 @@ pub trait StorageReader: Send {
         bytes: u64,
     ) -> Result<Option<Vec<Entry>>, StorageError>;
 
-    /// Reads at most `bytes` of a published snapshot from `offset` on. The result is empty only at the snapshot's end.
-    /// Returns `None` if the snapshot is gone, or shorter than `offset`.
+    /// Reads at most `bytes` of a published snapshot from `offset` on. The result is empty only at the
+    /// snapshot's end. Returns `None` if the snapshot is gone, or shorter than `offset`.
     ///
-    /// A snapshot that recovery returned or that was published since stays readable at least until a newer one is
-    /// published.
+    /// A snapshot that recovery returned or that was published since stays readable at least until a newer
+    /// one is published.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] if the bytes are damaged; damaged bytes are never returned. Otherwise the device
-    /// refused.
+    /// [`StorageError::Corrupt`] if the bytes are damaged; damaged bytes are never returned. Otherwise the
+    /// device refused.
     fn snapshot(&mut self, last: EntryId, offset: u64, bytes: usize) -> Result<Option<Bytes>, StorageError>;
 }

@@ -2,8 +2,8 @@
 
 use atomix_protocol::Entry;
 
-/// The result of [`StorageReader::entries`](crate::StorageReader::entries), built entry by entry. It holds as many
-/// entries as fit in the limit, but at least one.
+/// The result of [`StorageReader::entries`](crate::StorageReader::entries), built entry by entry. It holds as
+/// many entries as fit in the limit, but at least one.
 #[derive(Debug)]
 pub struct Taken {
     entries: Vec<Entry>,

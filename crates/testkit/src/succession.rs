@@ -1,11 +1,12 @@
 //! Rules for configurations: what a quorum is, and which configuration may follow another.
 //!
-//! Both are written down a second time on purpose: the checkers must not share these rules with the code that they check.
+//! Both are written down a second time on purpose: the checkers must not share these rules with the code that
+//! they check.
 
 use atomix_protocol::{Configuration, Member, MemberKind, ServerId};
 
-/// Whether the condition holds for more than half of the voters. In a joint configuration, it must also hold for more
-/// than half of the outgoing voters.
+/// Whether the condition holds for more than half of the voters. In a joint configuration, it must also hold
+/// for more than half of the outgoing voters.
 pub fn has_quorum(configuration: &Configuration, holds: impl Fn(&Member) -> bool) -> bool {
     let count = |ids: &[ServerId]| {
         let held = ids.iter().filter(|id| configuration.member(**id).is_some_and(&holds)).count();
@@ -16,8 +17,8 @@ pub fn has_quorum(configuration: &Configuration, holds: impl Fn(&Member) -> bool
     count(&incoming) && outgoing.is_none_or(count)
 }
 
-/// Checks that a configuration may follow another (§4.3). Voters change only through joint consensus. Only learners become voters. No id is
-/// given twice.
+/// Checks that a configuration may follow another (§4.3). Voters change only through joint consensus. Only
+/// learners become voters. No id is given twice.
 pub fn follows(before: &Configuration, next: &Configuration) -> Result<(), &'static str> {
     let voters = |configuration: &Configuration| configuration.voters().collect::<Vec<_>>();
     let (old, new) = (voters(before), voters(next));

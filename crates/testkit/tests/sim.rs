@@ -1,5 +1,5 @@
-//! The simulator at a glance: a few seeds of each profile, that a seed and its plan are replayed exactly, and every
-//! plan that once showed something. Batches run by `cargo xtask sim`.
+//! The simulator at a glance: a few seeds of each profile, that a seed and its plan are replayed exactly, and
+//! every plan that once showed something. Batches run by `cargo xtask sim`.
 
 use std::fs;
 use std::path::Path;

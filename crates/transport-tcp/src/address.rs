@@ -7,8 +7,8 @@ use atomix_transport::TransportError;
 /// Longest address in bytes. A host name has at most 253.
 const ITEM_BYTES: usize = 512;
 
-/// Parses a list of addresses `host:port`. Each text may contain several, separated by commas, semicolons or spaces.
-/// Quotes around an address, empty items and repeated addresses are dropped.
+/// Parses a list of addresses `host:port`. Each text may contain several, separated by commas, semicolons or
+/// spaces. Quotes around an address, empty items and repeated addresses are dropped.
 ///
 /// ```
 /// use atomix_transport_tcp::addresses;

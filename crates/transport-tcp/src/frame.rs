@@ -35,8 +35,8 @@ pub(crate) enum Front {
     Incomplete(usize),
 }
 
-/// Removes the first frame from the buffer. The header is checked as soon as it is complete, before the buffer grows
-/// for the payload.
+/// Removes the first frame from the buffer. The header is checked as soon as it is complete, before the
+/// buffer grows for the payload.
 pub(crate) fn take(buffer: &mut BytesMut, limit: usize) -> Result<Front, TransportError> {
     let Some((header, rest)) = buffer.split_first_chunk::<HEADER_BYTES>() else {
         return Ok(Front::Incomplete(HEADER_BYTES));

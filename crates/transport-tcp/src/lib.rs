@@ -1,7 +1,7 @@
 //! Ordered frames of bytes over TCP. Each frame has a header with a magic number, its length and a checksum.
 //!
-//! Not in here: Raft, sessions, and the meaning of frames. Memory use is bounded: the read buffer grows only with data
-//! that has arrived. Frames are slices of that buffer. An idle connection has no buffer.
+//! Not in here: Raft, sessions, and the meaning of frames. Memory use is bounded: the read buffer grows only
+//! with data that has arrived. Frames are slices of that buffer. An idle connection has no buffer.
 //!
 //! | module | what it does |
 //! |---|---|

@@ -11,8 +11,8 @@ use tracing::{debug, warn};
 
 use crate::transport::{TcpOptions, connection};
 
-/// Pause after the system ran out of file descriptors or memory. Without it the listener would try again at once, in
-/// an endless loop.
+/// Pause after the system ran out of file descriptors or memory. Without it the listener would try again at
+/// once, in an endless loop.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) struct TcpFrameListener {

@@ -1,10 +1,11 @@
 //! Name lookups that continue after a connection attempt was given up.
 //!
-//! A resolver may need seconds, for example when its first server is down. A client gives up a connection attempt much
-//! sooner, and tries another server. So the lookup continues without the attempt, and the next attempt uses its
-//! result.
+//! A resolver may need seconds, for example when its first server is down. A client gives up a connection
+//! attempt much sooner, and tries another server. So the lookup continues without the attempt, and the next
+//! attempt uses its result.
 //!
-//! The addresses of a name take turns. A server that accepts connections may still be frozen or cut off, which only the caller notices.
+//! The addresses of a name take turns. A server that accepts connections may still be frozen or cut off,
+//! which only the caller notices.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -39,13 +40,14 @@ struct Name {
     current: Option<LookUp>,
     /// Addresses found last.
     last: Option<Vec<SocketAddr>>,
-    /// Addresses that were dialled, the latest one last. A position would not do, because resolvers change their order.
+    /// Addresses that were dialled, the latest one last. A position would not do, because resolvers change
+    /// their order.
     dialled: Vec<SocketAddr>,
 }
 
 impl Names {
-    /// Returns the addresses of `address`. Joins the running lookup, or starts one with `ask`. The lookup continues if
-    /// this future is dropped.
+    /// Returns the addresses of `address`. Joins the running lookup, or starts one with `ask`. The lookup
+    /// continues if this future is dropped.
     pub(crate) async fn find<F>(
         &self,
         address: &str,
@@ -71,7 +73,8 @@ impl Names {
         answer.or_else(|error| last.ok_or(error)).map_err(io::Error::other)
     }
 
-    /// Sorts the addresses of a name: first those that were never dialled, then those that were dialled longest ago.
+    /// Sorts the addresses of a name: first those that were never dialled, then those that were dialled
+    /// longest ago.
     pub(crate) fn in_turn(&self, address: &str, mut found: Vec<SocketAddr>) -> Vec<SocketAddr> {
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(name) = names.get_mut(address) {
@@ -159,8 +162,8 @@ mod tests {
         assert!(timeout(Duration::ZERO, names.find(HERE, not_asked)).await.is_err());
         answer.send(addresses(1)).expect("the lookup continues");
         assert_eq!(names.find(HERE, not_asked).await.expect("found"), addresses(1));
-        // Each further attempt starts a new lookup, because the address may have changed. Until the resolver answers,
-        // the last result is used.
+        // Each further attempt starts a new lookup, because the address may have changed. Until the resolver
+        // answers, the last result is used.
         let moved = |_| ready(Ok(addresses(2)));
         assert_eq!(names.find(HERE, moved).await.expect("found"), addresses(2));
         assert_eq!(names.find(HERE, |_| pending()).await.expect("remembered"), addresses(2));

@@ -7,10 +7,12 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Head start of an attempt before the next one begins. A client gives its first connection 250 ms, which is enough for three addresses.
+/// Head start of an attempt before the next one begins. A client gives its first connection 250 ms, which is
+/// enough for three addresses.
 const HEAD_START: Duration = Duration::from_millis(100);
 
-/// Returns the first connection that succeeds, or the last error. The attempts begin in order, and each continues while later ones run.
+/// Returns the first connection that succeeds, or the last error. The attempts begin in order, and each
+/// continues while later ones run.
 pub(crate) async fn first<T, F>(
     addresses: &[SocketAddr],
     mut connect: impl FnMut(SocketAddr) -> F,

@@ -26,7 +26,8 @@ const FRAME_TIME: Duration = Duration::from_secs(30);
 const STEPS: u32 = 10;
 
 thread_local! {
-    /// Takes the first read after a wait. So a waiting connection needs no buffer, and a short frame holds no large one.
+    /// Takes the first read after a wait. So a waiting connection needs no buffer, and a short frame holds no
+    /// large one.
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
 
@@ -54,7 +55,8 @@ impl TcpReceiver {
         }
     }
 
-    /// Removes all complete frames from the buffer. A bad frame behind good ones is reported by the next call.
+    /// Removes all complete frames from the buffer. A bad frame behind good ones is reported by the next
+    /// call.
     fn take_complete(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
         let before = frames.len();
         loop {
@@ -84,7 +86,8 @@ impl TcpReceiver {
         // A read that did not fill its room has emptied the socket.
         let (mut taken, mut filled) = (read, read == READ_BYTES);
         while filled && taken < CALL_BYTES {
-            // The length field of a frame is not trusted: the buffer grows only with the bytes that have arrived.
+            // The length field of a frame is not trusted: the buffer grows only with the bytes that have
+            // arrived.
             self.buffer.reserve(READ_BYTES);
             // An error or the end of the stream is reported by the next call, after the frames before it.
             taken += self.socket.try_read_buf(&mut self.buffer).unwrap_or(0);

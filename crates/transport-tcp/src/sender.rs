@@ -11,8 +11,8 @@ use tokio::net::tcp::OwnedWriteHalf;
 
 use crate::frame::{HEADER_BYTES, header};
 
-/// Payloads up to this length are copied into one buffer. For the system, a few short copies cost less than a write of
-/// many pieces.
+/// Payloads up to this length are copied into one buffer. For the system, a few short copies cost less than a
+/// write of many pieces.
 const GATHER_BYTES: usize = 4 << 10;
 
 pub(crate) struct TcpSender {

@@ -27,8 +27,8 @@ const BACKLOG: i32 = 4_096;
 pub struct TcpOptions {
     /// Longest frame that is sent or received; 4 MiB by default.
     pub frame_bytes: usize,
-    /// Silence after which the system probes whether the other end is still there; 15 s by default. After the same
-    /// time again and three unanswered probes, the connection is closed. `None` disables the probes.
+    /// Silence after which the system probes whether the other end is still there; 15 s by default. After the
+    /// same time again and three unanswered probes, the connection is closed. `None` disables the probes.
     pub keepalive: Option<Duration>,
 }
 
@@ -40,8 +40,9 @@ impl Default for TcpOptions {
 
 /// Frames over TCP. Addresses are `host:port`. With port zero, the system chooses the port to listen at.
 ///
-/// A host name may stand for several servers. Connections to it begin at its addresses in turn, so a caller that connects again gets
-/// another server. If an address refuses, or is silent for 100 ms, the next one is tried too.
+/// A host name may stand for several servers. Connections to it begin at its addresses in turn, so a caller
+/// that connects again gets another server. If an address refuses, or is silent for 100 ms, the next one is
+/// tried too.
 ///
 /// ```
 /// use atomix_transport::Transport;
@@ -97,8 +98,8 @@ impl Transport for TcpTransport {
             Err(_) => self.connect_by_name(address).await,
         };
         let stream = stream.map_err(|error| unreachable(error.to_string()))?;
-        // The system may choose the target port as the local port of the attempt, if both ends are on this machine and
-        // no server listens. Then the socket is connected to itself.
+        // The system may choose the target port as the local port of the attempt, if both ends are on this
+        // machine and no server listens. Then the socket is connected to itself.
         if matches!((stream.local_addr(), stream.peer_addr()), (Ok(local), Ok(peer)) if local == peer) {
             return Err(unreachable("no server listens there".into()));
         }
@@ -112,8 +113,8 @@ impl Transport for TcpTransport {
         };
         // On Unix this also succeeds while earlier connections of the address are still closing.
         let socket = TcpListener::bind(address).await.map_err(cannot)?;
-        // Longer than the default queue: when a leader fails, all its clients connect at once. A client that finds the
-        // queue full waits for a second.
+        // Longer than the default queue: when a leader fails, all its clients connect at once. A client that
+        // finds the queue full waits for a second.
         rustix::net::listen(&socket, BACKLOG).map_err(|error| cannot(error.into()))?;
         let bound = socket.local_addr().map_err(cannot)?;
         let address = match address.rsplit_once(':') {

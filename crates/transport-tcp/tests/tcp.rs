@@ -59,7 +59,8 @@ async fn golden_stream() {
     let mut listener = limited().listen("127.0.0.1:0").await.expect("a free port");
     let mut near = limited().connect(&listener.address()).await.expect("listening");
     let mut far = listener.accept().await.expect("connected");
-    // Each direction has a plain socket at one end, so that a shared mistake of sender and receiver is noticed.
+    // Each direction has a plain socket at one end, so that a shared mistake of sender and receiver is
+    // noticed.
     far.sender.send(&mut vec![Bytes::from_static(b"123456789"), Bytes::new()]).await.expect("stands");
     let mut frames = Vec::new();
     while frames.len() < 2 {

@@ -132,7 +132,8 @@ impl Authority {
         &self.key
     }
 
-    /// Issues a server certificate. Each name is an advertised `host:port`, whose host becomes a DNS or IP name, or a server id.
+    /// Issues a server certificate. Each name is an advertised `host:port`, whose host becomes a DNS or IP
+    /// name, or a server id.
     ///
     /// # Errors
     /// If a name or the validity is not allowed, or if no name has a host.
@@ -140,7 +141,8 @@ impl Authority {
         self.server_with_hosts(names, &[""; 0], validity)
     }
 
-    /// Issues a server certificate that is also valid for further DNS names or IP addresses, such as that of a load balancer.
+    /// Issues a server certificate that is also valid for further DNS names or IP addresses, such as that of
+    /// a load balancer.
     ///
     /// # Errors
     /// As [`server`](Self::server).
@@ -203,7 +205,8 @@ impl Authority {
     }
 }
 
-/// The subject follows from the key, so two CAs in one bundle differ. Loading a CA relies on this rule, so it must not change.
+/// The subject follows from the key, so two CAs in one bundle differ. Loading a CA relies on this rule, so it
+/// must not change.
 fn ca_params(key: &KeyPair) -> CertificateParams {
     let id: String = key.public_key_raw().iter().skip(1).take(8).map(|byte| format!("{byte:02x}")).collect();
     let mut params = CertificateParams::default();

@@ -162,8 +162,8 @@ impl Store {
         self.current.lock().clone()
     }
 
-    /// Reads the files again, which blocks. Compares contents, because times and sizes miss some replacements.
-    /// Refused contents are checked again each time: a certificate may have become valid.
+    /// Reads the files again, which blocks. Compares contents, because times and sizes miss some
+    /// replacements. Refused contents are checked again each time: a certificate may have become valid.
     pub(crate) fn refresh(&self) -> Arc<Credentials> {
         let mut origin = self.origin.lock();
         let refused = origin.files.read().and_then(|contents| self.take(&mut origin, contents)).err();

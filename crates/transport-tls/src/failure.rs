@@ -71,7 +71,8 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// Reads a notice of the other end. A notice is not authenticated, so it only selects one of the known texts.
+    /// Reads a notice of the other end. A notice is not authenticated, so it only selects one of the known
+    /// texts.
     pub(crate) fn from_notice(label: &[u8]) -> Self {
         let cause = Cause::ALL.iter().find(|cause| cause.label.as_bytes() == label);
         Failure { reported: true, ..cause.unwrap_or(&Cause::CLOSED).with("reported by the other end") }
@@ -130,7 +131,8 @@ impl From<TransportError> for Failure {
     }
 }
 
-/// Counts and logs failures. Keeps for each cause the time of the next warning, and the failures since the last one.
+/// Counts and logs failures. Keeps for each cause the time of the next warning, and the failures since the
+/// last one.
 #[derive(Default)]
 pub(crate) struct FailureLog(Mutex<BTreeMap<&'static str, (Instant, u64)>>);
 

@@ -60,7 +60,8 @@ impl TlsFiles {
         TlsFiles { ca: Source::Memory(ca.as_ref().into()), identity: None, cluster: None, provider: None }
     }
 
-    /// Sets the files of the own certificate and its key, which may be the same file. Intermediate certificates follow the own one.
+    /// Sets the files of the own certificate and its key, which may be the same file. Intermediate
+    /// certificates follow the own one.
     pub fn identity(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.identity = Some((Source::File(certificate.into()), Source::File(key.into())));
         self
@@ -73,14 +74,16 @@ impl TlsFiles {
         self
     }
 
-    /// Sets the expected cluster. The default is that of the own certificate. With neither, servers of any cluster of the CA pass.
+    /// Sets the expected cluster. The default is that of the own certificate. With neither, servers of any
+    /// cluster of the CA pass.
     pub fn cluster(mut self, name: impl Into<String>) -> Self {
         self.cluster = Some(name.into());
         self
     }
 
-    /// Sets the implementation of the cryptography. Without this call, it is the default provider of the process, if one is installed
-    /// when the transport is created. Otherwise it is aws-lc-rs. A replacement of the files keeps the provider, unless it sets one.
+    /// Sets the implementation of the cryptography. Without this call, it is the default provider of the
+    /// process, if one is installed when the transport is created. Otherwise it is aws-lc-rs. A replacement
+    /// of the files keeps the provider, unless it sets one.
     ///
     /// ```
     /// use atomix_transport_tls::TlsFiles;
@@ -179,7 +182,8 @@ impl Pem {
     }
 
     fn sections<T: PemObject>(&self, kind: &str, tool: &str) -> Result<Vec<T>, TlsError> {
-        // Editors add byte order marks and indentation. `cat` joins two lines if a file has no final line break.
+        // Editors add byte order marks and indentation. `cat` joins two lines if a file has no final line
+        // break.
         let text = String::from_utf8_lossy(&self.bytes).replace("-----BEGIN", "\n-----BEGIN");
         let lines: Vec<&str> = text.split(['\r', '\n', '\u{feff}']).map(str::trim).collect();
         let sections: Result<Vec<T>, _> = T::pem_slice_iter(lines.join("\n").as_bytes()).collect();

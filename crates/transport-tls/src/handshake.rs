@@ -1,7 +1,9 @@
 //! The handshake. Each flight of TLS records is one inner frame. There are two additions to TLS:
 //!
-//! - The listener confirms with the encrypted byte [`ACCEPTED`]. In TLS 1.3 a dialer finishes before its certificate is checked.
-//! - An end that gives up sends a plain notice: [`NOTICE`], then the label of the cause. TLS alerts can't tell the causes apart.
+//! - The listener confirms with the encrypted byte [`ACCEPTED`]. In TLS 1.3 a dialer finishes before its
+//!   certificate is checked.
+//! - An end that gives up sends a plain notice: [`NOTICE`], then the label of the cause. TLS alerts can't
+//!   tell the causes apart.
 
 use std::collections::VecDeque;
 use std::io::{Read, Write};
@@ -26,7 +28,8 @@ use crate::verifier::Endpoint;
 use crate::workers::Workers;
 
 pub(crate) const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
-/// Waits after which a handshake counts as stalled: for the first frame, and for a later one, which the other end must compute.
+/// Waits after which a handshake counts as stalled: for the first frame, and for a later one, which the other
+/// end must compute.
 pub(crate) const STALL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 const FLIGHT_BYTES: usize = 64 << 10;
 const FLIGHTS: usize = 4;

@@ -1,8 +1,10 @@
-//! TLS 1.3 with mutual certificates, as a transport that wraps another one. `docs/operations/tls.md` is the operator's manual.
+//! TLS 1.3 with mutual certificates, as a transport that wraps another one. `docs/operations/tls.md` is the
+//! operator's manual.
 //!
-//! A certificate names its holder with URIs among its subject alternative names: `atomix://CLUSTER/server/NAME` or
-//! `atomix://CLUSTER/client/NAME`. [`Connection::peer`](atomix_transport::Connection::peer) contains the URIs of the other end,
-//! joined by one blank. For a client without a certificate it is `atomix://CLUSTER/anonymous`.
+//! A certificate names its holder with URIs among its subject alternative names:
+//! `atomix://CLUSTER/server/NAME` or `atomix://CLUSTER/client/NAME`.
+//! [`Connection::peer`](atomix_transport::Connection::peer) contains the URIs of the other end, joined by one
+//! blank. For a client without a certificate it is `atomix://CLUSTER/anonymous`.
 //!
 //! Not in here: permissions, and the check of a server's NAME against its id. The engine decides both.
 //!

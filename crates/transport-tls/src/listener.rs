@@ -1,7 +1,7 @@
 //! Runs a bounded number of handshakes at once.
 //!
-//! A host with more than its share of handshakes loses its stalled ones. Handshakes that make progress are never dropped,
-//! because all clients of one host connect at once when a leader fails.
+//! A host with more than its share of handshakes loses its stalled ones. Handshakes that make progress are
+//! never dropped, because all clients of one host connect at once when a leader fails.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -23,11 +23,13 @@ use crate::handshake::{HANDSHAKE_TIME, Handshake, STALL, Waiting};
 use crate::transport::TlsTransport;
 use crate::workers::Workers;
 
-/// Most handshakes at once: a quarter of the usual limit of open files. Further connections wait in the inner listener.
+/// Most handshakes at once: a quarter of the usual limit of open files. Further connections wait in the inner
+/// listener.
 pub(crate) const HANDSHAKES: usize = 256;
 /// Most stalled handshakes of one host.
 pub(crate) const HANDSHAKES_PER_HOST: usize = 128;
-/// A host that used up the long wait gets only the short one for this time. Otherwise it could keep the listener full.
+/// A host that used up the long wait gets only the short one for this time. Otherwise it could keep the
+/// listener full.
 const DISTRUST: Duration = Duration::from_secs(30);
 /// Time between two searches for stalled handshakes.
 const SWEEP: Duration = Duration::from_millis(10);
@@ -41,7 +43,8 @@ pub(crate) struct TlsListener {
     address: String,
     name: Option<String>,
     accepted: mpsc::Receiver<Accepted>,
-    /// Owns the inner listener. `task` only polls it: an aborted task ends later, but a drop must free the address at once.
+    /// Owns the inner listener. `task` only polls it: an aborted task ends later, but a drop must free the
+    /// address at once.
     serving: Arc<Mutex<Option<Serving>>>,
     task: JoinHandle<()>,
 }
@@ -185,7 +188,8 @@ async fn admit(
             transport.failures.record(&handshake.inner.remote, &failure);
             handshake.refuse(&failure);
             if failure.cause == Cause::NO_TLS {
-                // A plain client may still be sending. A close with unread bytes resets the connection, which may lose the refusal.
+                // A plain client may still be sending. A close with unread bytes resets the connection, which
+                // may lose the refusal.
                 let draining =
                     async { while handshake.inner.receiver.receive(&mut Vec::new()).await == Ok(true) {} };
                 let _ = timeout(STALL.0, draining).await;

@@ -12,7 +12,8 @@ use crate::files::TlsError;
 
 static BUILT_IN: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     let mut provider = aws_lc_rs::default_provider();
-    // An end without post-quantum key exchange takes X25519 from the hybrid share. P-384 would be most of the work of its handshake.
+    // An end without post-quantum key exchange takes X25519 from the hybrid share. P-384 would be most of the
+    // work of its handshake.
     provider
         .kx_groups
         .sort_by_key(|group| !matches!(group.name(), NamedGroup::X25519MLKEM768 | NamedGroup::X25519));

@@ -1,6 +1,7 @@
 //! The halves of an established connection.
 //!
-//! The plain text is a stream of outer frames, each a length (u32 LE) and a payload. An inner frame contains whole TLS records.
+//! The plain text is a stream of outer frames, each a length (u32 LE) and a payload. An inner frame contains
+//! whole TLS records.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufRead, BufWriter, Write};
@@ -41,8 +42,8 @@ impl Session {
     }
 }
 
-/// Returns a random time shortly before the end of a certificate, a minute at most. So the links that began with one certificate don't
-/// all end at once, which followers would take for the loss of their leader.
+/// Returns a random time shortly before the end of a certificate, a minute at most. So the links that began
+/// with one certificate don't all end at once, which followers would take for the loss of their leader.
 fn spread(end: SystemTime) -> SystemTime {
     let left = end.duration_since(SystemTime::now()).unwrap_or_default();
     let window = (left.as_secs() / 4).min(60) * 1_000;
@@ -162,7 +163,8 @@ struct TlsReceiver {
     plain: BytesMut,
     /// Time by which that frame must be complete.
     deadline: Option<Instant>,
-    /// Rings at least once per [`FRAME_TIME`], so a new deadline is never before it. A frame therefore sets no timer.
+    /// Rings at least once per [`FRAME_TIME`], so a new deadline is never before it. A frame therefore sets
+    /// no timer.
     alarm: Pin<Box<Sleep>>,
     failed: Option<TransportError>,
     allowance: Option<Allowance>,

@@ -17,10 +17,12 @@ use crate::listener::TlsListener;
 use crate::verifier::Endpoint;
 use crate::workers::Workers;
 
-/// TLS 1.3 inside the frames of another transport. Frames have up to 4 MiB. The inner transport must carry frames of 64 KiB.
+/// TLS 1.3 inside the frames of another transport. Frames have up to 4 MiB. The inner transport must carry
+/// frames of 64 KiB.
 ///
-/// Each new connection uses the current content of the files. If that can't be used, the previous content stays in use.
-/// An established connection goes on until the other end's certificate expires. Clones share their certificates.
+/// Each new connection uses the current content of the files. If that can't be used, the previous content
+/// stays in use. An established connection goes on until the other end's certificate expires. Clones share
+/// their certificates.
 ///
 /// ```
 /// # #[cfg(feature = "issue")]
@@ -59,7 +61,8 @@ impl TlsTransport {
     /// Reads and checks `files`, and wraps `inner`.
     ///
     /// # Errors
-    /// If a file can't be read, if the key does not match, or if another end with these CAs would refuse the certificate.
+    /// If a file can't be read, if the key does not match, or if another end with these CAs would refuse the
+    /// certificate.
     pub fn new(inner: Arc<dyn Transport>, files: TlsFiles) -> Result<Self, TlsError> {
         let (store, workers) = (Arc::new(Store::open(files)?), Workers::default());
         FailureLog::register();
@@ -69,7 +72,8 @@ impl TlsTransport {
     /// Uses `files` for new connections. Files that change on disk need no call.
     ///
     /// # Errors
-    /// As [`new`](Self::new), and if the cluster, the role or all of a server's addresses would change. The previous certificates then stay in use.
+    /// As [`new`](Self::new), and if the cluster, the role or all of a server's addresses would change. The
+    /// previous certificates then stay in use.
     pub fn replace(&self, files: TlsFiles) -> Result<(), TlsError> {
         self.store.replace(files)
     }
@@ -102,7 +106,8 @@ impl Transport for TlsTransport {
         };
         let (store, endpoint) = (self.store.clone(), self.endpoint);
         let name = expected_name(endpoint, host(address)).map_err(failed)?;
-        // The first flight is ready before the connection exists, because a busy listener drops silent connections.
+        // The first flight is ready before the connection exists, because a busy listener drops silent
+        // connections.
         let tls = self.workers.run(move || store.refresh().dial(endpoint, name)).await.map_err(failed)?;
         let mut handshake =
             Handshake::new(self.inner.connect(address).await?, endpoint, self.workers.clone());
@@ -139,7 +144,8 @@ impl Transport for TlsTransport {
         self.inner.addresses(written)
     }
 
-    /// In the variant, both ends must show a certificate of the cluster, of any role. Host names are not checked.
+    /// In the variant, both ends must show a certificate of the cluster, of any role. Host names are not
+    /// checked.
     fn between_clients(&self) -> Option<Arc<dyn Transport>> {
         let inner = self.inner.between_clients().unwrap_or_else(|| self.inner.clone());
         Some(Arc::new(TlsTransport { inner, endpoint: Endpoint::Bus, ..self.clone() }))

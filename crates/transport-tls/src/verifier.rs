@@ -21,7 +21,8 @@ pub(crate) enum Endpoint {
 }
 
 impl Endpoint {
-    /// Returns the ALPN name. It keeps a bus from passing for a server, even if the bus has a server's certificate.
+    /// Returns the ALPN name. It keeps a bus from passing for a server, even if the bus has a server's
+    /// certificate.
     pub(crate) fn protocol(self) -> &'static [u8] {
         match self {
             Endpoint::Server => b"atomix/1",

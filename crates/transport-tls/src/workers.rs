@@ -11,14 +11,16 @@ use crate::failure::{Cause, Failure};
 
 const THREADS: usize = 2;
 
-/// A queue of jobs, and the threads that empty it. With a semaphore, each job would wait for a turn of the busy runtime.
+/// A queue of jobs, and the threads that empty it. With a semaphore, each job would wait for a turn of the
+/// busy runtime.
 #[derive(Clone, Default)]
 pub(crate) struct Workers(Arc<Mutex<Queue>>);
 
 #[derive(Default)]
 struct Queue {
     jobs: VecDeque<Box<dyn FnOnce() + Send>>,
-    /// Each thread holds a clone. The count stays right if a job panics, or if a runtime ends before the thread starts.
+    /// Each thread holds a clone. The count stays right if a job panics, or if a runtime ends before the
+    /// thread starts.
     threads: Arc<()>,
 }
 

@@ -8,10 +8,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use crate::inbox::Inbox;
 use crate::{Connection, TransportError};
 
-/// Bytes that each connection may hold in any case. So large frames of a client don't end its other connections.
+/// Bytes that each connection may hold in any case. So large frames of a client don't end its other
+/// connections.
 const FREE: usize = 16 << 10;
 
-/// The share of one connection in the memory for its client's incomplete frames. See [`FrameReceiver::limit`](crate::FrameReceiver::limit).
+/// The share of one connection in the memory for its client's incomplete frames. See
+/// [`FrameReceiver::limit`](crate::FrameReceiver::limit).
 pub struct Allowance {
     /// Bytes that all connections of the client hold.
     total: Arc<AtomicUsize>,

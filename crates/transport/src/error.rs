@@ -28,8 +28,8 @@ pub enum TransportError {
     /// The connection broke.
     #[error("connection lost: {0}")]
     Lost(String),
-    /// The other end sent bytes that are not a frame, or a frame above the limit. The connection can't be used any
-    /// more.
+    /// The other end sent bytes that are not a frame, or a frame above the limit. The connection can't be
+    /// used any more.
     #[error("bad frame: {0}")]
     BadFrame(String),
 }

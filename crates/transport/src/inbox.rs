@@ -1,7 +1,7 @@
 //! The way from the tasks of one link to the event loop.
 //!
-//! The reports of a link wait in its own inbox, so they stay in order. Each report puts a notice into one of two queues.
-//! An inbox has little room, so a busy link can't fill a queue at the cost of other links.
+//! The reports of a link wait in its own inbox, so they stay in order. Each report puts a notice into one of
+//! two queues. An inbox has little room, so a busy link can't fill a queue at the cost of other links.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,8 +1,9 @@
-//! Ordered frames of bytes between addresses: the traits through which Atomix sends, a network within one process, and
-//! a driver for many connections.
+//! Ordered frames of bytes between addresses: the traits through which Atomix sends, a network within one
+//! process, and a driver for many connections.
 //!
-//! Not in here: Raft, sessions and encodings. A transport moves whole byte strings, in order, until the connection
-//! ends. To check an implementation of your own, run the conformance suite of `atomix-testkit` against it.
+//! Not in here: Raft, sessions and encodings. A transport moves whole byte strings, in order, until the
+//! connection ends. To check an implementation of your own, run the conformance suite of `atomix-testkit`
+//! against it.
 //!
 //! | item | what it is |
 //! |---|---|

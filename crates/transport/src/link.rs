@@ -138,8 +138,8 @@ async fn send(mut sender: Box<dyn FrameSender>, mut frames: Vec<Bytes>) -> Sent 
     Ok((sender, frames))
 }
 
-/// Sends the remaining frames, then keeps reading until the other end has closed too. If a socket is closed while it
-/// holds unread bytes, the system resets the connection, and the last frames may be lost.
+/// Sends the remaining frames, then keeps reading until the other end has closed too. If a socket is closed
+/// while it holds unread bytes, the system resets the connection, and the last frames may be lost.
 pub(crate) async fn finish(mut link: Link) {
     let mut sender = match mem::replace(&mut link.outgoing, Outgoing::Dialing) {
         Outgoing::Dialing => return,

@@ -1,8 +1,8 @@
 //! Manages many connections by number, for the event loop of a server or client.
 //!
 //! One task per connection receives frames and passes them on in batches. Sending needs no task as a rule:
-//! [`Links::flush`] writes to each connection directly, once per batch. Only a connection that can't take all bytes at
-//! once gets a task that finishes the write.
+//! [`Links::flush`] writes to each connection directly, once per batch. Only a connection that can't take all
+//! bytes at once gets a task that finishes the write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -57,7 +57,8 @@ pub enum LinkEvent {
     Dialed(u64),
     /// A connection came in. Give it a number with [`Links::adopt`], or drop it.
     Accepted(Connection),
-    /// Frames arrived, at least one. Unless the link is preferred, they are at most 256, and busy links take turns.
+    /// Frames arrived, at least one. Unless the link is preferred, they are at most 256, and busy links take
+    /// turns.
     Frames(u64, Vec<Bytes>),
     /// The link could not connect, or ended without a call of [`Links::close`]. No event follows.
     Closed(u64, TransportError),
@@ -112,7 +113,8 @@ struct Waiting {
 }
 
 impl Waiting {
-    /// Returns whether links must be closed. One large event for many clients exceeds the limit for a moment, although all of them read.
+    /// Returns whether links must be closed. One large event for many clients exceeds the limit for a moment,
+    /// although all of them read.
     fn is_excessive(&mut self) -> bool {
         let Some(limit) = self.limit.filter(|limit| self.total > *limit) else {
             self.above_since = None;
@@ -167,13 +169,14 @@ impl Links {
         self.waiting.limit = Some(bytes);
     }
 
-    /// Limits the bytes of incomplete frames on all accepted connections with one name and host. The link that exceeds the limit is closed.
-    /// Preferred links don't count.
+    /// Limits the bytes of incomplete frames on all accepted connections with one name and host. The link
+    /// that exceeds the limit is closed. Preferred links don't count.
     pub fn limit_incomplete(&mut self, bytes: usize) {
         self.allowances.limit = Some(bytes);
     }
 
-    /// Returns the names and values of counters. Bytes are the lengths of frames, without the transport's overhead.
+    /// Returns the names and values of counters. Bytes are the lengths of frames, without the transport's
+    /// overhead.
     pub fn counters(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         [
             ("links_closed_not_reading_total", self.counters.not_reading),
@@ -198,7 +201,8 @@ impl Links {
         }));
     }
 
-    /// Connects to `address`. The result is [`LinkEvent::Dialed`] or [`LinkEvent::Closed`]. The number must be new.
+    /// Connects to `address`. The result is [`LinkEvent::Dialed`] or [`LinkEvent::Closed`]. The number must
+    /// be new.
     pub fn dial(&mut self, link: u64, address: &str) {
         let inbox = Inbox::new(link, &self.ordinary);
         let (transport, reporter) = (self.transport.clone(), inbox.clone());

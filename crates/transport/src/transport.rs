@@ -22,8 +22,8 @@ pub trait Transport: Send + Sync + 'static {
     /// If the address is in use or can't be used.
     async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError>;
 
-    /// Parses a list of addresses that a person wrote. An implementation may repair mistakes whose meaning is clear,
-    /// and refuses other ones. The default takes each text as an address.
+    /// Parses a list of addresses that a person wrote. An implementation may repair mistakes whose meaning is
+    /// clear, and refuses other ones. The default takes each text as an address.
     ///
     /// # Errors
     /// [`TransportError::BadAddress`] if a text can't be an address.
@@ -31,19 +31,22 @@ pub trait Transport: Send + Sync + 'static {
         Ok(written.to_vec())
     }
 
-    /// Returns whether an address stands for several servers, as a host name can. The default is `false`, also if that is unknown.
+    /// Returns whether an address stands for several servers, as a host name can. The default is `false`,
+    /// also if that is unknown.
     ///
     /// One answer from such an address says nothing about the other servers behind it.
     async fn is_shared(&self, _address: &str) -> bool {
         false
     }
 
-    /// Returns the length of the longest frame that the connections carry; 4 MiB by default. A server sends no longer reply.
+    /// Returns the length of the longest frame that the connections carry; 4 MiB by default. A server sends
+    /// no longer reply.
     fn frame_bytes(&self) -> usize {
         4 << 20
     }
 
-    /// Returns the transport for direct connections between clients (the message bus), if it differs from this one.
+    /// Returns the transport for direct connections between clients (the message bus), if it differs from
+    /// this one.
     fn between_clients(&self) -> Option<Arc<dyn Transport>> {
         None
     }
@@ -66,7 +69,8 @@ pub trait Listener: Send {
         None
     }
 
-    /// Authenticated name of this end, as other ends find it in [`Connection::peer`]. `None`, the default, if it has none.
+    /// Authenticated name of this end, as other ends find it in [`Connection::peer`]. `None`, the default, if
+    /// it has none.
     fn authenticated_name(&self) -> Option<String> {
         None
     }
@@ -74,10 +78,10 @@ pub trait Listener: Send {
 
 /// One connection. Two tasks may use its two halves.
 ///
-/// Dropping the sender ends the connection in order: the other end receives all frames, then the end. Dropping both
-/// halves releases the connection. Frames that were sent last may then be lost if the other end was still sending. To
-/// make sure that a last frame arrives, keep receiving for a moment. The other end may not notice that only the
-/// receiver was dropped.
+/// Dropping the sender ends the connection in order: the other end receives all frames, then the end.
+/// Dropping both halves releases the connection. Frames that were sent last may then be lost if the other end
+/// was still sending. To make sure that a last frame arrives, keep receiving for a moment. The other end may
+/// not notice that only the receiver was dropped.
 pub struct Connection {
     /// Authenticated name of the other end, if the transport authenticates.
     pub peer: Option<String>,
@@ -101,11 +105,12 @@ impl std::fmt::Debug for Connection {
 /// The sending half of a connection.
 #[async_trait]
 pub trait FrameSender: Send {
-    /// Sends `frames` in order with one flush, and leaves the vector empty. A frame may be empty, and as long as the
-    /// transport's limit.
+    /// Sends `frames` in order with one flush, and leaves the vector empty. A frame may be empty, and as long
+    /// as the transport's limit.
     ///
-    /// Returns when the frames are on their way, which does not mean that they arrive. Waits while the other end does
-    /// not read. Not cancel-safe: a dropped call may have sent part of a frame, so the connection must be dropped too.
+    /// Returns when the frames are on their way, which does not mean that they arrive. Waits while the other
+    /// end does not read. Not cancel-safe: a dropped call may have sent part of a frame, so the connection
+    /// must be dropped too.
     ///
     /// # Errors
     /// If the connection is lost. Also if a frame is above the transport's limit; then nothing was sent.
@@ -115,15 +120,15 @@ pub trait FrameSender: Send {
 /// The receiving half of a connection.
 #[async_trait]
 pub trait FrameReceiver: Send {
-    /// Waits for at least one frame, and appends all frames that have arrived completely. Returns `false`, without
-    /// appending, when the other end has closed. Cancel-safe.
+    /// Waits for at least one frame, and appends all frames that have arrived completely. Returns `false`,
+    /// without appending, when the other end has closed. Cancel-safe.
     ///
     /// # Errors
-    /// If the connection is lost, or carries bytes that are not a frame. Complete frames that arrived earlier are
-    /// returned first.
+    /// If the connection is lost, or carries bytes that are not a frame. Complete frames that arrived earlier
+    /// are returned first.
     async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError>;
 
-    /// Bounds the memory for incomplete frames. From now on, the receiver calls [`Allowance::hold`] before it waits for more bytes. The
-    /// default ignores the bound.
+    /// Bounds the memory for incomplete frames. From now on, the receiver calls [`Allowance::hold`] before it
+    /// waits for more bytes. The default ignores the bound.
     fn limit(&mut self, _allowance: Allowance) {}
 }

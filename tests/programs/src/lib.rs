@@ -23,8 +23,8 @@ pub fn simulate(marks: &[&str], seeds: u64, scenario: impl FnOnce(&mut World) + 
 
 /// Starts a cluster, and the program on three machines.
 ///
-/// The seed chooses the number of servers, whether the programs embed them, whether clients recover, whether their calls wait for that,
-/// and whether leaders use a lease.
+/// The seed chooses the number of servers, whether the programs embed them, whether clients recover, whether
+/// their calls wait for that, and whether leaders use a lease.
 pub fn deploy(world: &mut World, program: impl AsyncFn(Process, Atomix) -> Result + 'static) {
     deploy_with(world, |registry| registry, program);
 }

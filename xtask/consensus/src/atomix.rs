@@ -1,6 +1,7 @@
 //! Drives `atomix-raft`: one task and one channel per member.
 //!
-//! The leader compacts only entries that both followers have. So no snapshot is sent, and every member applies every entry.
+//! The leader compacts only entries that both followers have. So no snapshot is sent, and every member
+//! applies every entry.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -57,7 +58,8 @@ pub(crate) async fn start() -> Result<Cluster<Inbox>> {
     };
     // Long timeouts keep the leader in office on a busy machine.
     let election_timeout = (Duration::from_millis(1_000), Duration::from_millis(1_200));
-    // The defaults keep a million empty entries, and openraft about 6,000. These limits keep 16,384, with openraft's tail of 1,000.
+    // The defaults keep a million empty entries, and openraft about 6,000. These limits keep 16,384, with
+    // openraft's tail of 1,000.
     let config =
         Config { election_timeout, log_memory_bytes: 1 << 20, log_tail_bytes: 64_000, ..Config::default() };
     let applied: [Applied; 3] = Default::default();

@@ -48,7 +48,8 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Measures all systems at one load, and returns their cells and the ratio. The first system rotates by round.
+/// Measures all systems at one load, and returns their cells and the ratio. The first system rotates by
+/// round.
 fn row(options: &Options, clients: usize) -> Result<String> {
     let mut rates = vec![Vec::new(); SYSTEMS.len()];
     for round in 0..options.rounds.get() {

@@ -1,7 +1,7 @@
 //! Backup files, as `atomix::restore` reads them.
 //!
-//! An input that begins like a backup is the file. Any other input is `length u8 | description | state`, with a state as the snapshots'
-//! target takes it. It gets correct lengths and checksums.
+//! An input that begins like a backup is the file. Any other input is `length u8 | description | state`, with
+//! a state as the snapshots' target takes it. It gets correct lengths and checksums.
 
 use std::fs;
 use std::path::Path;

@@ -1,9 +1,11 @@
 //! Fuzz targets for the project's own decoders. `cargo xtask fuzz` runs them under libFuzzer.
 //!
-//! A target takes any bytes. It panics if a decoder panics, or breaks a promise such as "what was read can be written again". The fuzzer
-//! also reports inputs that need too much memory or time. Each target corrects lengths and checksums, which the fuzzer could not guess.
+//! A target takes any bytes. It panics if a decoder panics, or breaks a promise such as "what was read can be
+//! written again". The fuzzer also reports inputs that need too much memory or time. Each target corrects
+//! lengths and checksums, which the fuzzer could not guess.
 //!
-//! The tests of this crate need no fuzzer. They check that each target accepts its seeds, and they run all inputs in `findings/TARGET`.
+//! The tests of this crate need no fuzzer. They check that each target accepts its seeds, and they run all
+//! inputs in `findings/TARGET`.
 
 mod backups;
 mod encoding;
@@ -12,7 +14,8 @@ mod operations;
 mod scenes;
 mod snapshots;
 
-/// Most characters in the text of an error. A shortened reason has 700, and the escape of a control character takes six.
+/// Most characters in the text of an error. A shortened reason has 700, and the escape of a control character
+/// takes six.
 const ERROR_CHARACTERS: usize = 5_000;
 
 /// Returns the value of a result. An error must have a text of bounded length, whatever the input holds.

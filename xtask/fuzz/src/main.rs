@@ -1,6 +1,7 @@
 //! Runs one target under libFuzzer. `cargo xtask fuzz` builds and starts this program.
 //!
-//! The arguments belong to libFuzzer, and the first one is the folder of the corpus. So the other settings are environment variables.
+//! The arguments belong to libFuzzer, and the first one is the folder of the corpus. So the other settings
+//! are environment variables.
 
 #![no_main]
 
@@ -31,7 +32,8 @@ libfuzzer_sys::fuzz_target!(init: prepare(), |input: &[u8]| {
     }
 });
 
-/// Keeps the shortest input for each place of a panic. The search goes on, so that one panic does not hide the others.
+/// Keeps the shortest input for each place of a panic. The search goes on, so that one panic does not hide
+/// the others.
 fn keep(input: &[u8], name: &str, message: &str) {
     let file = PathBuf::from(env::var_os("FUZZ_FINDINGS").expect("FUZZ_FINDINGS names a folder")).join(name);
     let kept = fs::metadata(&file).ok().map(|kept| kept.len());
@@ -64,7 +66,8 @@ fn prepare() {
     panic::set_hook(Box::new(note));
 }
 
-/// Stops the fuzzer after so much processor time. Its own limit is wall time, which gives a busy machine a shorter search.
+/// Stops the fuzzer after so much processor time. Its own limit is wall time, which gives a busy machine a
+/// shorter search.
 fn stop_after(seconds: i64) {
     while clock_gettime(ClockId::ProcessCPUTime).tv_sec < seconds {
         thread::sleep(Duration::from_secs(1));

@@ -1,6 +1,7 @@
 //! Snapshots of the session table and all resources.
 //!
-//! A snapshot consists of parts with their lengths. An input with separators is a list of parts instead, and gets correct lengths.
+//! A snapshot consists of parts with their lengths. An input with separators is a list of parts instead, and
+//! gets correct lengths.
 
 use atomix::resource::Registry;
 use atomix_protocol::{codec, limits};
@@ -47,7 +48,8 @@ pub(crate) fn check_written(table: &Table, registry: &Registry) {
     assert_eq!(write(&table, &registry), snapshot);
 }
 
-/// Returns the snapshot of an input. Its first two parts are sessions and leaderships. All others belong to the state machine.
+/// Returns the snapshot of an input. Its first two parts are sessions and leaderships. All others belong to
+/// the state machine.
 pub(crate) fn assemble(input: &[u8]) -> Bytes {
     let parts = split(input);
     let [sessions, leaderships, of_machine @ ..] = &parts[..] else { return Bytes::copy_from_slice(input) };

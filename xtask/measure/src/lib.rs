@@ -1,4 +1,5 @@
-//! Load generators, figures and counters for the benchmarks in `xtask`, `xtask/peers` and `xtask/consensus`. It knows no measured system.
+//! Load generators, figures and counters for the benchmarks in `xtask`, `xtask/peers` and `xtask/consensus`.
+//! It knows no measured system.
 //!
 //! | module | contents |
 //! |---|---|

@@ -5,7 +5,8 @@ pub fn ratios(measured: &[f64], reference: &[f64]) -> Vec<f64> {
     measured.iter().zip(reference).map(|(measured, reference)| measured / reference).collect()
 }
 
-/// Returns the median; for an even number of values, the mean of the two in the middle. Without values, it is NaN.
+/// Returns the median; for an even number of values, the mean of the two in the middle. Without values, it is
+/// NaN.
 pub fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);

@@ -39,7 +39,8 @@ pub async fn for_each<T: Send + 'static, F: Future<Output = Result<T>> + Send + 
 
 /// Repeats operations until the end of `span`. Returns the figures of those that end within it.
 ///
-/// `new_worker` gets a worker's number, and returns its operation. The operation gets a turn, which no other operation has.
+/// `new_worker` gets a worker's number, and returns its operation. The operation gets a turn, which no other
+/// operation has.
 pub async fn closed_loop<O: FnMut(usize) -> F + Send + 'static, F: Future<Output = Result<()>> + Send>(
     workers: usize,
     Range { start, end }: Range<Instant>,

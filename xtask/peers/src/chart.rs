@@ -1,4 +1,5 @@
-//! Line charts as SVG. The vertical axis is linear and starts at zero, and each point has its figure as a label.
+//! Line charts as SVG. The vertical axis is linear and starts at zero, and each point has its figure as a
+//! label.
 
 use measure::text::{figure, integer};
 

@@ -1,11 +1,11 @@
 //! The floor: the least that a durable write to three copies must do. It has no elections and no recovery.
 //!
-//! Each member has one thread. The leader makes a batch of all requests that have arrived, and sends it to the followers.
-//! It syncs its own log meanwhile, and replies when a majority of the copies is durable.
-//! The leader answers a read alone, with only the length of the value.
+//! Each member has one thread. The leader makes a batch of all requests that have arrived, and sends it to
+//! the followers. It syncs its own log meanwhile, and replies when a majority of the copies is durable. The
+//! leader answers a read alone, with only the length of the value.
 //!
-//! A request is its length, an id, the operation, the key's length, the key and the value. A reply is the id and a length.
-//! A batch is its length, its index and the writes. A follower acknowledges the index.
+//! A request is its length, an id, the operation, the key's length, the key and the value. A reply is the id
+//! and a length. A batch is its length, its index and the writes. A follower acknowledges the index.
 
 use std::collections::{HashMap, VecDeque};
 use std::fs::File;

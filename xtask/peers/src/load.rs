@@ -213,9 +213,11 @@ impl ClosedLoop {
         }
     }
 
-    /// Repeats an operation, which gets a client and a random number. Counts the operations that end in the measured time.
+    /// Repeats an operation, which gets a client and a random number. Counts the operations that end in the
+    /// measured time.
     ///
-    /// If the number of clients divides the number of workers, each worker keeps its client. Otherwise the clients take turns.
+    /// If the number of clients divides the number of workers, each worker keeps its client. Otherwise the
+    /// clients take turns.
     async fn run<C: Client, F: Future<Output = Result<()>> + Send + 'static>(
         &self,
         clients: &[Arc<C>],

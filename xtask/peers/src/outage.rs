@@ -24,7 +24,8 @@ const ATTEMPT: Duration = Duration::from_millis(1_500);
 
 /// Waits until a new client has written through the leader. Returns the leader's number.
 ///
-/// A client connects only after a member reports that it leads. So the back-off of client libraries is not measured.
+/// A client connects only after a member reports that it leads. So the back-off of client libraries is not
+/// measured.
 pub(crate) async fn ready<C: Client>(cluster: &mut Cluster<'_>) -> Result<usize> {
     let (start, mut polls) = (Instant::now(), JoinSet::new());
     for (member, address) in cluster.addresses().into_iter().enumerate() {
@@ -62,7 +63,8 @@ async fn write_if_leader<C: Client>(address: &str) -> Result<()> {
 
 /// Signals the leader while a client of each follower starts a write every 2 ms.
 ///
-/// Returns the time from the signal to the first success of a write that started after it, and the number of failed writes.
+/// Returns the time from the signal to the first success of a write that started after it, and the number of
+/// failed writes.
 pub(crate) async fn failover<C: Client>(
     cluster: &mut Cluster<'_>,
     signal: Signal,

@@ -1,4 +1,5 @@
-//! The measured systems, and the command lines of their members. All keep their default timeouts and sync to disk.
+//! The measured systems, and the command lines of their members. All keep their default timeouts and sync to
+//! disk.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -109,7 +110,8 @@ impl System {
         fs::write(folder.join("zoo.cfg"), settings)?;
         fs::write(folder.join("myid"), (member + 1).to_string())?;
         let mut java = self.java();
-        // The smaller heap is that of ZooKeeper's start script. A single member gets a million keys, and needs more.
+        // The smaller heap is that of ZooKeeper's start script. A single member gets a million keys, and
+        // needs more.
         java.arg(if all.len() > 1 { "-Xmx1000m" } else { "-Xmx3g" });
         java.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain").arg(folder.join("zoo.cfg"));
         Ok(java)

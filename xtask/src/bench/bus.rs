@@ -1,4 +1,5 @@
-//! `cargo xtask bench bus`: requests over a message bus, beside bare requests and replies over the same transport.
+//! `cargo xtask bench bus`: requests over a message bus, beside bare requests and replies over the same
+//! transport.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! `cargo xtask bench catch-up`: servers join a cluster with much state, or return to it, while clients write.
+//! `cargo xtask bench catch-up`: servers join a cluster with much state, or return to it, while clients
+//! write.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -31,7 +32,8 @@ const TAIL: u64 = 150_000;
 const SAMPLES: u64 = 300;
 /// Length of the steady load before a server is added.
 const BEFORE: Duration = Duration::from_secs(5);
-/// Writers of the steady load, and time between two writes of each. A write is due every 2 ms, even if the cluster is slow.
+/// Writers of the steady load, and time between two writes of each. A write is due every 2 ms, even if the
+/// cluster is slow.
 const WRITERS: u64 = 256;
 const PACE: Duration = Duration::from_millis(512);
 /// Parts of the snapshot after which the connection is cut, in percent.
@@ -42,7 +44,8 @@ const REDIAL: Duration = Duration::from_millis(600);
 const WAIT: Duration = Duration::from_secs(180);
 const PATH: &str = "/bench/state";
 
-/// Measures. The new servers must get a snapshot and the right contents. Returns whether all cuts happened, and no write failed.
+/// Measures. The new servers must get a snapshot and the right contents. Returns whether all cuts happened,
+/// and no write failed.
 pub(super) async fn run(cluster: &mut Cluster, executable: &Path) -> Result<bool> {
     println!("catch-up: three server processes, fsync on, {KEYS} keys with {} B each", VALUE.start);
     let (_session, map) = Clients::new(cluster.addresses(), PATH).open(None).await?;
@@ -101,7 +104,8 @@ pub(super) async fn run(cluster: &mut Cluster, executable: &Path) -> Result<bool
     Ok(steady.failed() == 0 && proxy.traffic.borrow().cuts == 2 * CUTS.len())
 }
 
-/// Writes all keys, and goes on until a snapshot has all of them and is of index `least` or later. Then a new server needs the snapshot.
+/// Writes all keys, and goes on until a snapshot has all of them and is of index `least` or later. Then a new
+/// server needs the snapshot.
 async fn fill(cluster: &Cluster, map: &Map, least: u64) -> Result<()> {
     let begin = Instant::now();
     let next = Arc::new(AtomicU64::new(0));
@@ -140,8 +144,8 @@ async fn new_server(cluster: &mut Cluster) -> Result<usize> {
     Ok(server)
 }
 
-/// Starts a server that listens at a hidden address. It advertises its usual address, where the proxy listens. If the leader knew the
-/// hidden address, it would connect there after the first cut.
+/// Starts a server that listens at a hidden address. It advertises its usual address, where the proxy
+/// listens. If the leader knew the hidden address, it would connect there after the first cut.
 fn start_hidden(cluster: &mut Cluster, server: usize, hidden: &str) -> Result<()> {
     let advertise =
         r#"for arg; do shift; [ "$arg" = --listen ] && arg=--advertise; set -- "$@" "$arg"; done"#;
@@ -166,7 +170,8 @@ async fn measure<T>(steady: &Load, catches_up: impl Future<Output = Result<T>>) 
     steady.figures().await.map(|figures| report("meanwhile", &figures))
 }
 
-/// Cuts the connection several times while a server receives the snapshot, and waits until it has the snapshot. `begin` starts the transfer.
+/// Cuts the connection several times while a server receives the snapshot, and waits until it has the
+/// snapshot. `begin` starts the transfer.
 async fn receive(
     cluster: &mut Cluster,
     server: usize,
@@ -200,8 +205,9 @@ fn report(when: &str, figures: &Figures) {
     println!("writers {when}: {puts} puts, {}, longest pause {pause} ms", figures.latencies());
 }
 
-/// Checks that a server has installed a snapshot beyond index `through` since its start. The server itself must have all keys, and the
-/// right values for some of them. `quiet` also compares these values with the leader's.
+/// Checks that a server has installed a snapshot beyond index `through` since its start. The server itself
+/// must have all keys, and the right values for some of them. `quiet` also compares these values with the
+/// leader's.
 async fn check(cluster: &Cluster, server: usize, through: u64, quiet: bool) -> Result<()> {
     cluster.caught_up(server, WAIT).await?;
     let Status { snapshot_index, applied_index, counters, .. } = status(cluster, server).await?;

@@ -32,7 +32,8 @@ const GROWTH_MIB: f64 = 64.0;
 /// Greatest factor by which the 99th percentile may grow.
 const WANTED: f64 = 2.0;
 
-/// Measures. Returns whether memory and latency stayed within their bounds, the leader stayed, and no write failed.
+/// Measures. Returns whether memory and latency stayed within their bounds, the leader stayed, and no write
+/// failed.
 pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     println!("crowd: three server processes, {} writers with a put per {:?}", STEADY.writers, STEADY.pace);
     println!(
@@ -105,7 +106,8 @@ fn connect(address: &str) -> Result<TcpStream> {
     Ok(socket)
 }
 
-/// Sends pieces of a frame on each socket for the measured time. Returns the most memory of the leader in MiB.
+/// Sends pieces of a frame on each socket for the measured time. Returns the most memory of the leader
+/// in MiB.
 fn trickle(sockets: &[TcpStream], leader: u32) -> Result<f64> {
     let (begin, mut piece, mut most) = (Instant::now(), header(FRAME, 0), 0.0);
     let mut due = begin;

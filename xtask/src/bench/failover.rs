@@ -16,14 +16,16 @@ const WRITERS: u64 = 16;
 /// Writes between two trials.
 const ON: u64 = 500;
 
-/// Measures. Returns whether the median after a kill is below half of the minimum election timeout, and no write failed.
+/// Measures. Returns whether the median after a kill is below half of the minimum election timeout, and no
+/// write failed.
 pub(super) async fn run(cluster: &mut Cluster) -> Result<bool> {
     println!("failover: {WRITERS} writers of {} B, and the default times", VALUE.start);
     println!("heartbeat {HEARTBEAT:?}, election {ELECTION_TIMEOUT:?}, session {SESSION_TIMEOUT:?}");
     let clients = Clients::new(cluster.addresses(), "/bench/failover");
     let (_session, map) = clients.open(None).await?;
     let mut load = Load::start(clients, Writes::new(WRITERS, 1, VALUE));
-    // A restarted server gives no vote for the shortest election timeout. Only the last row kills a leader within that time.
+    // A restarted server gives no vote for the shortest election timeout. Only the last row kills a leader
+    // within that time.
     let rest = ELECTION_TIMEOUT.0;
     let after_kill = trials("SIGKILL", cluster, &map, &load, Signal::KILL, rest).await?;
     trials("SIGSTOP", cluster, &map, &load, Signal::STOP, rest).await?;
@@ -35,8 +37,8 @@ pub(super) async fn run(cluster: &mut Cluster) -> Result<bool> {
     Ok(after_kill < bound && load.failed() == 0)
 }
 
-/// Sends signals to leaders, each `rest` after the last one has caught up. Returns the median time until the next acknowledged
-/// write in milliseconds.
+/// Sends signals to leaders, each `rest` after the last one has caught up. Returns the median time until the
+/// next acknowledged write in milliseconds.
 async fn trials(
     name: &str,
     cluster: &mut Cluster,

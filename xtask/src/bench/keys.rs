@@ -1,4 +1,5 @@
-//! `cargo xtask bench keys`: a map with a million keys under load, while a client reads pages and while many entries expire.
+//! `cargo xtask bench keys`: a map with a million keys under load, while a client reads pages and while many
+//! entries expire.
 
 use std::time::{Duration, Instant};
 

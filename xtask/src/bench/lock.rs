@@ -31,7 +31,8 @@ struct Shared {
     disorder: AtomicU64,
 }
 
-/// Measures. Returns whether no two contenders held the lock at once, tokens ascended, and each hand-over took exactly one commit.
+/// Measures. Returns whether no two contenders held the lock at once, tokens ascended, and each hand-over
+/// took exactly one commit.
 pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     println!("lock: three server processes, fsync on, {CONTENDERS} sessions, {CYCLES} cycles of each");
     let leader = cluster.leader(WAIT).await?;

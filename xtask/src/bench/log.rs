@@ -1,11 +1,12 @@
 //! `cargo xtask bench log`: appends to the log, beside a raw loop of one write and one `fdatasync`.
 //!
-//! Both write to zero-filled files of the same length in the same directory. The raw loop writes, in one call, as many bytes as the log
-//! writes for such a batch, with headers, trailer and mark. Neither file grows, and the rounds end before the log would prepare its next
-//! segment. The two take turns after a few batches, so that other load on this machine slows down both.
+//! Both write to zero-filled files of the same length in the same directory. The raw loop writes, in one
+//! call, as many bytes as the log writes for such a batch, with headers, trailer and mark. Neither file
+//! grows, and the rounds end before the log would prepare its next segment. The two take turns after a few
+//! batches, so that other load on this machine slows down both.
 //!
-//! A third row shows the log of a server over hours: segments of the usual length, a small snapshot for each, and compaction, which
-//! recycles the segments. No ratio is required of it.
+//! A third row shows the log of a server over hours: segments of the usual length, a small snapshot for each,
+//! and compaction, which recycles the segments. No ratio is required of it.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -143,7 +144,8 @@ impl LogFile {
         Ok(begin.elapsed())
     }
 
-    /// Takes a small snapshot and drops the entries before it. Returns how long its publication and the compaction took.
+    /// Takes a small snapshot and drops the entries before it. Returns how long its publication and the
+    /// compaction took.
     fn compact(&mut self) -> Result<Duration> {
         let (last, time) = (EntryId::new(Term(1), self.last), ClusterTime(self.last.0));
         let mut writer = self.storage.snapshot_writer()?;

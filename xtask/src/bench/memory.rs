@@ -1,8 +1,9 @@
-//! `cargo xtask bench memory`: memory of a server while ten million entries go through its log, with snapshots and compaction.
+//! `cargo xtask bench memory`: memory of a server while ten million entries go through its log, with
+//! snapshots and compaction.
 //!
-//! A server process, alone in its cluster, gets as many puts as it takes. Consensus, sessions, the state, the log, snapshots and compaction
-//! all use memory. The state does not grow: the same keys are written over and over. At the end the log must be short. Otherwise nothing
-//! was compacted.
+//! A server process, alone in its cluster, gets as many puts as it takes. Consensus, sessions, the state, the
+//! log, snapshots and compaction all use memory. The state does not grow: the same keys are written over and
+//! over. At the end the log must be short. Otherwise nothing was compacted.
 
 use std::time::{Duration, Instant};
 
@@ -26,8 +27,8 @@ const OUTSTANDING: u64 = 512;
 const LOOK: Duration = Duration::from_millis(50);
 /// Bytes of log between two snapshots, by default.
 const SNAPSHOT_BYTES: u64 = limits::SNAPSHOT_LOG_BYTES;
-/// Most bytes of the log at the end: the part behind the older of two snapshots, what came while the newer one was made, and segments
-/// that are spare, in reserve or prepared.
+/// Most bytes of the log at the end: the part behind the older of two snapshots, what came while the newer
+/// one was made, and segments that are spare, in reserve or prepared.
 const LOG_BYTES: u64 = 8 * SNAPSHOT_BYTES;
 /// Greatest factor by which the memory may grow.
 const WANTED: f64 = 2.0;
@@ -51,7 +52,8 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     Ok(bounded && bytes <= LOG_BYTES)
 }
 
-/// Watches the server until all entries are written, and prints a row for each million. Returns whether its memory stayed within the bound.
+/// Watches the server until all entries are written, and prints a row for each million. Returns whether its
+/// memory stayed within the bound.
 async fn watch(cluster: &Cluster) -> Result<bool> {
     let pid = cluster.pid(0).ok_or("the server has ended")?;
     let mut table = Table::new(["entries", "entries/s", "memory, MiB", "most since, MiB", "snapshots"]);

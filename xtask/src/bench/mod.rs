@@ -1,4 +1,5 @@
-//! `cargo xtask bench`: measurements of the release build on this machine, most of them with real server processes.
+//! `cargo xtask bench`: measurements of the release build on this machine, most of them with real server
+//! processes.
 
 mod bus;
 mod catch_up;

@@ -14,8 +14,8 @@ pub(super) const CLOSED: Duration = Duration::from_millis(500);
 /// Length of the buffer of a connection.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Forwards connections from one loopback address to another, until it is dropped. Cuts all connections when a number of bytes has been
-/// sent.
+/// Forwards connections from one loopback address to another, until it is dropped. Cuts all connections when
+/// a number of bytes has been sent.
 pub(super) struct Proxy {
     /// The address at which it listens.
     pub(super) address: String,
@@ -74,7 +74,8 @@ async fn serve(listener: TcpListener, to: &str, traffic: &Sender<Traffic>) {
                 Err(_) => tokio::time::sleep(Duration::from_millis(2)).await,
             }
         };
-        // The servers do the same, so that a small frame does not wait for the acknowledgement of the last one.
+        // The servers do the same, so that a small frame does not wait for the acknowledgement of the last
+        // one.
         let _ = (near.set_nodelay(true), far.set_nodelay(true));
         let ((from_near, mut to_near), (mut from_far, to_far)) = (near.into_split(), far.into_split());
         links.spawn(count(from_near, to_far, traffic.clone()));

@@ -1,10 +1,10 @@
 //! `cargo xtask bench recovery`: recovery of a log without a snapshot, beside `cat` of the same bytes.
 //!
-//! Each time, a new process recovers the log and counts the entries. `cat` reads the same part of the segments. The two take turns, with
-//! the files in the system's page cache (warm) and without (cold).
+//! Each time, a new process recovers the log and counts the entries. `cat` reads the same part of the
+//! segments. The two take turns, with the files in the system's page cache (warm) and without (cold).
 //!
-//! Two more rows show a process that keeps all entries in memory, as a server does until they are applied. Most of the additional time
-//! goes into the allocation of memory. No ratio is required of them.
+//! Two more rows show a process that keeps all entries in memory, as a server does until they are applied.
+//! Most of the additional time goes into the allocation of memory. No ratio is required of them.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -69,7 +69,8 @@ pub(super) fn run() -> Result<bool> {
     Ok(enough)
 }
 
-/// Recovers a log in a process of its own. Prints the time in milliseconds, and the bytes that came from the disk.
+/// Recovers a log in a process of its own. Prints the time in milliseconds, and the bytes that came from the
+/// disk.
 pub(super) fn child(data: &Path, keeps: bool) -> Result<End> {
     let begin = Instant::now();
     let mut storage = FileStorage::open(Box::new(FolderDisk::open(data)?), FileOptions::default())?;

@@ -53,7 +53,8 @@ fn durable_writes_per_second(directory: &Path) -> Result<f64> {
     Ok(writes / begin.elapsed().as_secs_f64())
 }
 
-/// Returns processor microseconds and context switches so far: each of all processes, and of the client alone.
+/// Returns processor microseconds and context switches so far: each of all processes, and of the client
+/// alone.
 fn usage(cluster: &Cluster) -> Result<[f64; 4]> {
     let client = vec![std::process::id()];
     let all = [cluster.pids(), client.clone()].concat();

@@ -25,8 +25,9 @@ impl Count {
         self.passed == 0
     }
 
-    /// Adds the counts of a runner. Libtest prints a line for each binary: `test result: ok. 3 passed; 0 failed; 1 ignored; …`. Nextest
-    /// prints one summary: `Summary [ 1.2s] 12 tests run: 11 passed (1 slow), 1 failed, 2 skipped`.
+    /// Adds the counts of a runner. Libtest prints a line for each binary:
+    /// `test result: ok. 3 passed; 0 failed; 1 ignored; …`. Nextest prints one summary: `Summary [ 1.2s] 12
+    /// tests run: 11 passed (1 slow), 1 failed, 2 skipped`.
     pub(super) fn add(&mut self, line: &str) {
         if line.contains("test result:") || line.contains("Summary [") {
             self.passed += before(line, " passed");

@@ -53,7 +53,8 @@ const CLIPPY: &str = "clippy --workspace --all-targets --locked \
     --features peer-bench/others,consensus-bench/openraft -- -D warnings";
 /// The features are the same, so that cargo reuses the dependencies that it has checked for clippy.
 const DOCS: &str = "doc --no-deps --workspace --locked --features peer-bench/others,consensus-bench/openraft";
-/// What `xtask` stands for. Cargo runs the tasks of this tool, because building the workspace may replace the running binary.
+/// What `xtask` stands for. Cargo runs the tasks of this tool, because building the workspace may replace the
+/// running binary.
 const XTASK: &str = "run --quiet --locked --package xtask --";
 /// The tests where cargo-nextest is not installed. Doctests are a step of their own.
 const WITHOUT_NEXTEST: &str = "test --workspace --locked --lib --bins --tests --examples";
@@ -148,7 +149,8 @@ mod tests {
         assert_eq!(passed(&["b"]), "ci passed; skipped, since this machine can't do it: b");
     }
 
-    /// A dependency with other features is compiled twice, with all crates that use it. That costs CI minutes.
+    /// A dependency with other features is compiled twice, with all crates that use it. That costs CI
+    /// minutes.
     #[test]
     fn this_tool_gives_its_dependencies_the_features_that_tests_give_them() {
         let tree = |selection: &str| -> std::collections::BTreeSet<String> {

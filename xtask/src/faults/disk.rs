@@ -1,7 +1,7 @@
 //! An ext4 file system in a file, for one task.
 //!
-//! A child process, the keeper, cleans up however the task ends. It waits until the task's end of a pipe closes. Then it unmounts the file
-//! system and removes its files.
+//! A child process, the keeper, cleans up however the task ends. It waits until the task's end of a pipe
+//! closes. Then it unmounts the file system and removes its files.
 
 use std::fs;
 use std::os::unix::fs::FileExt;

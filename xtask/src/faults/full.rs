@@ -146,7 +146,8 @@ impl Servers {
         if pids == after { Ok(()) } else { Err("a server has ended and was started again".into()) }
     }
 
-    /// As [`Servers::all`], but the servers are killed and start on full disks. Then one disk after the other has room again.
+    /// As [`Servers::all`], but the servers are killed and start on full disks. Then one disk after the other
+    /// has room again.
     async fn all_started_again(&mut self) -> Result<()> {
         (0..3).try_for_each(|server| self.fill(server))?;
         self.read_only().await?;
@@ -171,8 +172,8 @@ impl Servers {
         wait_for("a write to be refused", || (self.site.load.counts().full > before).then_some(())).await
     }
 
-    /// Checks that commands are refused, and queries are answered. A server that compacts its log may get a segment back, and take
-    /// commands until that is used up. Then the check starts again.
+    /// Checks that commands are refused, and queries are answered. A server that compacts its log may get a
+    /// segment back, and take commands until that is used up. Then the check starts again.
     async fn read_only(&mut self) -> Result<()> {
         let begin = Instant::now();
         loop {
@@ -188,7 +189,8 @@ impl Servers {
         }
     }
 
-    /// Waits until two servers report full disks, and returns one of them. Then no command is taken, even if the third server has room.
+    /// Waits until two servers report full disks, and returns one of them. Then no command is taken, even if
+    /// the third server has room.
     async fn two_full(&self) -> Result<usize> {
         let two = until("two servers to report full disks", FILLS, async || {
             let statuses = self.site.cluster.statuses().await;
@@ -198,8 +200,8 @@ impl Servers {
         Ok(two.await?)
     }
 
-    /// Checks with `atomix` that a put is refused for want of room, a read is answered, and a server reports its full disk. Returns false
-    /// if the put was done.
+    /// Checks with `atomix` that a put is refused for want of room, a read is answered, and a server reports
+    /// its full disk. Returns false if the put was done.
     async fn refused_by_hand(&self, full: usize) -> Result<bool> {
         let all = self.site.cluster.addresses();
         let run = async |servers, line| finish(&mut atomix(&self.executable, servers, line)).await;

@@ -1,4 +1,5 @@
-//! Real server processes on real disks that lose their power, fail or are full, and processes killed at any system call.
+//! Real server processes on real disks that lose their power, fail or are full, and processes killed at any
+//! system call.
 //!
 //! | module | contents |
 //! |---|---|
@@ -24,7 +25,8 @@ use crate::load::{Load, WAIT, Writes};
 use crate::server;
 use crate::task::{Context as _, Result};
 
-/// Options with which servers start new segments and take snapshots all the time. So each fault meets some change of files.
+/// Options with which servers start new segments and take snapshots all the time. So each fault meets some
+/// change of files.
 const OFTEN: &str = "--heartbeat 20ms --election-timeout 100ms..200ms --snapshot-log-bytes 100000";
 /// Length of a segment that goes with these options.
 const SEGMENT: u64 = 65_536;
@@ -51,8 +53,8 @@ impl Site {
         Ok((0..self.cluster.size()).try_for_each(|server| self.cluster.start_server_under(server, &under))?)
     }
 
-    /// Checks that the cluster has all acknowledged writes, that all servers run, and that none reports damage. `each` also
-    /// checks the data of every single server.
+    /// Checks that the cluster has all acknowledged writes, that all servers run, and that none reports
+    /// damage. `each` also checks the data of every single server.
     async fn check(&mut self, each: bool) -> Result<()> {
         tokio::select! {
             checked = self.load.check() => checked?,

@@ -11,7 +11,8 @@ use crate::task::{Context as _, Result};
 /// Calls that change what is on a disk.
 const CALLS: &str = "pwrite64,pwritev,pwritev2,write,writev,fdatasync,fsync,rename,renameat,renameat2,\
     unlink,unlinkat,openat,mkdir,mkdirat,ftruncate,fallocate";
-/// Traces all threads, from the background. `--seccomp-bpf` would be quicker, but then strace can't kill a thread that enters a call.
+/// Traces all threads, from the background. `--seccomp-bpf` would be quicker, but then strace can't kill a
+/// thread that enters a call.
 const STRACE: &str = "strace -D -f -qq";
 
 /// Checks that strace works on this machine: it must kill a shell at a system call.
@@ -69,19 +70,22 @@ pub(super) fn killing(Point { call, file, nth }: &Point, directory: &Path) -> Ve
     [strace, only(directory, file.as_slice())].concat()
 }
 
-/// Returns a command line under which each sync of a program begins late. Until then, what the program has written is not durable.
+/// Returns a command line under which each sync of a program begins late. Until then, what the program has
+/// written is not durable.
 pub(super) fn delaying(by: Duration) -> Vec<String> {
     let inject = format!("inject=fdatasync:delay_enter={}", by.as_micros());
     words(&format!("{STRACE} --seccomp-bpf -o /dev/null -e trace=fdatasync -e {inject}"))
 }
 
-/// Returns arguments of strace that let the n-th call of each thread of a running process fail. The calls are written to `to`.
+/// Returns arguments of strace that let the n-th call of each thread of a running process fail. The calls are
+/// written to `to`.
 pub(super) fn failing(pid: u32, call: &str, nth: u32, to: &Path) -> Vec<String> {
     let line = format!("-f -qq -y -s 0 -e trace={call} -e inject={call}:error=EIO:when={nth} -p {pid} -o");
     [words(&line), vec![to.display().to_string()]].concat()
 }
 
-/// Returns arguments that limit strace to calls on some files of a directory. The empty name means the directory itself.
+/// Returns arguments that limit strace to calls on some files of a directory. The empty name means the
+/// directory itself.
 pub(super) fn only(directory: &Path, files: &[String]) -> Vec<String> {
     let path = |file: &str| if file.is_empty() { directory.to_owned() } else { directory.join(file) };
     files.iter().flat_map(|file| ["-P".into(), path(file).display().to_string()]).collect()
@@ -116,7 +120,8 @@ fn name(text: &str) -> String {
     name.trim_start_matches('/').to_owned()
 }
 
-/// Returns the calls on files of a directory, from the output of strace. Each call is counted among those on its file, and among all.
+/// Returns the calls on files of a directory, from the output of strace. Each call is counted among those on
+/// its file, and among all.
 pub(super) fn read(trace: &str, directory: &Path) -> Vec<(Point, Point)> {
     let directory = directory.display().to_string();
     let mut counts: BTreeMap<(&str, &str, Option<String>), u32> = BTreeMap::new();

@@ -1,7 +1,7 @@
 //! The meaning of each byte of a data directory, and the effect that a flip of one of its bits must have.
 //!
-//! This code reads the format independently of the code that wrote the files. It accepts a directory only if every byte that matters is
-//! right. So each reading also checks the server that has written the directory.
+//! This code reads the format independently of the code that wrote the files. It accepts a directory only if
+//! every byte that matters is right. So each reading also checks the server that has written the directory.
 
 use std::ops::Range;
 
@@ -29,7 +29,8 @@ pub(super) enum Class {
     SnapshotDescription,
     /// A byte of a snapshot that is older than the newest one.
     OlderSnapshot,
-    /// The newer of the two marks. It records how far the log was synced, which a start does not need if the log is undamaged.
+    /// The newer of the two marks. It records how far the log was synced, which a start does not need if the
+    /// log is undamaged.
     NewerMark,
     OlderMark,
     /// Zeros between a payload and the next record.
@@ -52,8 +53,8 @@ impl Class {
 pub(super) enum Effect {
     /// None: the byte has no meaning, or a start does not need it.
     None,
-    /// The server reports the damage, and has the data elsewhere: in another copy, in an older snapshot and the log, or in a newer
-    /// snapshot.
+    /// The server reports the damage, and has the data elsewhere: in another copy, in an older snapshot and
+    /// the log, or in a newer snapshot.
     Mended,
     /// The server reports the damage, and does not vote until the leader has replaced the data.
     NeedsRepair,
@@ -93,7 +94,8 @@ pub(super) struct Layout {
     pub(super) snapshots: Vec<SnapshotFile>,
     /// Files that the next start must report: a damaged newest snapshot stays until a newer one replaces it.
     pub(super) known_damage: Vec<String>,
-    /// Files with an earlier flip that a start does not need. They are not flipped again, since that could undo the damage.
+    /// Files with an earlier flip that a start does not need. They are not flipped again, since that could
+    /// undo the damage.
     pub(super) quiet_damage: Vec<String>,
 }
 
@@ -138,8 +140,8 @@ impl Layout {
         records + self.snapshots.iter().filter(|snapshot| snapshot.whole).count()
     }
 
-    /// Whether a start from the snapshot `usable` and from the log's files from `from` on would miss entries. The entries up to a newer,
-    /// damaged snapshot count too.
+    /// Whether a start from the snapshot `usable` and from the log's files from `from` on would miss entries.
+    /// The entries up to a newer, damaged snapshot count too.
     fn gap(&self, from: usize, usable: Option<usize>) -> bool {
         // The whole log is valid, so a part of it is valid too.
         let Ok(contents) = log::contents(&self.log[from..]) else { return true };

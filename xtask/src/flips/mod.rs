@@ -1,9 +1,10 @@
 //! `cargo xtask flips`: flipped bits in the files of servers, one after the other.
 //!
-//! Clusters of three servers run in this process, with real files, under a steady writer. A round stops one server, flips a bit of its
-//! files, and starts it again. The server must report the damage, unless the byte does not matter. If acknowledged entries may be missing,
-//! it must not vote until the leader has replaced them. It must recover by itself, and never answer with a value that was not written.
-//! Before each start, `atomix log verify` must name the damaged file, even if a start does not need the byte.
+//! Clusters of three servers run in this process, with real files, under a steady writer. A round stops one
+//! server, flips a bit of its files, and starts it again. The server must report the damage, unless the byte
+//! does not matter. If acknowledged entries may be missing, it must not vote until the leader has replaced
+//! them. It must recover by itself, and never answer with a value that was not written. Before each start,
+//! `atomix log verify` must name the damaged file, even if a start does not need the byte.
 //!
 //! | module | contents |
 //! |---|---|

@@ -10,7 +10,8 @@ use crate::copy;
 use crate::task::{Context as _, Result};
 
 impl Cluster {
-    /// Compares the logs of the stopped servers, starts them again, and checks that no acknowledged write is missing.
+    /// Compares the logs of the stopped servers, starts them again, and checks that no acknowledged write is
+    /// missing.
     pub(super) async fn end(mut self) -> Result<()> {
         self.load.stop().await;
         let committed = self.compare_states_and_stop().await?;
@@ -23,7 +24,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Checks that all servers have the same state, with all acknowledged writes, and stops them. Returns an index that all have committed.
+    /// Checks that all servers have the same state, with all acknowledged writes, and stops them. Returns an
+    /// index that all have committed.
     async fn compare_states_and_stop(&mut self) -> Result<u64> {
         for server in 0..SERVERS {
             let read = Reader::begin(&self.load, server).await?.end(&self.servers).await?;

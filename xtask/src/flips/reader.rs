@@ -33,7 +33,8 @@ pub(super) struct Reader {
 pub(super) struct Read {
     /// Number of single values that the server has answered.
     pub(super) values: u64,
-    /// Whether the server had the same entries as the leader in the end. This need not hold while clients write.
+    /// Whether the server had the same entries as the leader in the end. This need not hold while clients
+    /// write.
     pub(super) equals_leader: bool,
 }
 
@@ -47,7 +48,8 @@ impl Reader {
         Ok(Reader { server, session, map, probes, load, stop, meanwhile: tokio::spawn(reads) })
     }
 
-    /// Reads all entries from the server itself, and from the leader. Both must have all writes that are acknowledged by now.
+    /// Reads all entries from the server itself, and from the leader. Both must have all writes that are
+    /// acknowledged by now.
     pub(super) async fn end(self, servers: &Servers) -> Result<Read> {
         let Reader { server, session, map, probes, load, stop, meanwhile } = self;
         stop.store(true, Ordering::Relaxed);
@@ -72,7 +74,8 @@ impl Reader {
     }
 }
 
-/// Reads single keys until `stop` is set. Each value must have been written, and none may be older than the last one of its key.
+/// Reads single keys until `stop` is set. Each value must have been written, and none may be older than the
+/// last one of its key.
 async fn read(map: Map, load: Arc<Shared>, stop: Arc<AtomicBool>) -> Result<u64> {
     let mut seen = BTreeMap::new();
     let (mut read, mut turn) = (0, 0);

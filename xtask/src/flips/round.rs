@@ -50,8 +50,8 @@ impl Cluster {
         Ok(Cluster { servers, load, draw, tally, evidence: Files::new() })
     }
 
-    /// Stops a server, flips a bit of its files, starts the server, and checks the effects. `detected` chooses a bit whose flip a start
-    /// must detect.
+    /// Stops a server, flips a bit of its files, starts the server, and checks the effects. `detected`
+    /// chooses a bit whose flip a start must detect.
     pub(super) async fn flip(&mut self, number: usize, detected: bool) -> Result<()> {
         let server = number % SERVERS;
         let reader = Reader::begin(&self.load, server).await?;
@@ -83,8 +83,8 @@ impl Cluster {
         Ok(layout)
     }
 
-    /// Starts the damaged server of a reader, and checks all effects of the damage. `layout` describes the directory without the flip.
-    /// `hit` is `None` if the server has overwritten the flipped byte.
+    /// Starts the damaged server of a reader, and checks all effects of the damage. `layout` describes the
+    /// directory without the flip. `hit` is `None` if the server has overwritten the flipped byte.
     pub(super) async fn recover(&mut self, reader: Reader, layout: Layout, hit: Option<&Part>) -> Result<()> {
         let (server, directory) = (reader.server, self.servers.directory(reader.server));
         let needs_repair = hit.is_some_and(|part| part.effect == Effect::NeedsRepair);
@@ -120,7 +120,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Checks the damage that a server reports right after its start. Records a damaged file that the server does not name.
+    /// Checks the damage that a server reports right after its start. Records a damaged file that the server
+    /// does not name.
     fn check_reported(&self, server: usize, layout: &Layout, detected: Option<&Part>) -> Result<()> {
         let (damage, known) = (self.servers.status(server).damage, &layout.known_damage);
         ensure!(detected.is_some() || damage.len() <= known.len(), "reports damage that is none: {damage:?}");
@@ -131,7 +132,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Checks that a server that is cut off does not vote before index `last`. Sometimes gives the server further chances to do so.
+    /// Checks that a server that is cut off does not vote before index `last`. Sometimes gives the server
+    /// further chances to do so.
     async fn try_without_vote(&mut self, server: usize, last: u64) -> Result<()> {
         self.check_no_vote(server, last)?;
         if self.draw.random_ratio(1, 8) {
@@ -155,7 +157,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Damages the files of a server that does not vote once more. After another start, it must not vote before the same index.
+    /// Damages the files of a server that does not vote once more. After another start, it must not vote
+    /// before the same index.
     async fn flip_again(&mut self, server: usize, last: u64) -> Result<()> {
         self.servers.stop(server, false).await?;
         let directory = self.servers.directory(server);
@@ -171,7 +174,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Checks for several election timeouts that a server stays a follower without a vote, and that a further condition holds.
+    /// Checks for several election timeouts that a server stays a follower without a vote, and that a further
+    /// condition holds.
     async fn watch(&self, server: usize, holds: impl Fn(&Status) -> bool) -> Result<()> {
         let begin = Instant::now();
         while begin.elapsed() < WATCHED {
@@ -182,7 +186,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops the leader for a while. Checks that the damaged server does not vote for the only other server that runs.
+    /// Stops the leader for a while. Checks that the damaged server does not vote for the only other server
+    /// that runs.
     async fn watch_pair(&mut self, server: usize) -> Result<()> {
         let Some(leader) = self.servers.leads() else { return Ok(()) };
         let other = SERVERS - server - leader;

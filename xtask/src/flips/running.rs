@@ -29,7 +29,8 @@ const CORRUPT: &str = "corrupt";
 const POLL: Duration = Duration::from_millis(5);
 
 impl Cluster {
-    /// Flips a bit of a file in use. The server finds the damage when it reads the file, or at its next start, and never serves it.
+    /// Flips a bit of a file in use. The server finds the damage when it reads the file, or at its next
+    /// start, and never serves it.
     pub(super) async fn flip_in_use(&mut self, number: usize) -> Result<()> {
         match number % 3 {
             0 => self.flip_and_go_on().await,
@@ -105,7 +106,8 @@ impl Cluster {
         Ok(Some(flip))
     }
 
-    /// Stops the server, unless the damage has stopped it. Finds out what the flip has damaged, and starts the server again.
+    /// Stops the server, unless the damage has stopped it. Finds out what the flip has damaged, and starts
+    /// the server again.
     async fn look_back(&mut self, flip: Flip, reader: Reader, how: &'static str) -> Result<()> {
         let place = format!("{flip} in use of {}", address(reader.server));
         if let Err(problem) = self.servers.stop(reader.server, true).await {
@@ -118,8 +120,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Flips a bit of each manifest. Identity and vote are lost: the server must refuse to start, and leave the directory as it is. With an
-    /// empty directory it joins again.
+    /// Flips a bit of each manifest. Identity and vote are lost: the server must refuse to start, and leave
+    /// the directory as it is. With an empty directory it joins again.
     pub(super) async fn flip_both_manifests(&mut self, number: usize) -> Result<()> {
         let server = number % SERVERS;
         let reader = Reader::begin(&self.load, server).await?;
@@ -150,8 +152,9 @@ impl Cluster {
     }
 }
 
-/// Returns the undamaged layout of what a server has left, and the part that was hit if the flipped byte is still there. A directory
-/// with the flip holds less or can't be read. So of the two directories that differ in this bit, the better one is the undamaged one.
+/// Returns the undamaged layout of what a server has left, and the part that was hit if the flipped byte is
+/// still there. A directory with the flip holds less or can't be read. So of the two directories that differ
+/// in this bit, the better one is the undamaged one.
 fn undo(flip: &Flip, mut image: Files) -> Result<(Layout, Option<Part>)> {
     let found = Layout::of(&image);
     if let Some(byte) = image.get_mut(&flip.part.file).and_then(|bytes| bytes.get_mut(flip.at)) {

@@ -23,7 +23,8 @@ pub(super) const ELECTION: (Duration, Duration) = (Duration::from_millis(150), D
 /// Short segments and few bytes between snapshots: so the log often begins segments and drops them.
 const SEGMENT_BYTES: u64 = 12 << 10;
 const SNAPSHOT_LOG_BYTES: u64 = 40 << 10;
-/// Less than what a follower misses while it is down. So the leader sends it a snapshot, or entries from files.
+/// Less than what a follower misses while it is down. So the leader sends it a snapshot, or entries from
+/// files.
 const LOG_MEMORY_BYTES: u64 = 20 << 10;
 
 /// The network of one server.
@@ -108,7 +109,8 @@ impl Servers {
         Ok(())
     }
 
-    /// Stops a server, in good order or at once. When the call returns, the server does not use its directory any more.
+    /// Stops a server, in good order or at once. When the call returns, the server does not use its directory
+    /// any more.
     pub(super) async fn stop(&mut self, server: usize, in_good_order: bool) -> Result<()> {
         let stopped = self.running[server].take().ok_or("it is down already")?;
         let hangs = format!("{} does not stop", address(server));
@@ -139,7 +141,8 @@ impl Servers {
         Ok(statuses.borrow().clone())
     }
 
-    /// Waits until a server's status is as expected, and returns it. `what` describes a server for which it is not.
+    /// Waits until a server's status is as expected, and returns it. `what` describes a server for which it
+    /// is not.
     pub(super) async fn until(
         &self,
         server: usize,

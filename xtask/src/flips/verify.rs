@@ -1,5 +1,5 @@
-//! Checks `atomix log verify` on a stopped directory. It must name each file in which a byte with a meaning was flipped, even if a start
-//! does not need the byte, and no other file.
+//! Checks `atomix log verify` on a stopped directory. It must name each file in which a byte with a meaning
+//! was flipped, even if a start does not need the byte, and no other file.
 
 use std::path::{Path, PathBuf};
 

@@ -1,10 +1,12 @@
 //! `cargo xtask layers`: checks the boundaries of the crates.
 //!
-//! [`TABLE`] is the crate table of docs/internals/architecture.md. The task checks normal and build dependencies between the crates, outside crates
-//! and tokio's features where a crate must stay pure or small, `no_std`, the ban list of crates that decide, the one binary, and the length
-//! of files. Clippy checks the length of functions, and `unwrap`.
+//! [`TABLE`] is the crate table of docs/internals/architecture.md. The task checks normal and build
+//! dependencies between the crates, outside crates and tokio's features where a crate must stay pure or
+//! small, `no_std`, the ban list of crates that decide, the one binary, and the length of files. Clippy
+//! checks the length of functions, and `unwrap`.
 //!
-//! A rule or a permission that matches nothing is a violation too. After a rename, it would otherwise check nothing without notice.
+//! A rule or a permission that matches nothing is a violation too. After a rename, it would otherwise check
+//! nothing without notice.
 
 mod edges;
 mod plants;
@@ -47,7 +49,8 @@ const TLS: &str = "async-trait bytes metrics parking_lot rcgen rustls thiserror 
 const XTASK: &str =
     "atomix cli macros measure protocol server storage storage-file testkit transport transport-tcp";
 
-/// The crate table, bottom up. Rows may share a list of outside crates. Blanks separate names. Names of our crates lack the prefix `atomix-`.
+/// The crate table, bottom up. Rows may share a list of outside crates. Blanks separate names. Names of our
+/// crates lack the prefix `atomix-`.
 const TABLE: &[(&str, Ours, Outside)] = &[
     ("protocol", Only(""), Small("bytes postcard serde thiserror")),
     ("macros", Only(""), Small("proc-macro-crate proc-macro2 quote syn")),
@@ -84,7 +87,8 @@ const TABLE: &[(&str, Ours, Outside)] = &[
         Only("atomix collections coordination messaging protocol session testkit variables"),
         Any,
     ),
-    // End-to-end tests and examples may use everything, as users do. So the other crates below `tests` need no rows.
+    // End-to-end tests and examples may use everything, as users do. So the other crates below `tests` need
+    // no rows.
     ("tests", AllBut(""), Any),
 ];
 

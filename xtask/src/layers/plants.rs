@@ -1,4 +1,5 @@
-//! `cargo xtask layers --plant`: plants violations in a copy of the workspace in memory. The check must find each.
+//! `cargo xtask layers --plant`: plants violations in a copy of the workspace in memory. The check must find
+//! each.
 
 use clap::ValueEnum as _;
 
@@ -7,7 +8,8 @@ use super::{Rule, Workspace};
 use crate::metadata::{Dependency, Package, Target};
 use crate::task::{End, Result};
 
-/// The rule, a part of the expected message, and the change that breaks the rule. A change returns `None` if its place is gone.
+/// The rule, a part of the expected message, and the change that breaks the rule. A change returns `None` if
+/// its place is gone.
 type Plant = (Rule, &'static str, fn(&mut Workspace) -> Option<()>);
 
 const PLANTS: &[Plant] = &[

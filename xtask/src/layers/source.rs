@@ -116,7 +116,8 @@ fn is_under_ban(workspace: &Workspace, path: &str) -> bool {
     modules.chain([path.to_owned()]).any(has_ban)
 }
 
-/// Counts all lines but those of items that only tests compile. It relies on rustfmt: an item ends at the indentation of its attribute.
+/// Counts all lines but those of items that only tests compile. It relies on rustfmt: an item ends at the
+/// indentation of its attribute.
 fn lines_without_tests(text: &str) -> usize {
     let indentation = |line: &str| line.len() - line.trim_start().len();
     let (mut lines, mut count) = (text.lines(), 0);

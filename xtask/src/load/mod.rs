@@ -1,4 +1,5 @@
-//! Writers that record what a cluster acknowledged. A check finds each write that is lost, and each value that was never written.
+//! Writers that record what a cluster acknowledged. A check finds each write that is lost, and each value
+//! that was never written.
 //!
 //! The fault tasks and the benchmarks share them.
 
@@ -56,7 +57,8 @@ impl Clients {
     }
 }
 
-/// Writers that write until they are stopped or dropped. After a lost session they use a new one, and other keys.
+/// Writers that write until they are stopped or dropped. After a lost session they use a new one, and other
+/// keys.
 pub(crate) struct Load {
     /// Also for tasks that read while the writers write.
     pub(crate) shared: Arc<Shared>,
@@ -110,7 +112,8 @@ impl Load {
         wait_for("writes to be acknowledged", || (self.acknowledged() >= goal).then_some(())).await
     }
 
-    /// Returns the figures since the last call. A pause that still lasts is counted too: the call waits for its end.
+    /// Returns the figures since the last call. A pause that still lasts is counted too: the call waits for
+    /// its end.
     pub(crate) async fn figures(&self) -> Result<Figures> {
         self.progress(1).await?;
         Ok(self.shared.record.lock().figures.take())

@@ -116,7 +116,8 @@ impl Record {
         Ok(number)
     }
 
-    /// Checks entries that were read after `before` was taken: none is invented, and no acknowledged write is missing.
+    /// Checks entries that were read after `before` was taken: none is invented, and no acknowledged write is
+    /// missing.
     pub(crate) fn check(&self, before: &BTreeMap<String, u64>, found: &[(String, Vec<u8>)]) -> Result<()> {
         let (mut there, mut wrong) = (BTreeMap::new(), Vec::new());
         for (key, bytes) in found {

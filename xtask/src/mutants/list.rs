@@ -158,7 +158,8 @@ impl Test {
         }
     }
 
-    /// Whether a panic has the expected message and comes from the code of a test, not from that of the product.
+    /// Whether a panic has the expected message and comes from the code of a test, not from that of the
+    /// product.
     pub(super) fn expects(&self, panic: &str) -> bool {
         let (place, message) = panic.split_once('\n').unwrap_or_default();
         let message = message.split("\nfailures:").next().unwrap_or_default();
@@ -167,8 +168,8 @@ impl Test {
     }
 }
 
-/// Returns place and message of the failure in a report of `atomix-sim`. The report's own panic is always in the test, whatever has failed.
-/// The place is empty if the failure is no panic.
+/// Returns place and message of the failure in a report of `atomix-sim`. The report's own panic is always in
+/// the test, whatever has failed. The place is empty if the failure is no panic.
 fn simulated_failure(report: &str) -> Option<(&str, &str)> {
     let (timeline, _) = report.split_once("\nreplay: ")?;
     let failure = timeline.rsplit_once(" FAILED ").map_or("", |(_, failure)| failure);

@@ -1,9 +1,10 @@
 //! `cargo xtask mutants`: deliberate bugs, each to be caught by the checker named for it.
 //!
-//! Each bug (mutant) is a patch in `xtask/mutants`. All patches are applied to a copy of the source, which is built once. A switch selects
-//! one bug at run time. The head of a patch names checkers, and where they must catch the bug: in ordinary seeds, or in a scenario of the
-//! simulator. It may also name an ordinary test that must fail. The same seed, scenario and test must pass without the bug. A timeout or an
-//! assertion of the code itself does not count.
+//! Each bug (mutant) is a patch in `xtask/mutants`. All patches are applied to a copy of the source, which is
+//! built once. A switch selects one bug at run time. The head of a patch names checkers, and where they must
+//! catch the bug: in ordinary seeds, or in a scenario of the simulator. It may also name an ordinary test
+//! that must fail. The same seed, scenario and test must pass without the bug. A timeout or an assertion of
+//! the code itself does not count.
 
 mod hunt;
 mod list;

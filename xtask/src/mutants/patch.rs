@@ -1,7 +1,7 @@
 //! Unified diffs, all applied to the same source.
 //!
-//! Each patch refers to the unchanged source, and not to the result of other patches. So their order does not matter. Two patches conflict
-//! only if both replace the same line.
+//! Each patch refers to the unchanged source, and not to the result of other patches. So their order does not
+//! matter. Two patches conflict only if both replace the same line.
 
 use std::collections::BTreeMap;
 
@@ -73,8 +73,8 @@ impl Hunk {
         with_signs(&self.lines, "+")
     }
 
-    /// Finds the place where it applies. If the context has changed, less context is enough, as long as only one place fits. Returns the
-    /// line, and the number of context lines that are left out at the beginning.
+    /// Finds the place where it applies. If the context has changed, less context is enough, as long as only
+    /// one place fits. Returns the line, and the number of context lines that are left out at the beginning.
     fn find(&self, original: &[&str]) -> Option<(usize, usize)> {
         let head = self.lines.iter().take_while(|(sign, _)| *sign == ' ').count();
         let tail = self.lines.iter().rev().take_while(|(sign, _)| *sign == ' ').count();

@@ -1,7 +1,7 @@
 //! The planted binary: this tool, built from a copy of the source with all patches applied.
 //!
-//! An environment variable selects the bug of a process, so that one build serves all mutants. The copy is in the target folder. The task
-//! writes only files that differ, so that cargo compiles only what has changed.
+//! An environment variable selects the bug of a process, so that one build serves all mutants. The copy is in
+//! the target folder. The task writes only files that differ, so that cargo compiles only what has changed.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -65,7 +65,8 @@ impl Planted {
         command
     }
 
-    /// Builds the binary, in the profile of this process. Tasks with real servers are half of the work, so they are optional.
+    /// Builds the binary, in the profile of this process. Tasks with real servers are half of the work, so
+    /// they are optional.
     pub(super) fn build(&self, with_servers: bool) -> Result<()> {
         let mut build = self.cargo("build");
         build.args(["--offline", "--package", PACKAGE]);
@@ -116,8 +117,8 @@ fn source(root: &Path, mutants: &[Mutant]) -> Result<copy::Files> {
     Ok(files)
 }
 
-/// Returns a manifest of the copy, in which each crate can use the switch. Versions and the name of this tool differ from the original, so
-/// that cargo does not confuse the binaries of the two sources.
+/// Returns a manifest of the copy, in which each crate can use the switch. Versions and the name of this tool
+/// differ from the original, so that cargo does not confuse the binaries of the two sources.
 fn manifest(path: &str, text: &str) -> String {
     let rewrite = |line: &str| match line {
         "name = \"xtask\"" => format!("name = \"{PACKAGE}\"\n"),

@@ -10,7 +10,8 @@ use super::release::WAIT;
 use crate::server::atomix;
 use crate::task::{Context as _, Result};
 
-/// Session timeout of a client that keeps a grant. After some starts, the servers let the next holder wait this long.
+/// Session timeout of a client that keeps a grant. After some starts, the servers let the next holder wait
+/// this long.
 const SESSION_TIMEOUT: &str = "10s";
 
 /// Runs commands of the binary.
@@ -56,7 +57,8 @@ impl Client<'_> {
         self.number("lock run", path, "ATOMIX_LOCK_TOKEN").await
     }
 
-    /// Holds the grant of a command such as `lock run` during some work. Fails if the grant is lost meanwhile.
+    /// Holds the grant of a command such as `lock run` during some work. Fails if the grant is lost
+    /// meanwhile.
     pub(super) async fn holding(
         &self,
         command: &str,
@@ -78,7 +80,8 @@ impl Client<'_> {
     }
 }
 
-/// Withholds the developer's own settings, such as `ATOMIX_TOKEN`, from a command. Variables that the command has set stay.
+/// Withholds the developer's own settings, such as `ATOMIX_TOKEN`, from a command. Variables that the command
+/// has set stay.
 pub(super) fn unconfigured(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         let is_set = command.as_std().get_envs().any(|(set, _)| set == name);

@@ -1,7 +1,7 @@
 //! Clients of two versions share each kind of resource that both know.
 //!
-//! The clients take turns. In a turn, one client changes or holds a resource, and the other must see that. The resources stay the same
-//! through all turns, so state of old servers goes on in new ones.
+//! The clients take turns. In a turn, one client changes or holds a resource, and the other must see that.
+//! The resources stay the same through all turns, so state of old servers goes on in new ones.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

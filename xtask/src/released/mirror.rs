@@ -1,7 +1,8 @@
 //! A second root of this workspace, with the programs of all releases as further members.
 //!
-//! The mirror links to the folders of this tree. Cargo identifies a member by its path below the root, so it uses the crates that it has
-//! compiled for the tests. Only the programs themselves are compiled. A workspace of their own would compile all crates again.
+//! The mirror links to the folders of this tree. Cargo identifies a member by its path below the root, so it
+//! uses the crates that it has compiled for the tests. Only the programs themselves are compiled. A workspace
+//! of their own would compile all crates again.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -16,7 +17,8 @@ use crate::task::{Context as _, Result, root};
 
 /// Folders with the members of this workspace.
 const LINKED: [&str; 3] = ["crates", "tests", "xtask"];
-/// Outside crates that the programs get as this workspace declares them. With other features, cargo would compile their users again.
+/// Outside crates that the programs get as this workspace declares them. With other features, cargo would
+/// compile their users again.
 const SHARED: [&str; 4] = ["bytes", "serde", "thiserror", "tokio"];
 /// Default features of the crate `atomix` in all releases.
 const DEFAULT_FEATURES: [&str; 6] = ["collections", "coordination", "file", "messaging", "tcp", "variables"];
@@ -66,7 +68,8 @@ impl Mirror {
         pass(&mut self.cargo("test --quiet --test *", programs))
     }
 
-    /// Checks that a program gets the released default features. The build can't show that, because other members enable them too.
+    /// Checks that a program gets the released default features. The build can't show that, because other
+    /// members enable them too.
     pub(super) fn check_features(&self, program: &Program) -> Result<()> {
         let mut tree =
             cargo(&words("tree --edges normal --depth 1 --prefix none --format {p},{f} --package"));
@@ -78,7 +81,8 @@ impl Mirror {
         Ok(())
     }
 
-    /// Returns a call of cargo for some programs. This tool is selected too, because it gives all crates the features of the tests.
+    /// Returns a call of cargo for some programs. This tool is selected too, because it gives all crates the
+    /// features of the tests.
     fn cargo<'a>(&self, arguments: &str, programs: impl IntoIterator<Item = &'a Program>) -> Command {
         let mut command = cargo(&words(arguments));
         command.args(["--package", "xtask"]).current_dir(&self.folder);
@@ -89,7 +93,8 @@ impl Mirror {
         command
     }
 
-    /// Copies the programs of a release. Their sources stay as they are. Their manifests get the declarations of their own workspace.
+    /// Copies the programs of a release. Their sources stay as they are. Their manifests get the declarations
+    /// of their own workspace.
     fn add(&mut self, release: &Release) -> Result<()> {
         let mut files: Files = copy::read(&release.folder.join("programs"))?;
         let workspace = String::from_utf8(files.remove("Cargo.toml").ok_or("no programs/Cargo.toml")?)?;

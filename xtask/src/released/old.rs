@@ -14,7 +14,8 @@ use crate::task::{Context as _, Result, root};
 const SOURCE: &str = "source";
 const BINARY: &str = "debug/atomix";
 
-/// Checks out the source of a release, unless an earlier run has built it. Takes it from this clone, or else from the clone's origin.
+/// Checks out the source of a release, unless an earlier run has built it. Takes it from this clone, or else
+/// from the clone's origin.
 pub(super) fn fetch(release: &Release) -> Result<()> {
     let target = target(release)?;
     if target.join(BINARY).exists() {
@@ -35,7 +36,8 @@ pub(super) fn build(release: &Release) -> Result<PathBuf> {
     let target = target(release)?;
     let (source, binary) = (target.join(SOURCE), target.join(BINARY));
     if !binary.exists() {
-        // The old crates get a version of their own, so that cargo does not confuse them with those of this tree.
+        // The old crates get a version of their own, so that cargo does not confuse them with those of this
+        // tree.
         let mut manifest = fs::read_to_string(source.join("Cargo.toml"))?;
         let version = manifest.lines().find(|line| line.starts_with("version = ")).ok_or("no version")?;
         let own = format!("\n{}+{}\"", version.trim_end_matches('"'), release.name);
@@ -50,9 +52,11 @@ pub(super) fn build(release: &Release) -> Result<PathBuf> {
     Ok(binary)
 }
 
-/// Gives the dependencies in `source` the versions and features that they have in this tree, so that cargo compiles none of them again.
+/// Gives the dependencies in `source` the versions and features that they have in this tree, so that cargo
+/// compiles none of them again.
 ///
-/// A further member depends on this tool. Cargo does not build that member, but it unifies the features of all members.
+/// A further member depends on this tool. Cargo does not build that member, but it unifies the features of
+/// all members.
 fn share_dependencies(source: &Path) -> Result<()> {
     let tool = env!("CARGO_MANIFEST_DIR");
     let manifest =
@@ -73,8 +77,8 @@ fn target(release: &Release) -> Result<PathBuf> {
     Ok(Metadata::load()?.target_directory.join("released").join(release.name))
 }
 
-/// Returns a workspace's manifest with the compile profiles of this tree. So cargo does not compile dependencies again. The crates in
-/// `source` are not optimised, since that takes longer than they run.
+/// Returns a workspace's manifest with the compile profiles of this tree. So cargo does not compile
+/// dependencies again. The crates in `source` are not optimised, since that takes longer than they run.
 fn with_our_profiles(manifest: &str, source: &Path) -> Result<String> {
     const PROFILES: &str = "\n[profile.";
     let ours = fs::read_to_string(root().join("Cargo.toml"))?;

@@ -1,4 +1,5 @@
-//! Programs written against the public API of a released version compile unchanged against this tree, and pass.
+//! Programs written against the public API of a released version compile unchanged against this tree, and
+//! pass.
 
 use std::path::Path;
 

@@ -69,7 +69,8 @@ async fn upgraded(release: &Release, cluster: &mut Cluster, old: &Path, new: &Pa
     ))
 }
 
-/// Starts one server after the other again, with writes in between. While versions differ, first a new server leads, and then an old one.
+/// Starts one server after the other again, with writes in between. While versions differ, first a new server
+/// leads, and then an old one.
 async fn restart_each(cluster: &mut Cluster, writers: &[Writer<'_>], turns: &mut Turns<'_>) -> Result<()> {
     turns.take().await.context("with old servers")?;
     for (server, leader) in [(0, 0), (1, 2), (2, 1)] {

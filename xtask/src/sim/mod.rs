@@ -12,7 +12,8 @@ use crate::seeds::{each_seed, hush, profile};
 use crate::task::{End, Result, usage};
 use atomix_testkit::sim::{self, Class, Coverage, Options, Profile, Report, Situation, Verbosity, Violation};
 
-/// From this number of seeds on, a batch must have met every situation and every class of faults of its profiles, except rare ones.
+/// From this number of seeds on, a batch must have met every situation and every class of faults of its
+/// profiles, except rare ones.
 const VACUITY: u64 = 600;
 /// From this number of seeds on, a batch must also have had the rare classes of faults.
 const ALL_CLASSES: u64 = 1_000;

@@ -20,7 +20,8 @@ pub(super) fn read(path: &Path) -> Result<Plan> {
     fs::read_to_string(path).context(path.display())?.parse().context(path.display())
 }
 
-/// Prints the trace of a run and its end. Returns whether it had no violation. `plan` is the file from which the run came.
+/// Prints the trace of a run and its end. Returns whether it had no violation. `plan` is the file from which
+/// the run came.
 pub(super) fn print(report: Report, plan: Option<&Path>) -> bool {
     // An error means that the reader has closed its end of the pipe.
     if report.trace.iter().any(|line| writeln!(std::io::stdout(), "{line}").is_err()) {

@@ -1,4 +1,5 @@
-//! Checks docs/internals/known-bugs.md: bugs of other projects, and the tests and checkers that would catch them here.
+//! Checks docs/internals/known-bugs.md: bugs of other projects, and the tests and checkers that would catch
+//! them here.
 
 use super::tree::Tree;
 

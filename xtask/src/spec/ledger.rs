@@ -7,7 +7,8 @@
 //!   mutant: - what is refused leaves nothing behind that a checker could see
 //! ```
 //!
-//! The sections of the dissertation are in brackets. A cell may have several references, and several lines with the same key.
+//! The sections of the dissertation are in brackets. A cell may have several references, and several lines
+//! with the same key.
 
 /// One rule.
 #[derive(Debug, Default)]

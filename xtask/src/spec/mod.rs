@@ -1,11 +1,12 @@
 //! `cargo xtask spec`: rule → code → test → mutant.
 //!
-//! The rules come from Ongaro's dissertation (Figures 3.1 and 3.2, chapters 4 to 6 and other parts that this project uses) and from
-//! docs/internals/protocol.md. For each rule, `docs/internals/spec/*.txt` names the code that follows it, a test, and a deliberate bug that breaks it. This
-//! task checks that all of them exist. An empty cell fails. An exception is a `-` with its reason.
+//! The rules come from Ongaro's dissertation (Figures 3.1 and 3.2, chapters 4 to 6 and other parts that this
+//! project uses) and from docs/internals/protocol.md. For each rule, `docs/internals/spec/*.txt` names the
+//! code that follows it, a test, and a deliberate bug that breaks it. This task checks that all of them
+//! exist. An empty cell fails. An exception is a `-` with its reason.
 //!
-//! The task also checks that every rule of docs/internals/protocol.md has a row, that every mutant breaks a rule, and that docs/internals/known-bugs.md refers
-//! only to existing tests and mutants.
+//! The task also checks that every rule of docs/internals/protocol.md has a row, that every mutant breaks a
+//! rule, and that docs/internals/known-bugs.md refers only to existing tests and mutants.
 
 mod bugs;
 mod ledger;
@@ -68,7 +69,8 @@ impl Spec {
         })
     }
 
-    /// Fails if a page has yielded nothing. After a change of its layout, the checks of that page would pass without reading it.
+    /// Fails if a page has yielded nothing. After a change of its layout, the checks of that page would pass
+    /// without reading it.
     fn check_read(&self) -> Result<()> {
         let pages = [
             (RULES, self.rules.len()),

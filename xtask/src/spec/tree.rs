@@ -42,7 +42,8 @@ impl Tree {
         self.files.get(path).map(String::as_str).ok_or(format!("there is no {path}"))
     }
 
-    /// Whether a test exists. A reference is `crate::name`, or the path below `crates` of a text that a test runs.
+    /// Whether a test exists. A reference is `crate::name`, or the path below `crates` of a text that a test
+    /// runs.
     pub(super) fn has_test(&self, reference: &str) -> bool {
         match reference.split_once("::") {
             Some((member, name)) => self.tests.contains(&(member.into(), name.into())),
@@ -79,7 +80,8 @@ fn tests_of(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Whether a line declares a function, type, constant, trait or module of that name. The sources are formatted, so this needs no parser.
+/// Whether a line declares a function, type, constant, trait or module of that name. The sources are
+/// formatted, so this needs no parser.
 fn is_item(line: &str, name: &str) -> bool {
     // The macros of `ids.rs` declare a type as `GroupId(u32)`.
     let is_number = line.strip_prefix(name).is_some_and(|rest| rest.starts_with("(u") && rest.ends_with(')'));

@@ -62,10 +62,11 @@ impl AtomixBuilder {
         self
     }
 
-    /// Sets how many bytes of calls may wait for their turn, 1 GiB by default. Each call counts its encoded arguments and 256 bytes.
+    /// Sets how many bytes of calls may wait for their turn, 1 GiB by default. Each call counts its encoded
+    /// arguments and 256 bytes.
     ///
-    /// Beyond the limit, calls end as [`NotDone::Busy`](crate::NotDone::Busy). With zero, they do so as soon as 1,024 are in flight.
-    /// What the library sends by itself, such as a release, always waits.
+    /// Beyond the limit, calls end as [`NotDone::Busy`](crate::NotDone::Busy). With zero, they do so as soon
+    /// as 1,024 are in flight. What the library sends by itself, such as a release, always waits.
     ///
     /// ```
     /// let builder = atomix::Atomix::builder().waiting_bytes(16 << 20);
@@ -92,10 +93,11 @@ impl AtomixBuilder {
     ///
     /// - Nothing is sent twice. Pending operations end as *not done* or *unknown*. Calls between two sessions
     ///   end as *not done*, unless they [wait](AtomixBuilder::wait_for_recovery).
-    /// - Guards, such as that of a lock, are lost. The new session opens after the program has dropped them, unless
-    ///   the client [ignores them](AtomixBuilder::recover_despite_guards). The log and the errors of calls name such guards.
-    /// - Streams end, unless the program has asked for `resubscribing()` ones. Views catch up. A candidate of an election
-    ///   registers again, behind the others.
+    /// - Guards, such as that of a lock, are lost. The new session opens after the program has dropped them,
+    ///   unless the client [ignores them](AtomixBuilder::recover_despite_guards). The log and the errors of
+    ///   calls name such guards.
+    /// - Streams end, unless the program has asked for `resubscribing()` ones. Views catch up. A candidate of
+    ///   an election registers again, behind the others.
     /// - If another cluster runs at the addresses for five seconds, the client ends with
     ///   [`SessionEnd::ClusterReplaced`](crate::SessionEnd::ClusterReplaced).
     ///
@@ -123,14 +125,16 @@ impl AtomixBuilder {
         self
     }
 
-    /// As [`AtomixBuilder::recover`], and calls between two sessions wait for the next one, within the
-    /// [time limit of an operation](AtomixBuilder::operation_timeout). Reads and writes keep their order. Calls that begin
-    /// something in the session, such as a watch or the wait for a lock, follow them.
+    /// As [`AtomixBuilder::recover`], and calls between two sessions wait for the next one, within the [time
+    /// limit of an operation](AtomixBuilder::operation_timeout). Reads and writes keep their order. Calls
+    /// that begin something in the session, such as a watch or the wait for a lock, follow them.
     ///
-    /// A call also goes on if the last session has ended before it was sent. A command that was sent still ends as *unknown*.
+    /// A call also goes on if the last session has ended before it was sent. A command that was sent still
+    /// ends as *unknown*.
     ///
-    /// Locks still protect writes. A fenced command ends with its session, and so does each command that is made while the client
-    /// holds a guard. If a lost guard holds up the recovery for a second, all calls end with an error that names it.
+    /// Locks still protect writes. A fenced command ends with its session, and so does each command that is
+    /// made while the client holds a guard. If a lost guard holds up the recovery for a second, all calls end
+    /// with an error that names it.
     ///
     /// ```
     /// let builder = atomix::Atomix::builder().wait_for_recovery();
@@ -140,11 +144,11 @@ impl AtomixBuilder {
         self.recover()
     }
 
-    /// As [`AtomixBuilder::recover`], and the next session opens while the program still holds guards of the last one. One long
-    /// download then stops no other handler of a service.
+    /// As [`AtomixBuilder::recover`], and the next session opens while the program still holds guards of the
+    /// last one. One long download then stops no other handler of a service.
     ///
-    /// The guards are lost all the same. But the plain writes of their holder succeed again in the new session. So write through
-    /// `fenced` handles where a lock must protect the data.
+    /// The guards are lost all the same. But the plain writes of their holder succeed again in the new
+    /// session. So write through `fenced` handles where a lock must protect the data.
     ///
     /// ```
     /// let builder = atomix::Atomix::builder().recover_despite_guards();

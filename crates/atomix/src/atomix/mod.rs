@@ -19,7 +19,8 @@ use crate::{Credentials, DistributedPermissions, Error, IntoAddresses, join};
 
 /// A client of a cluster. It opens the resources of the cluster. Clones share its session.
 ///
-/// The session is closed by [`Atomix::close`], or when the last clone and the last resource opened through it are gone.
+/// The session is closed by [`Atomix::close`], or when the last clone and the last resource opened through it
+/// are gone.
 #[derive(Clone)]
 pub struct Atomix {
     inner: Arc<Inner>,
@@ -33,7 +34,8 @@ struct Inner {
 }
 
 impl Atomix {
-    /// Connects with default settings, over TCP. Returns once the session is open. `servers` is one address, or a list.
+    /// Connects with default settings, over TCP. Returns once the session is open. `servers` is one address,
+    /// or a list.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), atomix::Error> {

@@ -1,7 +1,7 @@
 //! The bytes of a backup.
 //!
-//! A backup has 16 bytes that name its format, the length of the description (`u32`, little-endian), the description,
-//! its CRC-32C, and a snapshot. The description has the length and the CRC-32C of the snapshot.
+//! A backup has 16 bytes that name its format, the length of the description (`u32`, little-endian), the
+//! description, its CRC-32C, and a snapshot. The description has the length and the CRC-32C of the snapshot.
 
 use std::io::{self, Read, Write};
 
@@ -34,7 +34,8 @@ pub(super) fn header(meta: &SnapshotMeta) -> Vec<u8> {
     [&FORMAT[..], &length, &description, &checksum].concat()
 }
 
-/// Reads a backup to its end, and passes its snapshot to `snapshot`. Those bytes count only if the call succeeds.
+/// Reads a backup to its end, and passes its snapshot to `snapshot`. Those bytes count only if the call
+/// succeeds.
 pub(super) fn read(source: &mut dyn Read, snapshot: &mut dyn Write) -> Result<SnapshotMeta, BackupError> {
     let meta = read_header(source)?;
     let mut snapshot = Crc32cWriter::new(snapshot);

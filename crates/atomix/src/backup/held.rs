@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// A locked file, which is removed when this value is dropped. The lock ends with the process, so an unlocked file is
-/// the leftover of a process that was killed.
+/// A locked file, which is removed when this value is dropped. The lock ends with the process, so an unlocked
+/// file is the leftover of a process that was killed.
 #[derive(Debug)]
 pub(super) struct Held {
     pub(super) file: File,
@@ -20,8 +20,8 @@ impl Held {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(None),
             file => file?,
         };
-        // Another process may take the file for a leftover until it is locked. If the file system has no locks, no
-        // process removes leftovers.
+        // Another process may take the file for a leftover until it is locked. If the file system has no
+        // locks, no process removes leftovers.
         let is_taken = matches!(file.try_lock(), Err(TryLockError::WouldBlock)) || !is_at(&file, &path);
         Ok((!is_taken).then(|| Held { file, path }))
     }

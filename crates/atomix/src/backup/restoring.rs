@@ -41,8 +41,8 @@ impl Summary {
     }
 }
 
-/// Checks that this program can restore a backup, and writes nothing. It compares the checksums, and reads the whole
-/// state into memory, as a restore does.
+/// Checks that this program can restore a backup, and writes nothing. It compares the checksums, and reads
+/// the whole state into memory, as a restore does.
 ///
 /// `register` adds the program's own kinds of resources. The call blocks while it reads.
 ///
@@ -60,11 +60,11 @@ pub fn verify(
     Ok(summary)
 }
 
-/// Makes a new cluster of one server from a backup, or from the data directory of a stopped server. Returns the last
-/// entry of the old log in it. The source is only read.
+/// Makes a new cluster of one server from a backup, or from the data directory of a stopped server. Returns
+/// the last entry of the old log in it. The source is only read.
 ///
-/// The new data directory must be missing or empty, and may be a mount point. If the process is killed, no server
-/// starts in that directory until another restore has succeeded.
+/// The new data directory must be missing or empty, and may be a mount point. If the process is killed, no
+/// server starts in that directory until another restore has succeeded.
 ///
 /// Entries that only other servers had are missing. The new cluster refuses servers and clients of the old
 /// one. Its fencing tokens are greater than all tokens of the old one.
@@ -72,9 +72,9 @@ pub fn verify(
 /// `register` adds the program's own kinds of resources. The call blocks while it reads and writes.
 ///
 /// # Errors
-/// [`Error::DataDirectory`] if the source is damaged, in use, or neither a backup nor a data directory, or if the new
-/// directory can't be written. [`Error::Settings`] if the new directory is not empty. For a backup, [`restore_from`]
-/// has more exact errors.
+/// [`Error::DataDirectory`] if the source is damaged, in use, or neither a backup nor a data directory, or if
+/// the new directory can't be written. [`Error::Settings`] if the new directory is not empty. For a backup,
+/// [`restore_from`] has more exact errors.
 pub fn restore(
     source: impl AsRef<Path>,
     data_dir: impl AsRef<Path>,

@@ -45,7 +45,8 @@ impl Fault {
     }
 }
 
-/// Removes a draft when its future is dropped. A thread that waits for the disk may still have the draft open.
+/// Removes a draft when its future is dropped. A thread that waits for the disk may still have the draft
+/// open.
 struct Discard(Arc<Held>);
 
 impl Drop for Discard {
@@ -56,11 +57,11 @@ impl Drop for Discard {
 
 impl Atomix {
     /// Writes the cluster's state to a file while the cluster works. The file contains every write that was
-    /// acknowledged before the call. Returns the index of the last log entry in it. [`restore`](crate::restore) makes
-    /// a new cluster from the file. Only its owner can read it.
+    /// acknowledged before the call. Returns the index of the last log entry in it.
+    /// [`restore`](crate::restore) makes a new cluster from the file. Only its owner can read it.
     ///
-    /// The backup replaces an existing file after it was synced and verified. Several calls and processes may write to
-    /// the same file at once. No backup that reaches further is destroyed: see [`Saved`].
+    /// The backup replaces an existing file after it was synced and verified. Several calls and processes may
+    /// write to the same file at once. No backup that reaches further is destroyed: see [`Saved`].
     ///
     /// # Errors
     /// If no server sends its state. [`Error::Settings`] if the file can't be written.
@@ -81,11 +82,12 @@ impl Atomix {
         self.save(file).await.map_err(|fault| fault.into_error(file.display()))
     }
 
-    /// Writes a backup to a stream, and flushes it. The stream may block. Returns the index of the last log entry.
+    /// Writes a backup to a stream, and flushes it. The stream may block. Returns the index of the last log
+    /// entry.
     ///
     /// # Errors
-    /// If no server sends its whole state. [`Error::Settings`] if the stream can't be written. What the stream has
-    /// received is then no backup, and [`verify`](super::verify) refuses it.
+    /// If no server sends its whole state. [`Error::Settings`] if the stream can't be written. What the
+    /// stream has received is then no backup, and [`verify`](super::verify) refuses it.
     pub async fn back_up_to(&self, stream: impl Write + Send + 'static) -> Result<Index, Error> {
         let written = async {
             let through = self.acknowledged().await.map_err(Fault::Cluster)?;
@@ -98,7 +100,8 @@ impl Atomix {
     async fn save(&self, file: &Path) -> Result<Saved, Fault> {
         let (options, transport) = self.reach();
         let (path, patience) = (file.to_owned(), options.connect_timeout);
-        // The target is read before the query. So a backup that it has now and that reaches further is of another history.
+        // The target is read before the query. So a backup that it has now and that reaches further is of
+        // another history.
         let target = Arc::new(blocking(move || Target::new(&path, patience)).await?);
         let through = self.acknowledged().await.map_err(Fault::Cluster)?;
         let mut listed = Vec::new();
@@ -121,7 +124,8 @@ impl Atomix {
         }
     }
 
-    /// Returns an index that includes all acknowledged writes. The answer to any linearizable query names one.
+    /// Returns an index that includes all acknowledged writes. The answer to any linearizable query names
+    /// one.
     async fn acknowledged(&self) -> Result<Index, Error> {
         let query =
             self.session().await?.query(Envelope::Exists("/".into()).encode(), Consistency::Linearizable);

@@ -14,7 +14,8 @@ use atomix_transport_tls::{TlsFiles, TlsTransport};
 pub(crate) use self::renewal::Renewal;
 use crate::Error;
 
-/// Certificates and a token. The builders of clients and replicas take both directly. This type is for functions that take a transport.
+/// Certificates and a token. The builders of clients and replicas take both directly. This type is for
+/// functions that take a transport.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {

@@ -19,8 +19,8 @@ impl Replica {
     /// Uses other TLS files for new connections. Files that change in place need no call.
     ///
     /// # Errors
-    /// [`Error::Settings`] if the server runs without TLS, if the files can't be used, or if they are those of another server. The
-    /// previous certificates then stay in use.
+    /// [`Error::Settings`] if the server runs without TLS, if the files can't be used, or if they are those
+    /// of another server. The previous certificates then stay in use.
     #[cfg(feature = "tls")]
     pub async fn replace_tls(&self, files: crate::tls::TlsFiles) -> Result<(), Error> {
         let Some(tls) = self.renewal.tls.clone() else {

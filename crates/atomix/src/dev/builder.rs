@@ -33,14 +33,16 @@ impl ClusterBuilder {
         ClusterBuilder { servers, port: 0, data_dir: None, registry: families() }
     }
 
-    /// Keeps the data of all servers below a directory. A later cluster with this directory has the same data and the same ports.
+    /// Keeps the data of all servers below a directory. A later cluster with this directory has the same data
+    /// and the same ports.
     #[cfg(feature = "file")]
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
         self.data_dir = Some(path.into());
         self
     }
 
-    /// Sets the port of the first server. The other servers take the next ports. Zero, the default, means free ports.
+    /// Sets the port of the first server. The other servers take the next ports. Zero, the default, means
+    /// free ports.
     pub fn port(mut self, first: u16) -> Self {
         self.port = first;
         self

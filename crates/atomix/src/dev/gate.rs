@@ -1,4 +1,5 @@
-//! Stands between a server and its network, clock and threads, so that a test can isolate, freeze or kill the server.
+//! Stands between a server and its network, clock and threads, so that a test can isolate, freeze or kill the
+//! server.
 
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
@@ -55,7 +56,8 @@ struct Gated {
     network: Network,
     host: Arc<dyn Host>,
     state: watch::Sender<State>,
-    /// The listener and each thread have a receiver. So the channel closes when the address and the storage are free.
+    /// The listener and each thread have a receiver. So the channel closes when the address and the storage
+    /// are free.
     users: watch::Sender<()>,
 }
 
@@ -152,7 +154,8 @@ impl Transport for Gated {
         self.network.0.frame_bytes().min(FRAME_BYTES)
     }
 
-    /// A bus of the server's own client listens for as long as the program keeps it. So [`Gate::released`] must not wait for it.
+    /// A bus of the server's own client listens for as long as the program keeps it. So [`Gate::released`]
+    /// must not wait for it.
     fn between_clients(&self) -> Option<Arc<dyn Transport>> {
         Some(Arc::new(Gated { users: watch::Sender::new(()), ..self.clone() }))
     }

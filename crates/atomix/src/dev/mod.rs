@@ -24,12 +24,14 @@ const POLL: Duration = Duration::from_millis(10);
 /// Time between two heartbeats of a single server in virtual time.
 const SINGLE_HEARTBEAT: Duration = Duration::from_millis(500);
 
-/// Servers in this process that listen on loopback. They are numbered from zero. Dropping the cluster stops them.
+/// Servers in this process that listen on loopback. They are numbered from zero. Dropping the cluster stops
+/// them.
 ///
-/// A test can [stop](Cluster::stop), [kill](Cluster::kill), [freeze](Cluster::freeze) or [isolate](Cluster::isolate) a server.
+/// A test can [stop](Cluster::stop), [kill](Cluster::kill), [freeze](Cluster::freeze) or
+/// [isolate](Cluster::isolate) a server.
 ///
-/// On tokio's paused clock, as with `#[tokio::test(start_paused = true)]`, the cluster runs in virtual time. Its network is then in
-/// memory, so only [`Cluster::client`] and [`Cluster::client_builder`] reach it.
+/// On tokio's paused clock, as with `#[tokio::test(start_paused = true)]`, the cluster runs in virtual time.
+/// Its network is then in memory, so only [`Cluster::client`] and [`Cluster::client_builder`] reach it.
 ///
 /// ```
 /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {
@@ -79,7 +81,8 @@ impl Running {
 }
 
 impl Cluster {
-    /// Returns a builder for 1 to 7 servers, with data in memory and on free ports. Await it to start the cluster.
+    /// Returns a builder for 1 to 7 servers, with data in memory and on free ports. Await it to start the
+    /// cluster.
     pub fn dev(servers: usize) -> ClusterBuilder {
         ClusterBuilder::new(servers)
     }
@@ -109,7 +112,8 @@ impl Cluster {
         Some(&self.servers.get(server)?.running.as_ref()?.replica)
     }
 
-    /// Waits until a majority follows a running server, and returns the number of that server. Frozen and isolated servers don't count.
+    /// Waits until a majority follows a running server, and returns the number of that server. Frozen and
+    /// isolated servers don't count.
     ///
     /// # Errors
     /// [`Error::Unreachable`] after 30 seconds.
@@ -138,7 +142,8 @@ impl Cluster {
         })
     }
 
-    /// Stops a server, if it is running. A leader hands over first. The server keeps its address and its data, also in memory.
+    /// Stops a server, if it is running. A leader hands over first. The server keeps its address and its
+    /// data, also in memory.
     ///
     /// # Errors
     /// If there is no such server, or if it had stopped by itself.
@@ -150,8 +155,9 @@ impl Cluster {
         }
     }
 
-    /// Ends a server as `kill -9` would, if it is running. A leader does not hand over, and the session of the server's own client ends
-    /// only by its timeout. The server keeps what it has written. [`Cluster::restart`] starts it again.
+    /// Ends a server as `kill -9` would, if it is running. A leader does not hand over, and the session of
+    /// the server's own client ends only by its timeout. The server keeps what it has written.
+    /// [`Cluster::restart`] starts it again.
     ///
     /// # Errors
     /// If there is no such server.
@@ -165,8 +171,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Lets a server stand still until [`Cluster::heal`], as `SIGSTOP` would. Its connections stay open, and it notices nothing. So a
-    /// leader still believes that it leads when it goes on.
+    /// Lets a server stand still until [`Cluster::heal`], as `SIGSTOP` would. Its connections stay open, and
+    /// it notices nothing. So a leader still believes that it leads when it goes on.
     ///
     /// # Errors
     /// If there is no such server, or it is not running.
@@ -174,8 +180,8 @@ impl Cluster {
         self.set(server, Condition::Frozen)
     }
 
-    /// Cuts a server and its own client off from the network until [`Cluster::heal`]. The server goes on running. Its connections stay
-    /// open and silent, and deliver their frames afterwards.
+    /// Cuts a server and its own client off from the network until [`Cluster::heal`]. The server goes on
+    /// running. Its connections stay open and silent, and deliver their frames afterwards.
     ///
     /// # Errors
     /// If there is no such server, or it is not running.
@@ -220,7 +226,8 @@ impl Cluster {
             .host(self.host.clone())
             .server_host(gate.host());
         let builder = if self.is_paused && addresses.len() == 1 {
-            // No follower needs the heartbeats of a single server, and they would be most of the work in a simulated hour.
+            // No follower needs the heartbeats of a single server, and they would be most of the work in a
+            // simulated hour.
             builder.heartbeat(SINGLE_HEARTBEAT).election_timeout(3 * SINGLE_HEARTBEAT, 6 * SINGLE_HEARTBEAT)
         } else {
             builder
@@ -248,7 +255,8 @@ impl Cluster {
             self.restart(server).await?;
         }
         self.leader().await?;
-        // A new cluster opens resources only after all servers have reported their kinds. A test may stop a server at once.
+        // A new cluster opens resources only after all servers have reported their kinds. A test may stop a
+        // server at once.
         let probe = async {
             let client = self.client().await?;
             let opened = client.permissions().await.map(drop);

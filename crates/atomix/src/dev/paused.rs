@@ -11,8 +11,8 @@ use tokio::sync::{Notify, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout};
 
-/// Reads the clock of a tokio runtime, and runs blocking work as its tasks. With threads, the runtime would be idle during a write, and
-/// its clock would jump to the next timeout.
+/// Reads the clock of a tokio runtime, and runs blocking work as its tasks. With threads, the runtime would
+/// be idle during a write, and its clock would jump to the next timeout.
 #[derive(Debug)]
 pub(super) struct PausedHost {
     runtime: Handle,
@@ -20,7 +20,8 @@ pub(super) struct PausedHost {
 }
 
 impl PausedHost {
-    /// Whether the clock of the present runtime is paused. Tokio does not tell, so this compares it with the system's clock.
+    /// Whether the clock of the present runtime is paused. Tokio does not tell, so this compares it with the
+    /// system's clock.
     pub(super) fn is_needed() -> bool {
         let before = Instant::now();
         let end = System.now() + Duration::from_micros(10);

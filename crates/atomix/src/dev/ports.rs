@@ -17,7 +17,8 @@ const FIRST_IN_MEMORY: u16 = 8701;
 #[derive(Debug)]
 pub(super) struct Port {
     pub(super) address: SocketAddr,
-    /// A socket that is bound and does not listen. Linux gives its port to no other socket that asks for a free one.
+    /// A socket that is bound and does not listen. Linux gives its port to no other socket that asks for a
+    /// free one.
     _reservation: Option<TcpSocket>,
 }
 

@@ -98,8 +98,8 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Sets the longest session timeout of a client that may only read, in a cluster with rules. Writers of topics and groups wait at
-    /// most this long for such a client. The default is 5 seconds.
+    /// Sets the longest session timeout of a client that may only read, in a cluster with rules. Writers of
+    /// topics and groups wait at most this long for such a client. The default is 5 seconds.
     pub fn reader_session_timeout(mut self, longest: Duration) -> Self {
         self.server.reader_session_timeout = longest;
         self
@@ -117,16 +117,16 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Sets how many bytes of the log stay after a snapshot. A follower that is further behind gets the snapshot instead of entries.
-    /// By default 16 MiB stay on the disk, and up to 64 MiB in memory.
+    /// Sets how many bytes of the log stay after a snapshot. A follower that is further behind gets the
+    /// snapshot instead of entries. By default 16 MiB stay on the disk, and up to 64 MiB in memory.
     pub fn log_tail_bytes(mut self, bytes: u64) -> Self {
         self.server.log_tail_bytes = Some(bytes);
         self
     }
 
     /// Sets how many events, and how many bytes of events, a session may leave unacknowledged. A session
-    /// above the limit expires. The minimum is 5,000 events and 8 MiB. The server adds 13,884 events and 28 MiB, so that a
-    /// slow watch ends its own stream and not the session.
+    /// above the limit expires. The minimum is 5,000 events and 8 MiB. The server adds 13,884 events and
+    /// 28 MiB, so that a slow watch ends its own stream and not the session.
     pub fn outbox(mut self, events: u64, bytes: u64) -> Self {
         self.server.outbox = (events, bytes);
         self
@@ -212,30 +212,30 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Uses TLS for all connections, with the certificate of a server. The replica's own client has all rights while the server is
-    /// a member.
+    /// Uses TLS for all connections, with the certificate of a server. The replica's own client has all
+    /// rights while the server is a member.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, files: crate::tls::TlsFiles) -> Self {
         self.credentials = self.credentials.tls(files);
         self
     }
 
-    /// Sets the token with which the server joins, and its own client connects. A cluster with rules and without TLS needs it.
-    /// With TLS, a server needs it only to join at the address of a removed member.
+    /// Sets the token with which the server joins, and its own client connects. A cluster with rules and
+    /// without TLS needs it. With TLS, a server needs it only to join at the address of a removed member.
     pub fn token(mut self, token: AccessToken) -> Self {
         self.credentials = self.credentials.token(token);
         self
     }
 
-    /// Refuses to start if the server listens beyond loopback without TLS. By default it only warns. A transport of your own must
-    /// implement `Listener::is_exposed` to pass.
+    /// Refuses to start if the server listens beyond loopback without TLS. By default it only warns. A
+    /// transport of your own must implement `Listener::is_exposed` to pass.
     pub fn require_auth(mut self) -> Self {
         self.server.require_auth = true;
         self
     }
 
-    /// Allows everything to the client with this name, whatever the rules are. Use it on all servers after the last operator has lost
-    /// access.
+    /// Allows everything to the client with this name, whatever the rules are. Use it on all servers after
+    /// the last operator has lost access.
     pub fn superuser(mut self, client: impl Into<String>) -> Self {
         self.server.superusers.push(client.into());
         self

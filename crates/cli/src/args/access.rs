@@ -10,7 +10,8 @@ pub(crate) use super::values::rights;
 use super::values::server_name;
 use super::{Cluster, ClusterLook};
 
-/// How a client proves its name. The module `credentials` reads the variables, because an empty one counts as unset.
+/// How a client proves its name. The module `credentials` reads the variables, because an empty one counts as
+/// unset.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Identity {
     /// Use TLS, and trust the CA certificates in this file [env: ATOMIX_TLS_CA]
@@ -22,7 +23,8 @@ pub(crate) struct Identity {
     /// Key of that certificate [env: ATOMIX_TLS_KEY]
     #[arg(long, value_name = "FILE", help_heading = "Credentials")]
     pub(crate) tls_key: Option<PathBuf>,
-    /// File with the token of this client. Without it, ATOMIX_TOKEN may contain the token [env: ATOMIX_TOKEN_FILE]
+    /// File with the token of this client. Without it, ATOMIX_TOKEN may contain the token [env:
+    /// ATOMIX_TOKEN_FILE]
     #[arg(long, value_name = "FILE", help_heading = "Credentials")]
     pub(crate) token_file: Option<PathBuf>,
     /// False for the clients of the demo, which has a cluster of its own.
@@ -90,9 +92,11 @@ pub(crate) enum PermitToken {
 /// Rights of one client at one prefix.
 #[derive(Debug, Args)]
 pub(crate) struct Rules {
-    /// Name in the client's certificate or of its token. Without TLS, `anonymous` stands for clients without a token
+    /// Name in the client's certificate or of its token. Without TLS, `anonymous` stands for clients without
+    /// a token
     pub(crate) client: String,
-    /// Rights, with commas between them: read, write (data, messages), own (locks, elections, groups), manage (everything)
+    /// Rights, with commas between them: read, write (data, messages), own (locks, elections, groups), manage
+    /// (everything)
     #[arg(value_parser = rights)]
     pub(crate) rights: Box<[Right]>,
     /// A path. /jobs covers /jobs/nightly, but not /jobs2

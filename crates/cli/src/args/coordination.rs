@@ -11,7 +11,8 @@ use super::{At, Look};
 /// A command that runs while this process holds a lock, a permit, a leadership or a membership.
 #[derive(Debug, Args)]
 pub(crate) struct Job {
-    /// Session timeout: if the cluster does not hear from this process for this long, another client can take its place
+    /// Session timeout: if the cluster does not hear from this process for this long, another client can take
+    /// its place
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
     pub(crate) session_timeout: Duration,
     /// Time for the command to end after SIGTERM [default: 1s, at most a fifth of the session timeout]

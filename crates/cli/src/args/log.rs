@@ -23,7 +23,8 @@ Examples:
 Reads all files. Exits with 0 if nothing is wrong. Otherwise it prints a line for each problem, and exits with 6. The remains of a crash, such as
 an incomplete batch, are reported as not wrong: the next start removes them.")]
     Verify(LogDirectory),
-    /// Prints the content: identity, term, vote, configuration, segments, snapshots, and the outcome of the next start
+    /// Prints the content: identity, term, vote, configuration, segments, snapshots, and the outcome of the
+    /// next start
     #[command(after_help = "\
 Examples:
   atomix log inspect data/1

@@ -42,7 +42,8 @@ Exit codes:
 #[derive(Debug, Parser)]
 #[command(name = "atomix", version, after_help = EXAMPLES)]
 pub(crate) enum Command {
-    /// Shows on this machine what a cluster survives: a killed leader, a killed cluster, stopped holders of a lock
+    /// Shows on this machine what a cluster survives: a killed leader, a killed cluster, stopped holders of a
+    /// lock
     #[command(after_help = "\
 Example:
   atomix demo

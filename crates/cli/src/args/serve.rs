@@ -45,7 +45,8 @@ pub(crate) struct Serve {
     _settings: Box<Settings>,
 }
 
-/// All settings of a server. Each flag is also a key of the file, a variable, and a row in `docs/operations/configuration.md`.
+/// All settings of a server. Each flag is also a key of the file, a variable, and a row in
+/// `docs/operations/configuration.md`.
 #[derive(Debug, Args)]
 #[command(args = Limit::ALL.iter().map(limit_flag))]
 #[group(skip)]
@@ -53,7 +54,8 @@ pub(crate) struct Settings {
     /// Address to listen at, as the other servers and clients reach it
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     pub(crate) listen: Option<String>,
-    /// Address at which others reach this server, if not --listen: in a container, or with --listen 0.0.0.0:PORT
+    /// Address at which others reach this server, if not --listen: in a container, or with --listen
+    /// 0.0.0.0:PORT
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     pub(crate) advertise: Option<String>,
     /// All servers of a new cluster, including this one
@@ -83,43 +85,50 @@ pub(crate) struct Settings {
     /// Shortest and longest election timeout
     #[arg(long, value_name = "SHORTEST..LONGEST", default_value = "300ms..600ms", value_parser = range)]
     pub(crate) election_timeout: (Duration, Duration),
-    /// Length of a leader's lease, in which it answers linearizable reads without a round to a majority. Safe only while no clock is more
-    /// than 5 % fast or slow, and no host pauses this virtual machine. At most the shortest election timeout [default: no lease]
+    /// Length of a leader's lease, in which it answers linearizable reads without a round to a majority. Safe
+    /// only while no clock is more than 5 % fast or slow, and no host pauses this virtual machine. At most
+    /// the shortest election timeout [default: no lease]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) lease: Option<Duration>,
-    /// Longest session timeout of clients. After a restore from a copy, the cluster grants no lock for this time [default: 24h, and after a
-    /// restore the longest timeout in the copy, at least 5s]
+    /// Longest session timeout of clients. After a restore from a copy, the cluster grants no lock for this
+    /// time [default: 24h, and after a restore the longest timeout in the copy, at least 5s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) longest_session_timeout: Option<Duration>,
-    /// Longest session timeout of a client that may only read. Writers of topics and groups wait at most this long for it [default: 5s]
+    /// Longest session timeout of a client that may only read. Writers of topics and groups wait at most this
+    /// long for it [default: 5s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) reader_session_timeout: Option<Duration>,
-    /// Take a snapshot when the log since the last snapshot is longer than this, and longer than that snapshot [default: 64MiB]
+    /// Take a snapshot when the log since the last snapshot is longer than this, and longer than that
+    /// snapshot [default: 64MiB]
     #[arg(long, value_name = "BYTES", value_parser = size)]
     pub(crate) snapshot_log_bytes: Option<u64>,
     /// Address for /metrics, /live and /ready, over HTTP without authentication
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     pub(crate) admin: Option<String>,
-    /// Level of the log: error, warn, info, debug or trace. Or a list, such as info,atomix_server=debug [default: info]
+    /// Level of the log: error, warn, info, debug or trace. Or a list, such as info,atomix_server=debug
+    /// [default: info]
     #[arg(long, value_name = "FILTER")]
     pub(crate) log: Option<String>,
     /// Use TLS for all connections, and trust the CA certificates in this file
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub(crate) tls_ca: Option<PathBuf>,
-    /// Certificate of this server, which names its advertised address or its id. A changed file needs no restart
+    /// Certificate of this server, which names its advertised address or its id. A changed file needs no
+    /// restart
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub(crate) tls_cert: Option<PathBuf>,
     /// Key of that certificate
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub(crate) tls_key: Option<PathBuf>,
-    /// File with a manager's token, to join with rules and without TLS, or at a removed address. Without it, ATOMIX_TOKEN may contain the token
+    /// File with a manager's token, to join with rules and without TLS, or at a removed address. Without it,
+    /// ATOMIX_TOKEN may contain the token
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub(crate) token_file: Option<PathBuf>,
     /// Refuse to listen beyond loopback without TLS. Otherwise the server only warns
     #[arg(long, value_name = "BOOL", help_heading = "Security", value_parser = BoolishValueParser::new(), action = ArgAction::Set)]
     #[arg(num_args = 0..=1, default_value = "false", default_missing_value = "true")]
     pub(crate) require_auth: bool,
-    /// Clients that may do everything, regardless of the rules. Use it on all servers after the last manager has lost access
+    /// Clients that may do everything, regardless of the rules. Use it on all servers after the last manager
+    /// has lost access
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', help_heading = "Security")]
     pub(crate) superuser: Vec<String>,
     // The limits that are given. A given limit applies in every cluster, unlike most defaults.

@@ -131,7 +131,8 @@ fn refused(backup: &Path, error: BackupError) -> Failure {
     failure!(DataDirectory, "{}: {error}; {advice}", name_of(backup))
 }
 
-/// Adds the remedy for a directory that a restore can't read or write. The remedies for a starting server do not fit.
+/// Adds the remedy for a directory that a restore can't read or write. The remedies for a starting server do
+/// not fit.
 fn not_restored(error: Error, source: &Path) -> Failure {
     let Error::DataDirectory { path, problem, .. } = &error else { return error.into() };
     let advice = match problem {

@@ -102,7 +102,8 @@ async fn open_pipe(path: &Path, patience: Duration) -> Result<File> {
     }
 }
 
-/// Waits until the reader has emptied the pipe. A small backup fits into the pipe, so no write fails if the reader ends early.
+/// Waits until the reader has emptied the pipe. A small backup fits into the pipe, so no write fails if the
+/// reader ends early.
 ///
 /// A reader that keeps the pipe open for longer than `patience` can still read the rest later.
 async fn await_reader(pipe: File, patience: Duration) -> io::Result<()> {

@@ -1,6 +1,7 @@
 //! The settings of a server: defaults, then a TOML file, then the environment, then flags.
 //!
-//! The flags of [`Settings`] are the only list of settings. Each layer yields texts, and the parser of the flags reads all of them.
+//! The flags of [`Settings`] are the only list of settings. Each layer yields texts, and the parser of the
+//! flags reads all of them.
 
 mod check;
 mod file;
@@ -167,7 +168,8 @@ impl Layers {
         Ok(Settings { limits: limits.collect(), ..Settings::from_arg_matches(&matches).map_err(usage)? })
     }
 
-    /// Returns a failure that begins with the sources of these settings. If none of them is given, it begins with the file.
+    /// Returns a failure that begins with the sources of these settings. If none of them is given, it begins
+    /// with the file.
     fn refuse(&self, names: &[&str], problem: &str) -> Failure {
         let sources = Vec::from_iter(names.iter().filter_map(|name| Some(&*self.given.get(name)?.source)));
         match (&sources[..], &self.origin.file) {
@@ -207,7 +209,8 @@ pub(crate) fn run(Config::Check { file, serve }: &Config, line: &ArgMatches) -> 
     Ok(())
 }
 
-/// Returns a command that inherits no credentials, and no settings but the log filter. Those belong to the user's own cluster.
+/// Returns a command that inherits no credentials, and no settings but the log filter. Those belong to the
+/// user's own cluster.
 pub(crate) fn unconfigured(program: impl AsRef<OsStr>) -> tokio::process::Command {
     let mut command = tokio::process::Command::new(program);
     for name in Setting::all().map(Setting::name).filter(|name| *name != "log").chain(["config", "token"]) {

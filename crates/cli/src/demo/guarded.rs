@@ -1,7 +1,8 @@
-//! The resource that a lock or an election guards. It accepts writes over a socket, and checks the fencing token of each write. It does not
-//! know the cluster.
+//! The resource that a lock or an election guards. It accepts writes over a socket, and checks the fencing
+//! token of each write. It does not know the cluster.
 //!
-//! A request is a [`Write`], and gets an [`Answer`]. Each is a datagram of JSON. Loopback loses none, since each holder waits for its answer.
+//! A request is a [`Write`], and gets an [`Answer`]. Each is a datagram of JSON. Loopback loses none, since
+//! each holder waits for its answer.
 
 use std::io;
 

@@ -1,5 +1,5 @@
-//! A process of the demo that holds a lock or leads an election. It writes to the guarded resource without a check of its own guard. A
-//! holder that was paused between the check and the write would do the same.
+//! A process of the demo that holds a lock or leads an election. It writes to the guarded resource without a
+//! check of its own guard. A holder that was paused between the check and the write would do the same.
 
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ pub(super) enum Event {
     Granted(u64),
     /// The write with this number was done.
     Written(u64),
-    /// The guarded resource refused the write with this number, because it had seen the greater token `greatest`.
+    /// The guarded resource refused the write with this number, because it had seen the greater token
+    /// `greatest`.
     Refused { number: u64, greatest: u64 },
     /// The guard's `lost()` has resolved.
     Lost,

@@ -11,7 +11,8 @@
 //! | (h) | Three members of a group run tasks for each other, and one is killed. | Each answered task ran once. |
 //! | (i) | Three clients publish to a topic, and send requests over a message bus. | All receive the same messages. |
 //!
-//! Clients that are killed or stopped are processes of their own: [`holder`] and [`member`]. The other clients run in the demo's process.
+//! Clients that are killed or stopped are processes of their own: [`holder`] and [`member`]. The other
+//! clients run in the demo's process.
 
 mod guarded;
 pub(crate) mod holder;

@@ -86,7 +86,8 @@ impl<E: Clone + DeserializeOwned + Send + 'static> Process<E> {
     }
 }
 
-/// Runs this process as a child of the demo, until its work ends or its standard input closes. Then closes the session.
+/// Runs this process as a child of the demo, until its work ends or its standard input closes. Then closes
+/// the session.
 pub(super) async fn as_child(
     cluster: &args::Cluster,
     session_timeout: Duration,

@@ -1,4 +1,5 @@
-//! Clients of the demo that write without a pause while the leader is killed. They record how each write ended.
+//! Clients of the demo that write without a pause while the leader is killed. They record how each write
+//! ended.
 
 use std::ops::RangeBounds;
 use std::time::{Duration, Instant};
@@ -68,7 +69,8 @@ impl<W> Tasks<Outcome<W>> {
     }
 }
 
-/// Returns the longest time between two events, among those whose later event is in `span`. The events are in order.
+/// Returns the longest time between two events, among those whose later event is in `span`. The events are in
+/// order.
 pub(super) fn longest_pause(events: &[Instant], span: impl RangeBounds<Instant>) -> Option<Duration> {
     events.windows(2).filter(|pair| span.contains(&pair[1])).map(|pair| pair[1] - pair[0]).max()
 }

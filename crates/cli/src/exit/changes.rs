@@ -1,5 +1,5 @@
-//! Whether the running command changes something before it prints. If it then can't print or decode its result, the exit code must not
-//! say that nothing was changed.
+//! Whether the running command changes something before it prints. If it then can't print or decode its
+//! result, the exit code must not say that nothing was changed.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

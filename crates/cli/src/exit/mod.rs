@@ -20,13 +20,15 @@ use crate::text;
 pub enum Exit {
     /// Done.
     Ok = 0,
-    /// Not done: the cluster, the resource or the system refused. Nothing was changed, except by `member add`, which reports its steps.
+    /// Not done: the cluster, the resource or the system refused. Nothing was changed, except by
+    /// `member add`, which reports its steps.
     Refused = 1,
     /// Wrong arguments.
     Usage = 2,
     /// No server that knows a leader was reached in time.
     Unreachable = 3,
-    /// The operation may have been done, or may still be done. Or it was done, and its result is missing. The message tells which.
+    /// The operation may have been done, or may still be done. Or it was done, and its result is missing. The
+    /// message tells which.
     OutcomeUnknown = 4,
     /// A lock or another grant was lost while it was held.
     LockLost = 5,
@@ -44,15 +46,17 @@ impl From<Exit> for std::process::ExitCode {
     }
 }
 
-/// Writes a line to standard output, like `println!`. If that fails, it ends the process: quietly if the reader has closed the pipe,
-/// otherwise with the reason. The session of the command then ends by its timeout.
+/// Writes a line to standard output, like `println!`. If that fails, it ends the process: quietly if the
+/// reader has closed the pipe, otherwise with the reason. The session of the command then ends by its
+/// timeout.
 macro_rules! say {
     ($($line:tt)*) => {
         $crate::exit::print(format_args!($($line)*))
     };
 }
 
-/// Creates a [`Failure`] with a formatted message. The exit code is [`Exit::Refused`], unless the first argument names another.
+/// Creates a [`Failure`] with a formatted message. The exit code is [`Exit::Refused`], unless the first
+/// argument names another.
 macro_rules! failure {
     ($exit:ident, $($message:tt)+) => {
         $crate::exit::Failure::new($crate::exit::Exit::$exit, format!($($message)+))
@@ -109,7 +113,8 @@ pub(crate) fn try_write(bytes: &[u8]) -> Result<bool> {
     }
 }
 
-/// Writes a line to standard error, since results go to standard output. Waits at most a second for a blocked reader.
+/// Writes a line to standard error, since results go to standard output. Waits at most a second for a blocked
+/// reader.
 pub(crate) fn note(words: &str) {
     crate::stderr::tell(words);
     crate::stderr::flush();

@@ -1,7 +1,7 @@
 //! Finds the children of this process by system calls that need neither `/proc` nor a file descriptor.
 //!
-//! The kernel tells for one id at a time whether it is a child. The id of a child stays reserved until this process has waited for it. So
-//! a signal to a child never reaches a later process with the same id.
+//! The kernel tells for one id at a time whether it is a child. The id of a child stays reserved until this
+//! process has waited for it. So a signal to a child never reaches a later process with the same id.
 
 use std::ops::Range;
 use std::thread;
@@ -34,7 +34,8 @@ fn has(id: WaitId<'_>) -> bool {
     !matches!(waitid(id, only_look), Err(Errno::CHILD))
 }
 
-/// Returns the process group of a process. `None` if there is no such process, or if the group began in another namespace.
+/// Returns the process group of a process. `None` if there is no such process, or if the group began in
+/// another namespace.
 pub(super) fn group_of(pid: Pid) -> Option<Pid> {
     Pid::from_raw(unistd::getpgid(Some(unistd::Pid::from_raw(pid.as_raw_pid()))).ok()?.as_raw())
 }
@@ -44,7 +45,8 @@ pub(super) fn session_of(pid: Pid) -> Option<Pid> {
     Pid::from_raw(unistd::getsid(Some(unistd::Pid::from_raw(pid.as_raw_pid()))).ok()?.as_raw())
 }
 
-/// Returns the id that the kernel has given out last. The kernel counts upwards, and threads take their ids from the same counter.
+/// Returns the id that the kernel has given out last. The kernel counts upwards, and threads take their ids
+/// from the same counter.
 pub(super) fn newest_id() -> Option<Pid> {
     Pid::from_raw(thread::Builder::new().spawn(unistd::gettid).ok()?.join().ok()?.as_raw())
 }

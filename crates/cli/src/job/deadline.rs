@@ -36,7 +36,8 @@ impl Deadline {
     }
 }
 
-/// Continues this process at a deadline if it is stopped. A command that stops its process group stops the supervisor too.
+/// Continues this process at a deadline if it is stopped. A command that stops its process group stops the
+/// supervisor too.
 #[derive(Debug)]
 pub(super) struct Alarm(Timer);
 

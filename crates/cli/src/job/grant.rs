@@ -1,4 +1,5 @@
-//! What this process holds while a command runs: a lock, a share of a lock, permits, a task, a leadership or a membership.
+//! What this process holds while a command runs: a lock, a share of a lock, permits, a task, a leadership or
+//! a membership.
 
 use std::time::Duration;
 

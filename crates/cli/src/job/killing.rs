@@ -1,7 +1,8 @@
 //! Kills all processes of a command, whatever `/proc` shows of them.
 //!
-//! This process adopts orphans. So it is enough to kill its children until it has none: each death hands it the next generation. Only the
-//! kernel's answer that no child is left ends the work. Process groups and `/proc` just make it faster.
+//! This process adopts orphans. So it is enough to kill its children until it has none: each death hands it
+//! the next generation. Only the kernel's answer that no child is left ends the work. Process groups and
+//! `/proc` just make it faster.
 
 use std::collections::{HashSet, VecDeque};
 use std::ops::Range;
@@ -100,8 +101,8 @@ impl Killing {
         self.kill_children(existing.into_iter())
     }
 
-    /// Waits for the children that have ended, and returns whether there were any. A process that forks and exits again and again is
-    /// caught by the id of its last parent.
+    /// Waits for the children that have ended, and returns whether there were any. A process that forks and
+    /// exits again and again is caught by the id of its last parent.
     fn reap(&mut self) -> bool {
         for reaped in 0..REAPED {
             // The runtime waits for the supervisors of other commands, and needs their exit codes.
@@ -132,7 +133,8 @@ impl Killing {
     }
 }
 
-/// Kills a process group at one stroke, which no fork escapes. The supervisor leads that group, so it steps out for the moment.
+/// Kills a process group at one stroke, which no fork escapes. The supervisor leads that group, so it steps
+/// out for the moment.
 fn kill_group(group: Pid, refuge: Option<Pid>) {
     if group != getpid() {
         let _ = kill_process_group(group, Signal::KILL);

@@ -1,7 +1,8 @@
 //! The socket between a parent, which holds a grant, and the supervisor of its command.
 //!
-//! The socket is the supervisor's standard input: a process can't safely pass on another file. So the first message carries the standard
-//! input of the command. Each later message is a line of JSON. When the socket closes, the other process has ended.
+//! The socket is the supervisor's standard input: a process can't safely pass on another file. So the first
+//! message carries the standard input of the command. Each later message is a line of JSON. When the socket
+//! closes, the other process has ended.
 
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut, stdin};
@@ -32,9 +33,11 @@ pub(super) enum Report {
     Expired,
     /// The signal with this number has stopped the command.
     Stopped(i32),
-    /// The command has failed, and the supervisor got the signal with this number. So the command probably got it too.
+    /// The command has failed, and the supervisor got the signal with this number. So the command probably
+    /// got it too.
     Signalled(i32),
-    /// All processes have ended or were released. After an exit without this report, the parent has to kill them.
+    /// All processes have ended or were released. After an exit without this report, the parent has to kill
+    /// them.
     Done,
     /// The supervisor has exited, with the exit code of the command.
     Ended(u8),
@@ -89,8 +92,8 @@ impl Link {
         Ok(Link(BufReader::new(UnixStream::from_std(socket)?).lines()))
     }
 
-    /// Sends an [`Order`] or a [`Report`]. Does not wait, since a stopped process must not block the other one. The kernel takes such a short
-    /// message whole or not at all.
+    /// Sends an [`Order`] or a [`Report`]. Does not wait, since a stopped process must not block the other
+    /// one. The kernel takes such a short message whole or not at all.
     pub(super) fn send(&mut self, message: impl Serialize) {
         let line = format!("{}\n", serde_json::json!(message));
         // If the other process has ended, the next `receive` returns that.

@@ -1,7 +1,7 @@
 //! A command that runs while this process holds a grant that it can lose, such as a lock.
 //!
-//! [`run`] starts the command, passes signals on to it, gives it the terminal when it reads from it, and ends it with all processes
-//! that it started when the grant is lost.
+//! [`run`] starts the command, passes signals on to it, gives it the terminal when it reads from it, and ends
+//! it with all processes that it started when the grant is lost.
 //!
 //! ```text
 //! atomix lock run            holds the lock; leads or shares the shell's process group
@@ -9,8 +9,9 @@
 //!     └── the command        and the processes that it starts
 //! ```
 //!
-//! The supervisor is a separate process, so that the command also ends in time when its parent is killed or stopped. It is a subreaper:
-//! processes that leave the process group or the session stay its descendants, and end with it.
+//! The supervisor is a separate process, so that the command also ends in time when its parent is killed or
+//! stopped. It is a subreaper: processes that leave the process group or the session stay its descendants,
+//! and end with it.
 
 mod children;
 mod deadline;
@@ -42,11 +43,12 @@ use crate::{session, stderr};
 /// Default grace period, or this part of the session timeout if that is less.
 const GRACE: Duration = Duration::from_secs(1);
 const GRACE_PART: u32 = 5;
-/// A client contacts the cluster once in each third of the session timeout. A healthy session would run into a longer grace period.
+/// A client contacts the cluster once in each third of the session timeout. A healthy session would run into
+/// a longer grace period.
 const LONGEST_GRACE_PART: u32 = 3;
 
-/// Waits for a grant, runs the command while this process holds it, and returns the exit code of the command. Fails if there is no grant,
-/// if the grant was lost, or if a signal ends this process.
+/// Waits for a grant, runs the command while this process holds it, and returns the exit code of the command.
+/// Fails if there is no grant, if the grant was lost, or if a signal ends this process.
 pub(crate) async fn run<G: Grant>(
     at: &At,
     args: &args::Job,
@@ -79,8 +81,9 @@ pub(crate) async fn close(atomix: &Atomix, at: &At, result: Result<u8>) -> Resul
     result
 }
 
-/// Runs the command until it has ended with all processes that it started. With `--command-only`, those may continue. Then gives the grant
-/// back. A lost grant is only dropped: the cluster may be out of reach, and an answer could take long.
+/// Runs the command until it has ended with all processes that it started. With `--command-only`, those may
+/// continue. Then gives the grant back. A lost grant is only dropped: the cluster may be out of reach, and an
+/// answer could take long.
 pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Listening) -> Result<u8> {
     let path = &job.at.path;
     let lost = |when: &str| Err(failure!(LockLost, "{path} was lost {when}"));

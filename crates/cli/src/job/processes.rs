@@ -13,7 +13,8 @@ use super::{children, siblings};
 
 /// Most searches for processes that started while others were stopped.
 const STOP_ROUNDS: usize = 16;
-/// Without `/proc`, a signal other than SIGKILL reaches orphans among this many of the oldest ids, and of the newest ones.
+/// Without `/proc`, a signal other than SIGKILL reaches orphans among this many of the oldest ids, and of the
+/// newest ones.
 const POLITE_IDS: i32 = 8_192;
 
 /// The descendants of a supervisor.
@@ -28,8 +29,9 @@ pub(super) struct Started {
 }
 
 impl Started {
-    /// Returns the children that this process has before it starts a supervisor, except other supervisors. Waits for those that have ended:
-    /// the processes that `--command-only` has released would otherwise stay as zombies.
+    /// Returns the children that this process has before it starts a supervisor, except other supervisors.
+    /// Waits for those that have ended: the processes that `--command-only` has released would otherwise stay
+    /// as zombies.
     pub(super) fn strangers() -> Vec<Pid> {
         if !children::exist() {
             return Vec::new();
@@ -44,7 +46,8 @@ impl Started {
         candidates.into_iter().filter(|pid| !siblings::contain(*pid)).filter(runs).collect()
     }
 
-    /// Returns the processes of a supervisor, which is this process or its child. From now on this process adopts orphans.
+    /// Returns the processes of a supervisor, which is this process or its child. From now on this process
+    /// adopts orphans.
     pub(super) fn by(supervisor: Pid, strangers: Vec<Pid>) -> Self {
         let _ = set_child_subreaper(Some(getpid()));
         Started { supervisor, ancestor: supervisor, strangers }
@@ -67,7 +70,8 @@ impl Started {
         self.list().iter().flatten().for_each(|process| process.signal(signal));
     }
 
-    /// Sends a signal to each process. The supervisor gets it too, so it must be one that the supervisor survives.
+    /// Sends a signal to each process. The supervisor gets it too, so it must be one that the supervisor
+    /// survives.
     pub(super) fn signal(&self, signal: Signal) {
         let _ = kill_process_group(self.supervisor, signal);
         self.signal_leavers(signal);
@@ -142,8 +146,8 @@ impl Started {
     }
 }
 
-/// Returns the process group of a command's process, if the command has created that group. A process may also join any group of its
-/// session, such as that of the shell.
+/// Returns the process group of a command's process, if the command has created that group. A process may
+/// also join any group of its session, such as that of the shell.
 pub(super) fn own_group(pid: Pid) -> Option<Pid> {
     let group = children::group_of(pid)?;
     let is_in_new_session =

@@ -1,6 +1,7 @@
 //! The supervisors that this process runs at the same time.
 //!
-//! When a supervisor is killed, this process adopts its processes and kills its own children. It has to spare the other supervisors.
+//! When a supervisor is killed, this process adopts its processes and kills its own children. It has to spare
+//! the other supervisors.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -34,7 +34,8 @@ pub(crate) struct Job<'a> {
     pub(crate) args: &'a args::Job,
     pub(crate) grace: Duration,
     pub(crate) environment: Environment,
-    /// Whether this process runs no other command. Only then the command gets standard input, and stops at Ctrl-Z.
+    /// Whether this process runs no other command. Only then the command gets standard input, and stops at
+    /// Ctrl-Z.
     pub(crate) is_alone: bool,
     /// Whether the first SIGTERM lets the command finish.
     pub(crate) finishes_at_sigterm: bool,
@@ -54,7 +55,8 @@ impl<'a> Job<'a> {
     }
 }
 
-/// A running command. When this is dropped, the supervisor kills the command and all processes that it started.
+/// A running command. When this is dropped, the supervisor kills the command and all processes that it
+/// started.
 #[derive(Debug)]
 pub(super) struct Supervised {
     supervisor: Child,
@@ -134,8 +136,8 @@ impl Supervised {
         let _ = kill_process_group(self.pid, signal);
     }
 
-    /// Ends the command and all processes that it started: by SIGTERM, and at the time `kill` by SIGKILL. The supervisor sends both, so
-    /// they also come if this process is stopped meanwhile.
+    /// Ends the command and all processes that it started: by SIGTERM, and at the time `kill` by SIGKILL. The
+    /// supervisor sends both, so they also come if this process is stopped meanwhile.
     pub(super) async fn end(&mut self, kill: Duration) -> io::Result<()> {
         self.link.send(Order::Until(Deadline { term: Some(Duration::ZERO), kill }));
         for patience in [kill.saturating_sub(now())].into_iter().chain(FINISH) {

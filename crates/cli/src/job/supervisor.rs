@@ -1,7 +1,8 @@
 //! The process that supervises a command: `atomix supervise`, a hidden command.
 //!
-//! It starts the command, adopts the processes that outlive the command, and exits with the code of the command when all have ended. If its
-//! parent ends, it kills all of them. If its parent is stopped, it ends them before the deadline.
+//! It starts the command, adopts the processes that outlive the command, and exits with the code of the
+//! command when all have ended. If its parent ends, it kills all of them. If its parent is stopped, it ends
+//! them before the deadline.
 
 use std::ffi::OsString;
 use std::process::Command;
@@ -26,9 +27,11 @@ use super::terminal;
 use crate::exit::{Result, bail, failure};
 use crate::signals::Listening;
 
-/// Most ended children between two looks at the link and the deadline. A command may leave orphans faster than this process waits.
+/// Most ended children between two looks at the link and the deadline. A command may leave orphans faster
+/// than this process waits.
 const REAPED: usize = 64;
-/// Longest time between two checks of the deadline. Timers stop while the machine is suspended, but the clock of the deadline does not.
+/// Longest time between two checks of the deadline. Timers stop while the machine is suspended, but the clock
+/// of the deadline does not.
 const LOOK: Duration = Duration::from_secs(1);
 /// Time for the runtime to notice a signal that has arrived.
 const NOTICE: Duration = Duration::from_millis(1);
@@ -63,7 +66,8 @@ pub(crate) async fn run(command: &[OsString]) -> Result<u8> {
         return Err(misused());
     }
     let (mut link, stdin) = Link::adopt().map_err(|_| misused())?;
-    // Name of the process in `ps`. With the name "atomix", `killall -9 atomix` would kill both processes, and the command would continue.
+    // Name of the process in `ps`. With the name "atomix", `killall -9 atomix` would kill both processes, and
+    // the command would continue.
     let _ = fs::write("/proc/self/comm", "supervise");
     // Signals to the process group are for the command. By default they would end or stop this process.
     let mut endings = Listening::to(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT])?;

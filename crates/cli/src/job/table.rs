@@ -1,4 +1,5 @@
-//! The table of processes in `/proc`. It may be missing or incomplete, so the end of a job never depends on it.
+//! The table of processes in `/proc`. It may be missing or incomplete, so the end of a job never depends on
+//! it.
 
 use std::{fs, str};
 
@@ -60,7 +61,8 @@ impl Process {
     }
 }
 
-/// Returns all visible processes. Returns `None` if `/proc` can't be read, or has the ids of another namespace.
+/// Returns all visible processes. Returns `None` if `/proc` can't be read, or has the ids of another
+/// namespace.
 pub(super) fn all() -> Option<Vec<Process>> {
     // The field has this process's id in each namespace, from that of `/proc` down to its own.
     let ids = own_status("NSpid").or_else(|| own_status("Pid"))?;

@@ -1,8 +1,8 @@
 //! Access of the command to the terminal.
 //!
-//! The command runs in its own process group, in the background of the terminal, so that the other programs of a pipeline keep the
-//! terminal. The kernel stops the command when it reads from the terminal or changes its settings. Only then its group moves to the
-//! foreground.
+//! The command runs in its own process group, in the background of the terminal, so that the other programs
+//! of a pipeline keep the terminal. The kernel stops the command when it reads from the terminal or changes
+//! its settings. Only then its group moves to the foreground.
 
 use std::fs::File;
 

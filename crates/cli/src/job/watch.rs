@@ -14,12 +14,13 @@ use super::terminal;
 use crate::signals::Listening;
 use crate::stderr;
 
-/// Shortest and longest time between two checks of the grant. Timers stop while the machine is suspended, but the clock of sessions does
-/// not.
+/// Shortest and longest time between two checks of the grant. Timers stop while the machine is suspended, but
+/// the clock of sessions does not.
 const LOOK: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 /// Processes that outlive the command are named after this time. Most of them end at once.
 const NAME_AFTER: Duration = Duration::from_millis(500);
-/// Longest time until a signal stops this process. The kernel ignores that signal if no shell could continue the process.
+/// Longest time until a signal stops this process. The kernel ignores that signal if no shell could continue
+/// the process.
 const STOP: Duration = Duration::from_millis(100);
 
 /// How a command ended.
@@ -39,7 +40,8 @@ pub(crate) struct Status {
     pub(crate) code: u8,
     /// Whether it was started. Otherwise the code is that of the supervisor.
     pub(crate) is_started: bool,
-    /// A signal that its supervisor got, if the command has failed. Terminals and service managers signal both.
+    /// A signal that its supervisor got, if the command has failed. Terminals and service managers signal
+    /// both.
     pub(crate) group_signal: Option<Signal>,
 }
 
@@ -81,7 +83,8 @@ pub(crate) async fn run(
         &[Signal::USR1, Signal::USR2]
     };
     let mut asides = Listening::to(asides)?;
-    // No other client can have the grant before. If it is revoked, the servers wait until this process has released it.
+    // No other client can have the grant before. If it is revoked, the servers wait until this process has
+    // released it.
     let mut sure_until = now() + valid_for();
     let supervised = Supervised::start(job, Deadline::new(sure_until, job.grace))?;
     let mut watch =
@@ -162,7 +165,8 @@ impl Watch<'_> {
         self.is_left = true;
         self.name_at = Some(Instant::now() + NAME_AFTER);
         match self.is_interrupted {
-            // The processes of the group got the signal, and may be cleaning up. Another signal ends those that continue.
+            // The processes of the group got the signal, and may be cleaning up. Another signal ends those
+            // that continue.
             true => self.supervised.link.send(Order::TerminateLeavers),
             false if self.job.args.command_only => self.supervised.link.send(Order::Release),
             false => {}
@@ -192,8 +196,9 @@ impl Watch<'_> {
         }
     }
 
-    /// Stops the command with all processes that it started, and then the process group of this process. So the shell gets its terminal
-    /// back. Returns when the shell continues this process. Returns false if no shell could.
+    /// Stops the command with all processes that it started, and then the process group of this process. So
+    /// the shell gets its terminal back. Returns when the shell continues this process. Returns false if no
+    /// shell could.
     async fn suspend(&mut self) -> bool {
         self.supervised.started.stop();
         self.is_suspended = true;

@@ -127,7 +127,8 @@ async fn enter(operator: &mut Operator, change: &Change, new: &Status) -> Result
     }
 }
 
-/// Makes changes until the member has its kind and its priority. Waits until it has caught up before it gets its vote.
+/// Makes changes until the member has its kind and its priority. Waits until it has caught up before it gets
+/// its vote.
 async fn complete(
     mut operator: Operator,
     goal: Goal,
@@ -170,7 +171,8 @@ fn removed(server: &impl std::fmt::Display) -> Failure {
 }
 
 impl Goal {
-    /// Returns the change that adds a server without a vote. It also removes the predecessor, since two members can't have one address.
+    /// Returns the change that adds a server without a vote. It also removes the predecessor, since two
+    /// members can't have one address.
     fn first(&self, expected: Index, members: &[Member], new: &Status) -> Change {
         let kind = if self.kind == MemberKind::Reserve { MemberKind::Reserve } else { MemberKind::Learner };
         let mut remove = predecessors(members, new);
@@ -180,7 +182,8 @@ impl Goal {
         Change { expected, add, remove, ..Change::default() }
     }
 
-    /// Returns the next change for a member, or `None` if the goal is reached. The last change removes the members that it replaces.
+    /// Returns the next change for a member, or `None` if the goal is reached. The last change removes the
+    /// members that it replaces.
     fn next(&self, configuration: &Configuration, id: ServerId) -> Result<Option<Change>> {
         let own = configuration.member(id).filter(|member| member.kind != MemberKind::Leaving);
         let own = own.ok_or_else(|| removed(&format!("server {id}")))?;

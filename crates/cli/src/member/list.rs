@@ -8,7 +8,8 @@ use crate::status::{kind_in_words, member_as_json};
 use crate::table::{Table, or_dash};
 use crate::text::message;
 
-/// Returns how many entries of the leader's log are not durable on a member. `None` without a leader, and for reserve members.
+/// Returns how many entries of the leader's log are not durable on a member. `None` without a leader, and for
+/// reserve members.
 fn behind(view: &View, member: &Member, status: &Status) -> Option<u64> {
     let leader = view.leader().filter(|_| member.kind != MemberKind::Reserve)?;
     Some(leader.last_index.since(status.durable_index))

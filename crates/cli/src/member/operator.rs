@@ -40,7 +40,8 @@ impl Operator {
         Ok(Operator { transport, cluster: cluster.clone(), addresses, term: Term::ZERO, until })
     }
 
-    /// Returns the status of a server that may not be a member. Such a server knows no tokens, and refuses each of them.
+    /// Returns the status of a server that may not be a member. Such a server knows no tokens, and refuses
+    /// each of them.
     pub(super) async fn status_of_newcomer(&self, address: &str) -> Result<Status> {
         let with_token = status::query_one(&self.transport, address, LOOK).await;
         let Err(failure) = with_token else { return with_token };
@@ -62,7 +63,8 @@ impl Operator {
         has_time
     }
 
-    /// Returns the members as the leader knows them. Waits while a change is under way, since its end has another index.
+    /// Returns the members as the leader knows them. Waits while a change is under way, since its end has
+    /// another index.
     pub(super) async fn view(&mut self) -> Result<View> {
         loop {
             let view = self.look().await;
@@ -104,7 +106,8 @@ impl Operator {
     }
 
     /// Makes a change. Repeats the request while the leader refuses it only for a moment, and there is time.
-    /// The inner error is the leader's refusal. The outer error means that no leader was reached, or that its answer was lost.
+    /// The inner error is the leader's refusal. The outer error means that no leader was reached, or that its
+    /// answer was lost.
     pub(super) async fn make(&mut self, change: &Change) -> Result<Result<Configuration, ChangeRefused>> {
         loop {
             match self.request(ManageAction::Change(change.clone())).await? {
@@ -203,9 +206,9 @@ fn shows(leader: &Status, change: &Change) -> bool {
 
 /// Returns whether a change can't happen any more.
 ///
-/// That is so if a leader of a later term than the request has committed an entry of its own term, and still has the configuration from
-/// before the change. `seen` is the term of such a leader, and the end of its log when it was first seen. Its first entry is at that end or
-/// before it.
+/// That is so if a leader of a later term than the request has committed an entry of its own term, and still
+/// has the configuration from before the change. `seen` is the term of such a leader, and the end of its log
+/// when it was first seen. Its first entry is at that end or before it.
 fn is_lost(leader: &Status, change: &Change, requested_in: Term, seen: &mut Option<(Term, Index)>) -> bool {
     if seen.is_none_or(|(term, _)| term < leader.term) {
         *seen = Some((leader.term, leader.last_index));

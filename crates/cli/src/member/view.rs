@@ -33,7 +33,8 @@ impl View {
         leads(&self.status).then_some(&self.status)
     }
 
-    /// Returns the status of a member. A server with another data directory at its address is not that member.
+    /// Returns the status of a member. A server with another data directory at its address is not that
+    /// member.
     pub(super) fn of_member(&self, member: &Member) -> Option<&Status> {
         let own = answered(&self.answers).filter(|status| status.incarnation == member.incarnation);
         own.max_by_key(|status| status.term)

@@ -154,7 +154,8 @@ pub(super) fn as_json(task: &Task) -> String {
         "tick": task.tick.map(utc),
         "errors": Vec::from_iter(task.errors.iter().map(error)),
     });
-    // A task may hold what `serde_json` can't, such as keys that are not text. So it is printed as by other commands.
+    // A task may hold what `serde_json` can't, such as keys that are not text. So it is printed as by other
+    // commands.
     let value = task.task.as_ref().map_or("null".into(), |value| field(value, true));
     format!(r#"{{"id":{},"task":{value},{}"#, task.id, &name(&details.to_string())[1..])
 }

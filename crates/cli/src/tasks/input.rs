@@ -6,7 +6,8 @@ use std::path::Path;
 
 use crate::exit::{Result, bail, failure};
 
-/// Most bytes of a file. It is read whole, so that a fault in a late line is found before the first task is added.
+/// Most bytes of a file. It is read whole, so that a fault in a late line is found before the first task is
+/// added.
 const FILE_BYTES: u64 = 256 << 20;
 
 /// Reads a text from a file, or from standard input if the file is `-`.
@@ -24,14 +25,16 @@ pub(super) fn read(file: &Path) -> Result<String> {
         .map_err(|line| failure!(Usage, "line {line} of {source} is not text in UTF-8: save it as UTF-8"))
 }
 
-/// Decodes UTF-8, or UTF-16 with a byte order mark. The error is the number of the first line that is not text.
+/// Decodes UTF-8, or UTF-16 with a byte order mark. The error is the number of the first line that is not
+/// text.
 fn decode(bytes: Vec<u8>) -> Result<String, usize> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, odd) = rest.as_chunks();
         let characters = char::decode_utf16(pairs.iter().copied().map(unit));
         characters.map(|character| character.unwrap_or('\0')).chain(odd.iter().map(|_| '\0')).collect()
     };
-    // A zero stands for the first fault. A real zero is one too: it shows UTF-16 without a mark, or a binary file.
+    // A zero stands for the first fault. A real zero is one too: it shows UTF-16 without a mark, or a binary
+    // file.
     let text: String = match &bytes[..] {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),

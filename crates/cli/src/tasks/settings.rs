@@ -12,11 +12,12 @@ use super::forms::{exact, milliseconds};
 use crate::args::{Look, TaskSettings};
 use crate::exit::{Result, bail, note, say};
 
-/// Pauses before further tries to replace the settings of an empty queue. Another command may have it open to read them.
+/// Pauses before further tries to replace the settings of an empty queue. Another command may have it open to
+/// read them.
 const PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(100)];
 
-/// Opens a task queue with the given settings. They replace those of a queue that is empty and unused. Otherwise they yield to those that
-/// `configure` has set, and must equal all others.
+/// Opens a task queue with the given settings. They replace those of a queue that is empty and unused.
+/// Otherwise they yield to those that `configure` has set, and must equal all others.
 pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> Result<AnyTasks> {
     if *given == TaskSettings::default() {
         return Ok(atomix.get(path).await?);

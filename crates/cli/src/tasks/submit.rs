@@ -13,7 +13,8 @@ use crate::exit::{Exit, Failure, Result, bail, ensure, failure, note, say, try_w
 use crate::session;
 use crate::text::{read, typed};
 
-/// Most bytes of the lines that are submitted together. They fit into one command, so the queue adds all of them or none.
+/// Most bytes of the lines that are submitted together. They fit into one command, so the queue adds all of
+/// them or none.
 const BATCH_BYTES: usize = COMMAND_BYTES / 8;
 /// Most bytes of a command beside its task and key.
 const COMMAND_OVERHEAD: usize = 64;

@@ -6,6 +6,7 @@ mod clusters;
 mod directories;
 mod frames;
 mod operations;
+#[path = "../run.rs"]
 mod run;
 
 use std::pin::Pin;

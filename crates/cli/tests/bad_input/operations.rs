@@ -139,8 +139,8 @@ impl ResourceHandle for Tally {
     }
 }
 
-/// The binary knows one kind of resource. So its client meets a server of this process that knows another, and its servers meet a
-/// client of this process that wants another.
+/// The binary knows one kind of resource. So its client meets a server of this process that knows another,
+/// and its servers meet a client of this process that wants another.
 pub(crate) async fn wrong_type_for_a_path() -> Vec<Row> {
     let mut rows = vec![path_of_another_kind().await];
     let cluster = Cluster::start(&crate::run::executable(), 1, &[]).expect("a server");

@@ -195,7 +195,8 @@ assert!(matches!(changes.next().await?, MapChange::Current { key, .. } if key ==
     /// Makes the stream watch again after its client has recovered, or after it has lagged. It then returns
     /// [`StreamItem::Gap`](atomix_resource::StreamItem::Gap).
     ///
-    /// After [`current_first`](MapStream::current_first), the current entries follow each gap. So a program forgets its entries at a gap.
+    /// After [`current_first`](MapStream::current_first), the current entries follow each gap. So a program
+    /// forgets its entries at a gap.
     ///
     #[doc = example!(r#"
 # use atomix_collections::MapChange;
@@ -251,7 +252,8 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
             && !matches!(end, WatchEnd::Unreadable(_))
         {
             self.end = Some((end.clone(), false));
-            // Dropping the registration ends the watch. If the servers have already removed it, no command is sent.
+            // Dropping the registration ends the watch. If the servers have already removed it, no command is
+            // sent.
             if let Some(mut registration) = self.registration.take()
                 && matches!(end, WatchEnd::SessionEnded | WatchEnd::Deleted)
             {

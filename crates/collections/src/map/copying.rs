@@ -30,15 +30,18 @@ where
     ///
     /// So a program moves a map that the first release has created, or that has other types:
     ///
-    /// 1. While clients write to `old`, call `copy_from`, and then [`Copying::catch_up`] until it returns little.
+    /// 1. While clients write to `old`, call `copy_from`, and then [`Copying::catch_up`] until it returns
+    ///    little.
     /// 2. Stop the writes to `old`, for example with a [read-write lock](https://docs.rs/atomix-coordination)
     /// that each writer holds as a reader.
     /// 3. Call [`Copying::finish`]. From then on, write here.
     ///
-    /// Keys that only this map has stay. Entries get the time to live of this handle, not the one that they had.
+    /// Keys that only this map has stay. Entries get the time to live of this handle, not the one that they
+    /// had.
     ///
-    /// If the program dies meanwhile, `old` is unchanged. To begin again, first [`clear`](DistributedMap::clear) this map: it can have
-    /// keys that clients have since removed from `old`.
+    /// If the program dies meanwhile, `old` is unchanged. To begin again, first
+    /// [`clear`](DistributedMap::clear) this map: it can have keys that clients have since removed from
+    /// `old`.
     ///
     #[doc = example!(r#"
 # let old: DistributedMap<String, u64> = DistributedMap::open(&session, "/old").await?;
@@ -53,7 +56,8 @@ assert_eq!(map.entries().await?, [("b".to_owned(), 2)]);
     ///
     /// # Errors
     /// [`MapError::Unreadable`] if an entry does not decode as the types of `old`; otherwise as
-    /// [`DistributedMap::put`]. If part of the entries may have been copied, the effect of the error is *unknown*.
+    /// [`DistributedMap::put`]. If part of the entries may have been copied, the effect of the error is
+    /// *unknown*.
     pub fn copy_from(
         &self,
         old: &DistributedMap<K, V>,
@@ -73,7 +77,8 @@ pub struct Copying<K, V> {
     old: Opened,
     view: MapView<K, V>,
     new: DistributedMap<K, V>,
-    /// What the old map held at the last complete copy, and at each incomplete one since. A key of the new map can be as in any of them.
+    /// What the old map held at the last complete copy, and at each incomplete one since. A key of the new
+    /// map can be as in any of them.
     copied: Vec<OrdMap<Bytes, Entry>>,
 }
 
@@ -123,7 +128,8 @@ where
         }
     }
 
-    /// Copies the last changes. All writes to the old map must have ended before. The old map stays as it is, until the program deletes it.
+    /// Copies the last changes. All writes to the old map must have ended before. The old map stays as it is,
+    /// until the program deletes it.
     ///
     /// # Errors
     /// As [`DistributedMap::copy_from`]. Then the program clears the new map, and begins again.
@@ -154,7 +160,8 @@ impl Writes {
         }
     }
 
-    /// Waits for all writes. After a refusal too, because the writes behind the refused one decide the effect of the whole call.
+    /// Waits for all writes. After a refusal too, because the writes behind the refused one decide the effect
+    /// of the whole call.
     async fn finish(mut self) -> Result<(), MapError> {
         self.wait_until(0).await;
         match self.failure {

@@ -1,7 +1,7 @@
 //! Passing the events of an open map to its streams.
 //!
-//! The servers send each change once to an instance, even if several of its streams cover the key. One dispatcher, which the handles of the
-//! instance share, decodes the event and passes it to those streams.
+//! The servers send each change once to an instance, even if several of its streams cover the key. One
+//! dispatcher, which the handles of the instance share, decodes the event and passes it to those streams.
 //!
 //! A stream must not return changes that precede its own registration. But its instance can get such changes,
 //! because of earlier registrations. So each stream drops the events up to the index of its registration.
@@ -27,7 +27,8 @@ pub(super) struct Watching {
     _dispatcher: Arc<dyn Any + Send + Sync>,
 }
 
-/// Passes the events of an instance to its streams. When the last handle or stream that uses it is dropped, the subscription ends.
+/// Passes the events of an instance to its streams. When the last handle or stream that uses it is dropped,
+/// the subscription ends.
 struct Dispatcher<R> {
     handle: Handle<R>,
     inputs: Arc<Mutex<Inputs>>,
@@ -86,7 +87,8 @@ struct Inputs {
     last: u64,
 }
 
-/// The part of a dispatcher that the session holds. Once the session has ended, it drops this, which ends the streams.
+/// The part of a dispatcher that the session holds. Once the session has ended, it drops this, which ends the
+/// streams.
 struct Sink(Arc<Mutex<Inputs>>);
 
 impl Sink {

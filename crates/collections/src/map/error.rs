@@ -22,11 +22,12 @@ pub enum MapError {
     /// The map refused the token of a fenced write. Nothing changed.
     #[error("refused: {0}")]
     Fenced(FenceRefusal),
-    /// An entry does not decode as the types of this map. [`HasEffect::effect`] tells whether the call has written:
-    /// `remove` and `replace` have, `get` and `update` have not.
+    /// An entry does not decode as the types of this map. [`HasEffect::effect`] tells whether the call has
+    /// written: `remove` and `replace` have, `get` and `update` have not.
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
-    /// The key has an entry, which does not decode as the types of this map. [`DistributedMap::put_if_absent`](super::DistributedMap::put_if_absent) has written nothing.
+    /// The key has an entry, which does not decode as the types of this map.
+    /// [`DistributedMap::put_if_absent`](super::DistributedMap::put_if_absent) has written nothing.
     #[error("not done: {0}")]
     Occupied(Unreadable),
     /// The first release has created the map at this path. Its servers know no ranges and no time to live.
@@ -77,7 +78,8 @@ impl Unreadable {
         &self.value
     }
 
-    /// The version of the entry, for [`DistributedMap::remove_if`](super::DistributedMap::remove_if) and [`DistributedMap::replace_if`](super::DistributedMap::replace_if).
+    /// The version of the entry, for [`DistributedMap::remove_if`](super::DistributedMap::remove_if) and
+    /// [`DistributedMap::replace_if`](super::DistributedMap::replace_if).
     #[must_use]
     pub fn version(&self) -> Version {
         self.version
@@ -120,7 +122,8 @@ impl MapError {
         self.effect() == Effect::Unknown
     }
 
-    /// Sets the effect of an error from decoding an entry. Only the call that decodes the entry knows whether it has written.
+    /// Sets the effect of an error from decoding an entry. Only the call that decodes the entry knows whether
+    /// it has written.
     pub(super) fn of_call_that_is(self, effect: Effect) -> Self {
         match (self, effect) {
             (MapError::Unreadable(entry), _) => {
@@ -135,7 +138,8 @@ impl MapError {
         }
     }
 
-    /// Converts the error of a later step of a call whose earlier steps may have taken effect. `progress` describes these steps.
+    /// Converts the error of a later step of a call whose earlier steps may have taken effect. `progress`
+    /// describes these steps.
     pub(super) fn after_steps(self, progress: &str) -> Self {
         match self {
             MapError::Unreadable(_) => self.of_call_that_is(Effect::Unknown),
@@ -229,7 +233,8 @@ impl From<MapError> for WatchEnd {
         match error {
             MapError::Unreadable(unreadable) => WatchEnd::Unreadable(unreadable),
             MapError::Resource(error) => error.into(),
-            // Only writes and registrations are refused, and no stream is made of a range that the servers do not know.
+            // Only writes and registrations are refused, and no stream is made of a range that the servers do
+            // not know.
             MapError::Refused(_) | MapError::Fenced(_) | MapError::Occupied(_) | MapError::EarlierMap(_) => {
                 WatchEnd::Unread(ResourceError::with_effect_of(&error))
             }

@@ -1,4 +1,5 @@
-//! Writes that depend on the value before. The client reads, decides, and writes if the entry has not changed meanwhile.
+//! Writes that depend on the value before. The client reads, decides, and writes if the entry has not changed
+//! meanwhile.
 
 use std::borrow::Borrow;
 use std::convert::Infallible;
@@ -24,9 +25,10 @@ enum Next<T> {
 /// Writes that depend on the value before. Each takes a read and a write, and both again if another client
 /// has written in between. They are not done before they are awaited.
 ///
-/// Such writes of one key take turns in their order of arrival, so each needs about two attempts at most, however many clients
-/// there are. A caller that takes more than half a second is overtaken, and gets a longer turn next time. Other writes, such as
-/// `put`, never wait. While a server has an earlier version, a client pauses after a failed attempt instead.
+/// Such writes of one key take turns in their order of arrival, so each needs about two attempts at most,
+/// however many clients there are. A caller that takes more than half a second is overtaken, and gets a
+/// longer turn next time. Other writes, such as `put`, never wait. While a server has an earlier version, a
+/// client pauses after a failed attempt instead.
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,
@@ -35,8 +37,8 @@ where
     /// Changes the value of a key: `change` gets the present value, and returns the new one. `None` stands
     /// for no value. Returns the new value.
     ///
-    /// If another client writes in between, `change` is called again. The write sets the deadline as `put` does:
-    /// see [`DistributedMap::keeping_ttl`].
+    /// If another client writes in between, `change` is called again. The write sets the deadline as `put`
+    /// does: see [`DistributedMap::keeping_ttl`].
     ///
     #[doc = example!(r#"
 let add = |count: Option<u64>| Some(count.unwrap_or(0) + 1);
@@ -46,7 +48,8 @@ assert_eq!(map.update("visits", |_| None).await?, None);
 "#)]
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] if the present value does not decode: nothing changed. Otherwise as [`DistributedMap::put`].
+    /// [`MapError::Unreadable`] if the present value does not decode: nothing changed. Otherwise as
+    /// [`DistributedMap::put`].
     pub async fn update<Q>(
         &self,
         key: &Q,
@@ -60,7 +63,8 @@ assert_eq!(map.update("visits", |_| None).await?, None);
         Ok(new)
     }
 
-    /// As [`DistributedMap::update`], but `change` can refuse. Then nothing is written, and the inner result is its error.
+    /// As [`DistributedMap::update`], but `change` can refuse. Then nothing is written, and the inner result
+    /// is its error.
     ///
     #[doc = example!(r#"
 let take = |stock: Option<u64>| stock.unwrap_or(0).checked_sub(1).map(Some).ok_or("sold out");
@@ -96,7 +100,8 @@ assert_eq!(map.try_update("apples", take).await?, Err("sold out"));
 
     /// Sets a key if it has a certain value. Returns whether it had.
     ///
-    /// Values are equal if their encodings are. If the program has changed its types, the present value is first read as the type of today.
+    /// Values are equal if their encodings are. If the program has changed its types, the present value is
+    /// first read as the type of today.
     ///
     #[doc = example!(r#"
 map.put("a", &1).await?;
@@ -116,7 +121,8 @@ assert!(!map.replace_value("a", &1, &3).await?);
         self.exchange_equal(key, old, Some(new)).await
     }
 
-    /// Removes a key if it has a certain value. Returns whether it had: see [`DistributedMap::replace_value`].
+    /// Removes a key if it has a certain value. Returns whether it had: see
+    /// [`DistributedMap::replace_value`].
     ///
     #[doc = example!(r#"
 map.put("a", &1).await?;

@@ -107,7 +107,8 @@ assert_eq!(replica.get("a").await?, Some(1)); // sees at least what this client 
     }
 
     /// Returns the same map with another queue size for the streams that it creates from then on. A queue has
-    /// room for at least one change, and by default for [`STREAM_EVENTS`](atomix_resource::limits::STREAM_EVENTS). It never holds more than
+    /// room for at least one change, and by default for
+    /// [`STREAM_EVENTS`](atomix_resource::limits::STREAM_EVENTS). It never holds more than
     /// [`STREAM_BYTES`](atomix_resource::limits::STREAM_BYTES) of them.
     ///
     #[doc = example!(r#"
@@ -119,10 +120,10 @@ let mut changes = map.with_queue(16).watch().await?;
         DistributedMap { queue: changes.max(1), ..self.clone() }
     }
 
-    /// Returns the same map, but with writes that carry the fencing token of a lock's guard. Once the lock has
-    /// a later holder, the servers refuse them with [`MapError::Fenced`]. This holds even if the earlier holder
-    /// does not know yet that it has lost the lock: see [`fencing`](atomix_resource::fencing). Reads are not
-    /// affected. The returned map ends with the present session, also if the client recovers.
+    /// Returns the same map, but with writes that carry the fencing token of a lock's guard. Once the lock
+    /// has a later holder, the servers refuse them with [`MapError::Fenced`]. This holds even if the earlier
+    /// holder does not know yet that it has lost the lock: see [`fencing`](atomix_resource::fencing). Reads
+    /// are not affected. The returned map ends with the present session, also if the client recovers.
     ///
     #[doc = example!(r#"
 # let session = Loopback::new(atomix_coordination::register(register(Default::default()))).session();
@@ -139,7 +140,8 @@ assert_eq!(map.get("a").await?, Some(2));
 "#)]
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
-        // The lock is lost with the session. An earlier server would notice that only after a write of the next holder.
+        // The lock is lost with the session. An earlier server would notice that only after a write of the
+        // next holder.
         let opened = self.opened.for_fencing();
         DistributedMap { fence: Some(guard.fencing_token()), opened, ..self.clone() }
     }
@@ -152,8 +154,8 @@ assert_eq!(map.get("a").await?, Some(2));
 
     /// Sets a key. Returns its previous value.
     ///
-    /// A program that has changed its types can replace any entry with this. So a previous value that does not decode is returned as
-    /// `None`. [`DistributedMap::get_and_put`] tells it from an absent key.
+    /// A program that has changed its types can replace any entry with this. So a previous value that does
+    /// not decode is returned as `None`. [`DistributedMap::get_and_put`] tells it from an absent key.
     ///
     #[doc = example!(r#"
 assert_eq!(map.put("a", &1).await?, None);
@@ -195,7 +197,8 @@ assert_eq!(map.get_and_put("a", &2).await?, Some(1));
 "#)]
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] holds the previous value. The key is set then. Otherwise as [`DistributedMap::put`].
+    /// [`MapError::Unreadable`] holds the previous value. The key is set then. Otherwise as
+    /// [`DistributedMap::put`].
     pub fn get_and_put<Q, W>(
         &self,
         key: &Q,
@@ -346,8 +349,8 @@ assert!(!map.remove_if("a", seen.version).await?);
         async move { Ok(remove?.reply.await?.1.done) }
     }
 
-    /// Removes the keys of a range, and returns their number. Up to 1,000 keys and 256 KiB are removed at once, more of them in steps.
-    /// If the future is dropped, no further step follows.
+    /// Removes the keys of a range, and returns their number. Up to 1,000 keys and 256 KiB are removed at
+    /// once, more of them in steps. If the future is dropped, no further step follows.
     ///
     #[doc = example!(r#"
 # use atomix_collections::map::Prefix;
@@ -357,7 +360,8 @@ assert_eq!(map.remove_range(Prefix("eu/")).await?, 1);
 "#)]
     ///
     /// # Errors
-    /// [`MapError::EarlierMap`]; *not done*; *unknown*. [`ResourceError::PartlyDone`] if a step after the first fails.
+    /// [`MapError::EarlierMap`]; *not done*; *unknown*. [`ResourceError::PartlyDone`] if a step after the
+    /// first fails.
     pub fn remove_range<R: KeyRange>(
         &self,
         keys: R,
@@ -423,7 +427,8 @@ assert!(map.is_empty().await?);
         }
     }
 
-    /// Removes the keys of a range, and returns what `keep` keeps of each entry. The first step is submitted immediately.
+    /// Removes the keys of a range, and returns what `keep` keeps of each entry. The first step is submitted
+    /// immediately.
     fn remove_in_steps<T: Send>(
         &self,
         span: Result<Span, ResourceError>,

@@ -10,8 +10,8 @@
 //! its value could not be read back.
 //!
 //! **Maps of the first release** keep the encoding of that release, which holds no names. They refuse values
-//! that this encoding can't hold, and have no ranges and no time to live. [`DistributedMap::copy_from`] moves their entries into a map at a
-//! new path.
+//! that this encoding can't hold, and have no ranges and no time to live. [`DistributedMap::copy_from`] moves
+//! their entries into a map at a new path.
 //!
 //! **Guarantees.** A write that has returned is on the disks of a majority, and survives the loss of any
 //! minority. It was applied once, even if the client sent it several times. Writes of one client take effect
@@ -30,8 +30,9 @@
 //! never skips changes: if a program takes them too slowly, the stream ends as lagged. To stop watching, drop
 //! the stream.
 //!
-//! **Ranges.** Keys are in order, so [`DistributedMap::range`] and [`DistributedMap::starting_with`] read some of them, in pages.
-//! [`DistributedMap::watch_range`] and [`DistributedMap::remove_range`] take the same ranges.
+//! **Ranges.** Keys are in order, so [`DistributedMap::range`] and [`DistributedMap::starting_with`] read
+//! some of them, in pages. [`DistributedMap::watch_range`] and [`DistributedMap::remove_range`] take the same
+//! ranges.
 //!
 //! **A local copy.** [`DistributedMap::view`] keeps one up to date. Its reads need no server.
 //!
@@ -44,17 +45,18 @@
 //! command of the session was not answered, its caller gets *unknown*. The watches of the session are
 //! removed, and their streams end with [`WatchEnd::SessionEnded`].
 //!
-//! **A map that never had an entry** goes with its last handle, so looking things up leaves nothing on the servers. A client that
-//! recovers creates it again, and its handles go on. A map stays until it is deleted once it has had an entry or a fenced write. It
-//! also stays if a client of an earlier version has opened it, or if the rules have a client that may read it but not create it.
+//! **A map that never had an entry** goes with its last handle, so looking things up leaves nothing on the
+//! servers. A client that recovers creates it again, and its handles go on. A map stays until it is deleted
+//! once it has had an entry or a fenced write. It also stays if a client of an earlier version has opened it,
+//! or if the rules have a client that may read it but not create it.
 //!
 //! **Limits.** An encoded key has at most [`KEY_BYTES`](crate::table::KEY_BYTES). A key and its value
 //! together must fit into a command of [`COMMAND_BYTES`](atomix_resource::limits::COMMAND_BYTES). A map has
-//! at most [`MOST_WATCHES`](op::MOST_WATCHES) watches. A stream ends as lagged if more than 65,536 changes or 64 MiB of them wait
-//! for the program. [`DistributedMap::with_queue`] sets another number. A client loses its streams, but not its session, if 16,384 writes
-//! or 32 MiB of changes are on their way to it. While a server has an earlier version, that is 5,000 writes or 8 MiB, or one change of 1.5 MiB.
-//! With a map of the first release, it loses its session. Every server keeps the whole map in
-//! memory.
+//! at most [`MOST_WATCHES`](op::MOST_WATCHES) watches. A stream ends as lagged if more than 65,536 changes or
+//! 64 MiB of them wait for the program. [`DistributedMap::with_queue`] sets another number. A client loses
+//! its streams, but not its session, if 16,384 writes or 32 MiB of changes are on their way to it. While a
+//! server has an earlier version, that is 5,000 writes or 8 MiB, or one change of 1.5 MiB. With a map of the
+//! first release, it loses its session. Every server keeps the whole map in memory.
 //!
 //! ```
 //! # use atomix_collections::register;
@@ -117,8 +119,8 @@
 //!
 //! # Time to live
 //!
-//! An entry can have a deadline, at which the servers remove it. Maps, sets, multimaps and values have the same methods for that.
-//! All of them work through a fenced handle too.
+//! An entry can have a deadline, at which the servers remove it. Maps, sets, multimaps and values have the
+//! same methods for that. All of them work through a fenced handle too.
 //!
 //! | call | deadline of a new entry | deadline of an existing entry | in Redis |
 //! |---|---|---|---|
@@ -130,8 +132,8 @@
 //! | [`persist(key)`](DistributedMap::persist) | creates no entry | ends | `PERSIST` |
 //! | [`ttl(key)`](DistributedMap::ttl) | creates no entry | is returned | `PTTL` |
 //!
-//! A set's `add` and a multimap's `put` never change an existing entry, so they need no `keeping_ttl`. For a heartbeat, use `add_for`
-//! and `put_for`.
+//! A set's `add` and a multimap's `put` never change an existing entry, so they need no `keeping_ttl`. For a
+//! heartbeat, use `add_for` and `put_for`.
 
 mod changes;
 mod copying;

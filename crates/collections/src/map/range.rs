@@ -23,7 +23,8 @@ use crate::table::op::Range;
 
 /// A range of keys: `a..b`, `a..=b`, `a..`, `..b`, `..=b`, `..`, two [`Bound`]s, or a [`Prefix`].
 ///
-/// Keys are in the order of their [encoding](atomix_resource::encoding): numbers, text and lists of them as in Rust.
+/// Keys are in the order of their [encoding](atomix_resource::encoding): numbers, text and lists of them as
+/// in Rust.
 pub trait KeyRange {
     /// Returns the range of encoded keys.
     ///
@@ -78,8 +79,9 @@ pub(crate) type Read<T> = fn(Encoding, &Bytes, &Entry) -> Result<T, MapError>;
 
 /// The entries of a range, read in pages of about 256 KiB.
 ///
-/// This is also a [`Stream`]. Each page is read with the handle's consistency, when the entries before it have been taken. So this is not a
-/// snapshot of one moment. An entry that does not change meanwhile is returned exactly once.
+/// This is also a [`Stream`]. Each page is read with the handle's consistency, when the entries before it
+/// have been taken. So this is not a snapshot of one moment. An entry that does not change meanwhile is
+/// returned exactly once.
 #[must_use = "nothing is read before the first entry is awaited"]
 pub struct Entries<T> {
     opened: Opened,
@@ -122,7 +124,8 @@ impl<T> Entries<T> {
         self
     }
 
-    /// Waits for the next entry. Returns `None` behind the last one. If the future is dropped, no entry is lost.
+    /// Waits for the next entry. Returns `None` behind the last one. If the future is dropped, no entry is
+    /// lost.
     ///
     /// # Errors
     /// [`MapError::Unreadable`] for an entry that does not decode. Others follow. After *not done* or

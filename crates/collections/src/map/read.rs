@@ -152,13 +152,15 @@ assert_eq!(map.entries().await?, [("a".to_owned(), 1), ("b".to_owned(), 2)]);
 "#)]
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] names the first entry that does not decode. No entry is returned then; the stream of
-    /// [`DistributedMap::watch`] with [`current_first`](super::MapStream::current_first) returns the others. *not done*.
+    /// [`MapError::Unreadable`] names the first entry that does not decode. No entry is returned then; the
+    /// stream of [`DistributedMap::watch`] with [`current_first`](super::MapStream::current_first) returns
+    /// the others. *not done*.
     pub fn entries(&self) -> impl Future<Output = Result<Vec<(K, V)>, MapError>> + Send + use<K, V> {
         self.of_span(Ok(Span::default()), read_pair).all()
     }
 
-    /// Returns the entries of a range, in the order of their keys. They are read in pages, as those of [`DistributedMap::entries`].
+    /// Returns the entries of a range, in the order of their keys. They are read in pages, as those of
+    /// [`DistributedMap::entries`].
     ///
     #[doc = example!(r#"
 for (name, age) in [("ada", 36), ("alan", 41), ("grace", 85)] {

@@ -20,9 +20,11 @@ where
     V: Serialize + DeserializeOwned,
 {
     /// Returns the same map, but with writes whose entries live at least this long. Then the servers remove
-    /// them, and watches get a [`MapChange::Removed`](super::MapChange::Removed). While the cluster has no leader, time stands still.
+    /// them, and watches get a [`MapChange::Removed`](super::MapChange::Removed). While the cluster has no
+    /// leader, time stands still.
     ///
-    /// A later write of the key ends the earlier deadline, unless its handle is [`keeping_ttl`](DistributedMap::keeping_ttl).
+    /// A later write of the key ends the earlier deadline, unless its handle is
+    /// [`keeping_ttl`](DistributedMap::keeping_ttl).
     ///
     #[doc = example!(r#"
 let sessions = map.with_ttl(std::time::Duration::from_secs(60));
@@ -34,10 +36,11 @@ map.put("ada", &2).await?; // stays
         self.with_lifetime(self.lifetime.with_ttl(ttl))
     }
 
-    /// Returns the same map, but with writes that leave the deadline of an existing entry as it is, or its lack of one.
-    /// Only a new entry gets the time to live of [`with_ttl`](DistributedMap::with_ttl).
+    /// Returns the same map, but with writes that leave the deadline of an existing entry as it is, or its
+    /// lack of one. Only a new entry gets the time to live of [`with_ttl`](DistributedMap::with_ttl).
     ///
-    /// While a server has an earlier version, writes that may replace an entry fail with [`ResourceError::NotUnderstood`].
+    /// While a server has an earlier version, writes that may replace an entry fail with
+    /// [`ResourceError::NotUnderstood`].
     ///
     /// This rate limiter counts the calls of each minute, from the first call on:
     ///
@@ -51,7 +54,8 @@ assert!(calls <= Some(100), "try again in {:?}", windows.ttl("ada").await?.remai
         self.with_lifetime(self.lifetime.keeping_ttl())
     }
 
-    /// Sets a key for at least this long from now, whichever deadline it had: see [`DistributedMap::with_ttl`]. Returns its previous value.
+    /// Sets a key for at least this long from now, whichever deadline it had: see
+    /// [`DistributedMap::with_ttl`]. Returns its previous value.
     ///
     /// # Errors
     /// [`MapError::EarlierMap`]; otherwise as [`DistributedMap::put`].
@@ -72,7 +76,8 @@ assert!(calls <= Some(100), "try again in {:?}", windows.ttl("ada").await?.remai
 
     /// Returns how long the entry of a key will still live.
     ///
-    /// Only log entries carry the cluster's time, so this costs as much as a write. It needs only the right to read.
+    /// Only log entries carry the cluster's time, so this costs as much as a write. It needs only the right
+    /// to read.
     ///
     #[doc = example!(r#"
 # use atomix_collections::Ttl;
@@ -83,7 +88,8 @@ assert!(map.ttl("a").await?.remaining() > Some(Duration::from_secs(50)));
 "#)]
     ///
     /// # Errors
-    /// [`MapError::EarlierMap`]; [`ResourceError::NotUnderstood`] while a server has an earlier version; *not done*; *unknown*.
+    /// [`MapError::EarlierMap`]; [`ResourceError::NotUnderstood`] while a server has an earlier version; *not
+    /// done*; *unknown*.
     pub fn ttl<Q>(&self, key: &Q) -> impl Future<Output = Result<Ttl, MapError>> + Send + use<K, V, Q>
     where
         K: Borrow<Q>,
@@ -92,7 +98,8 @@ assert!(map.ttl("a").await?.remaining() > Some(Duration::from_secs(50)));
         self.time_left(self.opened.encoding().key(key))
     }
 
-    /// Lets the entry of a key live for `ttl` from now, whichever deadline it had. Returns whether there is such an entry.
+    /// Lets the entry of a key live for `ttl` from now, whichever deadline it had. Returns whether there is
+    /// such an entry.
     ///
     /// Its value and version stay, and watches get no change.
     ///

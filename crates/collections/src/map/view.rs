@@ -48,14 +48,15 @@ assert_eq!(view.get("a")?, Some(1)); // this client's own writes are there when 
 
 /// A local copy of a map. [`DistributedMap::view`] returns it.
 ///
-/// Events update it while they arrive, so slow tasks of the program do not delay it. A program that needs each change uses
-/// [`DistributedMap::watch`].
+/// Events update it while they arrive, so slow tasks of the program do not delay it. A program that needs
+/// each change uses [`DistributedMap::watch`].
 ///
-/// If the whole client was too slow, or has recovered, a background task reads the copy again. Until then the copy is old, and
-/// [`MapView::is_confirmed`] returns false. If the copy can't catch up any more, [`MapView::end`] returns why, and [`MapView::get`] and
-/// [`MapView::entries`] fail.
+/// If the whole client was too slow, or has recovered, a background task reads the copy again. Until then the
+/// copy is old, and [`MapView::is_confirmed`] returns false. If the copy can't catch up any more,
+/// [`MapView::end`] returns why, and [`MapView::get`] and [`MapView::entries`] fail.
 ///
-/// Clones share the copy. Each clone remembers for itself which changes [`MapView::changed`] has reported, so give each task its own.
+/// Clones share the copy. Each clone remembers for itself which changes [`MapView::changed`] has reported, so
+/// give each task its own.
 pub struct MapView<K, V> {
     /// Whether reads succeed after the view has ended.
     allows_old: bool,
@@ -74,8 +75,8 @@ impl<K: DeserializeOwned, V: DeserializeOwned> MapView<K, V> {
     /// Returns the value of a key.
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] if it does not decode. After the [end](MapView::end) of the view, its reason, unless the program has closed
-    /// its client.
+    /// [`MapError::Unreadable`] if it does not decode. After the [end](MapView::end) of the view, its reason,
+    /// unless the program has closed its client.
     pub fn get<Q>(&self, key: &Q) -> Result<Option<V>, MapError>
     where
         K: Borrow<Q>,
@@ -117,8 +118,8 @@ impl<K, V> MapView<K, V> {
         self.held().is_empty()
     }
 
-    /// Returns whether the copy has all changes that completed before the client was last in contact with the cluster, and the client is in
-    /// contact.
+    /// Returns whether the copy has all changes that completed before the client was last in contact with the
+    /// cluster, and the client is in contact.
     #[must_use]
     pub fn is_confirmed(&self) -> bool {
         match &self.copy {
@@ -127,7 +128,8 @@ impl<K, V> MapView<K, V> {
         }
     }
 
-    /// Returns why the copy can't catch up any more: the map was deleted, the client has ended, or it may not read the map.
+    /// Returns why the copy can't catch up any more: the map was deleted, the client has ended, or it may not
+    /// read the map.
     ///
     #[doc = example!(r#"
 # use atomix_resource::ResourceError;
@@ -163,8 +165,8 @@ assert_eq!(view.allowing_old().get("a")?, Some(1));
         }
     }
 
-    /// Waits for a change that this clone has not seen, and marks all changes so far as seen. As with tokio's `watch`, a change between two
-    /// calls is remembered. If the future is dropped, nothing is marked.
+    /// Waits for a change that this clone has not seen, and marks all changes so far as seen. As with tokio's
+    /// `watch`, a change between two calls is remembered. If the future is dropped, nothing is marked.
     ///
     #[doc = example!(r#"
 let view = map.view().await?;

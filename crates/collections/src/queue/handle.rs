@@ -41,7 +41,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// Opens the queue at a path, and creates it if there is none. An existing one keeps its settings.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which the program can open it again.
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,
@@ -55,10 +56,11 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         self.queue.handle().path()
     }
 
-    /// Returns the same queue, but with writes that carry the fencing token of a lock's guard. Once the lock has a later holder, they
-    /// fail with [`ResourceError::Fenced`]. See [`Handle::fenced`].
+    /// Returns the same queue, but with writes that carry the fencing token of a lock's guard. Once the lock
+    /// has a later holder, they fail with [`ResourceError::Fenced`]. See [`Handle::fenced`].
     ///
-    /// [`take`](DistributedQueue::take) still hands out an item, but [`Taken::done`] is refused. The item then returns to its place.
+    /// [`take`](DistributedQueue::take) still hands out an item, but [`Taken::done`] is refused. The item
+    /// then returns to its place.
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
         DistributedQueue { writer: self.writer.fenced(guard), ..self.clone() }
@@ -67,7 +69,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// Adds an item at the end.
     ///
     /// # Errors
-    /// [`QueueError::Full`]; [`ResourceError::Refused`] if a `T` can't be read back from its encoding; *not done*; *unknown*.
+    /// [`QueueError::Full`]; [`ResourceError::Refused`] if a `T` can't be read back from its encoding; *not
+    /// done*; *unknown*.
     pub fn push<Q>(&self, item: &Q) -> impl Future<Output = Result<(), QueueError>> + Send + use<T, Q>
     where
         T: Borrow<Q>,
@@ -100,8 +103,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         async move { peek.await?.1.map(|value| read(&value)).transpose() }
     }
 
-    /// Waits for an item, and takes it. Clients get items in the order of their calls. If the future is dropped, no item is lost,
-    /// and no attempt is used up.
+    /// Waits for an item, and takes it. Clients get items in the order of their calls. If the future is
+    /// dropped, no item is lost, and no attempt is used up.
     ///
     /// # Errors
     /// [`QueueError::Unreadable`] if the item does not decode. It has then returned to its place.
@@ -150,7 +153,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         async move { Ok(contains?.await?.1) }
     }
 
-    /// Removes the first item with this value. Returns whether there was one. Items that are in a client's hands do not count.
+    /// Removes the first item with this value. Returns whether there was one. Items that are in a client's
+    /// hands do not count.
     ///
     /// # Errors
     /// *not done*; *unknown*.
@@ -202,7 +206,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         }
     }
 
-    /// Watches which items are added and removed. Once this has returned the stream, every later change arrives.
+    /// Watches which items are added and removed. Once this has returned the stream, every later change
+    /// arrives.
     ///
     /// # Errors
     /// *not done*; *unknown*.

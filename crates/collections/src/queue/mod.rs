@@ -1,14 +1,16 @@
 //! Replicated queues: for items that programs take out, and for tasks that workers do.
 //!
-//! Both handles serve the same kind of resource. Items without a delay or a priority are in the order in which they were added.
+//! Both handles serve the same kind of resource. Items without a delay or a priority are in the order in
+//! which they were added.
 //!
 //! **[`DistributedQueue`]** gives each item to one client. [`DistributedQueue::pop`] removes it at once: if
 //! the answer is lost, so is the item. [`DistributedQueue::take`] waits for an item, and the servers keep it
 //! until [`Taken::done`]. If it is dropped, or the session of its client ends, it returns to its place.
 //!
-//! **[`DistributedTaskQueue`]** runs the program's code for each task, with [`DistributedTaskQueue::work`] or a [`Worker`]. No task is lost:
-//! each is done at least once, or is put aside as dead after its last attempt. [`TaskOptions`] delay a task, give it a priority, or make
-//! it unique. A [`Schedule`] adds tasks at given times.
+//! **[`DistributedTaskQueue`]** runs the program's code for each task, with [`DistributedTaskQueue::work`] or
+//! a [`Worker`]. No task is lost: each is done at least once, or is put aside as dead after its last attempt.
+//! [`TaskOptions`] delay a task, give it a priority, or make it unique. A [`Schedule`] adds tasks at given
+//! times.
 //!
 //! | the handler | the attempt | the task |
 //! |---|---|---|
@@ -20,21 +22,25 @@
 //! | is dropped with its worker, or its client closes | does not count, three times for each task | returns to its place |
 //! | is not called, because the task does not decode | does not count | goes to a worker that can decode it |
 //!
-//! A task has one valid owner at a time. The worker cancels a handler when it hears that the task is lost, and that takes a moment. Until
-//! then the handler may run beside the next one, but neither its result nor its [fenced](Attempt) writes count.
+//! A task has one valid owner at a time. The worker cancels a handler when it hears that the task is lost,
+//! and that takes a moment. Until then the handler may run beside the next one, but neither its result nor
+//! its [fenced](Attempt) writes count.
 //!
-//! **When a session ends**, the items that it has added stay. A task queue keeps its settings and schedules while it is empty. Of a queue that
-//! has neither, nothing is left when it is empty and no client has it open.
+//! **When a session ends**, the items that it has added stay. A task queue keeps its settings and schedules
+//! while it is empty. Of a queue that has neither, nothing is left when it is empty and no client has it
+//! open.
 //!
-//! **Earlier versions.** While a server has an earlier version, `submit` and `work` behave as in that version, and the calls that it lacks
-//! return [`ResourceError::NotUnderstood`](crate::ResourceError::NotUnderstood). Workers of earlier versions share a queue with later ones.
-//! Their failed tasks return without a backoff, as the items of [`DistributedQueue::take`] do.
+//! **Earlier versions.** While a server has an earlier version, `submit` and `work` behave as in that
+//! version, and the calls that it lacks return
+//! [`ResourceError::NotUnderstood`](crate::ResourceError::NotUnderstood). Workers of earlier versions share a
+//! queue with later ones. Their failed tasks return without a backoff, as the items of
+//! [`DistributedQueue::take`] do.
 //!
 //! **Limits.** An item must fit into a command of [`COMMAND_BYTES`](atomix_resource::limits::COMMAND_BYTES).
 //! [`DistributedQueue::remove`] and [`DistributedQueue::contains`] compare all items, so their cost grows
 //! with the queue. Every server keeps the whole queue in memory. While 16 MiB of events are on their way to a
-//! client, its requests for items wait, and other clients may pass it. A watch lags at a [`DistributedQueue::clear`]
-//! of more than about 3 MiB.
+//! client, its requests for items wait, and other clients may pass it. A watch lags at a
+//! [`DistributedQueue::clear`] of more than about 3 MiB.
 //!
 //! ```
 //! # use atomix_collections::{DistributedTaskQueue, register};

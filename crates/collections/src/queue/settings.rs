@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// How a queue is configured. By default, nothing is limited, and a task that has failed waits from 250 ms up to 5 minutes.
+/// How a queue is configured. By default, nothing is limited, and a task that has failed waits from 250 ms up
+/// to 5 minutes.
 ///
-/// The queue stores its settings, and keeps them while it is empty. A program that opens it with others gets an error that names both,
-/// unless the queue is empty and no client has it open. [`configure`](super::DistributedTaskQueue::configure) changes them at any time.
+/// The queue stores its settings, and keeps them while it is empty. A program that opens it with others gets
+/// an error that names both, unless the queue is empty and no client has it open.
+/// [`configure`](super::DistributedTaskQueue::configure) changes them at any time.
 ///
 /// ```
 /// use std::time::Duration;
@@ -19,14 +21,16 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// assert_eq!(settings.get_attempts(), Some(10));
 /// ```
 ///
-/// With serde, formats that people read hold all settings. Binary formats hold the attempts, the patience and the capacity.
+/// With serde, formats that people read hold all settings. Binary formats hold the attempts, the patience and
+/// the capacity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueSettings {
     pub(super) limits: Limits,
     pub(super) timing: Timing,
 }
 
-/// The settings that all released versions know. They are the configuration with which a client opens a queue.
+/// The settings that all released versions know. They are the configuration with which a client opens a
+/// queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "QueueSettings")]
 pub(super) struct Limits {
@@ -55,8 +59,8 @@ impl Timing {
         *self == Timing::default()
     }
 
-    /// Returns the wait after this many failures. `random` moves it by up to an eighth, so that tasks which have failed together
-    /// return apart.
+    /// Returns the wait after this many failures. `random` moves it by up to an eighth, so that tasks which
+    /// have failed together return apart.
     pub(super) fn wait_after(&self, failures: u32, random: u64) -> Duration {
         let factor = 2u64.saturating_pow(failures.saturating_sub(1));
         let wait = self.first_wait_ms.saturating_mul(factor).min(self.longest_wait_ms);
@@ -74,8 +78,8 @@ impl QueueSettings {
 
     /// When this much time has passed, an attempt counts as failed, and its item returns to the queue.
     ///
-    /// A worker goes on until another one gets the task, or until the task is dead. Its result counts until then. A handler that makes
-    /// progress can [extend](super::Attempt::extend) its time.
+    /// A worker goes on until another one gets the task, or until the task is dead. Its result counts until
+    /// then. A handler that makes progress can [extend](super::Attempt::extend) its time.
     #[must_use]
     pub fn patience(mut self, patience: Duration) -> Self {
         self.limits.patience_ms = Some(milliseconds(patience));
@@ -89,8 +93,8 @@ impl QueueSettings {
         self
     }
 
-    /// A task waits for `first` after its first failed attempt, and twice as long after each further one, up to `longest`. Each wait
-    /// differs from that by up to an eighth, at random.
+    /// A task waits for `first` after its first failed attempt, and twice as long after each further one, up
+    /// to `longest`. Each wait differs from that by up to an eighth, at random.
     #[must_use]
     pub fn backoff(mut self, first: Duration, longest: Duration) -> Self {
         self.timing.first_wait_ms = milliseconds(first);
@@ -98,7 +102,8 @@ impl QueueSettings {
         self
     }
 
-    /// When an attempt has lasted this long, it fails, and its handler is cancelled. A handler can't extend this time.
+    /// When an attempt has lasted this long, it fails, and its handler is cancelled. A handler can't extend
+    /// this time.
     #[must_use]
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.timing.time_limit_ms = Some(milliseconds(limit));

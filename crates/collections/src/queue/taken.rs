@@ -12,7 +12,8 @@ use super::error::QueueError;
 use super::op::{Done, Leave, Returned};
 use super::state::Queue;
 
-/// An item that this program has taken. The servers keep it until [`Taken::done`]. If this is dropped, the item returns to its place.
+/// An item that this program has taken. The servers keep it until [`Taken::done`]. If this is dropped, the
+/// item returns to its place.
 ///
 /// It dereferences to the value.
 #[must_use = "dropping it returns the item to the queue"]
@@ -32,8 +33,8 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    /// Submits a command about the item. It waits for room. It goes only to the session that has the item: in a later one, its
-    /// sequence number could name another item.
+    /// Submits a command about the item. It waits for room. It goes only to the session that has the item: in
+    /// a later one, its sequence number could name another item.
     fn report<O: Operation>(
         &self,
         handle: &Handle<Queue>,
@@ -79,7 +80,8 @@ impl<T> Taken<T> {
     /// Removes the item from the queue. Returns `false` if it was not in this client's hands any more,
     /// because the patience of the queue was over. Then another client can have it too.
     ///
-    /// The report waits for room at the client and at the servers. It takes effect even if the future is dropped.
+    /// The report waits for room at the client and at the servers. It takes effect even if the future is
+    /// dropped.
     ///
     /// # Errors
     /// *not done*: the item returns to its place. *unknown*: it was removed, or returns.
@@ -119,7 +121,8 @@ impl<T> Taken<T> {
         Joinable::new(self.lease.hold.lost())
     }
 
-    /// Runs a future as long as the session of this client lasts. Then it is dropped, because another client gets the item.
+    /// Runs a future as long as the session of this client lasts. Then it is dropped, because another client
+    /// gets the item.
     ///
     /// # Errors
     /// [`Lost`].

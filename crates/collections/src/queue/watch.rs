@@ -56,12 +56,14 @@ impl<T: DeserializeOwned> QueueStream<T> {
     /// Waits for the next change. If the future is dropped, no change is lost.
     ///
     /// # Errors
-    /// [`QueueError::Ended`] once the stream has ended, on this call and every later one. After [`QueueError::Unreadable`], it goes on.
+    /// [`QueueError::Ended`] once the stream has ended, on this call and every later one. After
+    /// [`QueueError::Unreadable`], it goes on.
     pub async fn next(&mut self) -> Result<QueueChange<T>, QueueError> {
         decode(self.changes.next().await?)
     }
 
-    /// Makes the stream watch again after its client has recovered, or after it has lagged. It reports each such gap.
+    /// Makes the stream watch again after its client has recovered, or after it has lagged. It reports each
+    /// such gap.
     ///
     /// ```
     /// # use atomix_collections::{DistributedQueue, queue::QueueChange, register};

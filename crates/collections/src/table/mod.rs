@@ -1,7 +1,8 @@
 //! A table: the replicated state of maps, sets and multimaps, from keys to values, both of them bytes.
 //!
-//! Keys are in order. Each entry has the version of its last write, and can have a deadline at which the servers remove it. Clients
-//! can watch all keys, one key or a range. A client that is too slow to watch loses its watches, not its session.
+//! Keys are in order. Each entry has the version of its last write, and can have a deadline at which the
+//! servers remove it. Clients can watch all keys, one key or a range. A client that is too slow to watch
+//! loses its watches, not its session.
 
 mod entries;
 pub mod op;

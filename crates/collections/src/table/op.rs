@@ -1,4 +1,5 @@
-//! The operations of a table. Wire format: a released operation never changes, and a new one gets the next number.
+//! The operations of a table. Wire format: a released operation never changes, and a new one gets the next
+//! number.
 //!
 //! Entries, pages, events and refusals have the form that the first release gave them.
 
@@ -17,7 +18,8 @@ operations! {
     /// The operations of a table.
     pub struct TableOperations;
     commands {
-        /// Sets a key, or removes it if there is no value. The entry is removed once `keep_ms` milliseconds have passed.
+        /// Sets a key, or removes it if there is no value. The entry is removed once `keep_ms` milliseconds
+        /// have passed.
         1: Write(key: Bytes, value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Result<Written, MapRefusal>,
         /// Removes all keys.
         2: Clear() -> (),
@@ -31,7 +33,8 @@ operations! {
         14: WriteKeeping(key: Bytes, value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Result<Written, MapRefusal>,
         /// Replaces the deadline of an entry, or ends it. Replies whether the entry exists.
         15: Renew(key: Bytes, keep_ms: Option<u64>) -> bool,
-        /// Replies how long an entry will live. It is a command, because a query knows only the time of the last log entry.
+        /// Replies how long an entry will live. It is a command, because a query knows only the time of the
+        /// last log entry.
         16: TimeLeft(key: Bytes) -> Ttl,
         /// Asks for a turn to update a key.
         17: TakeTurn(request: TurnRequest) -> Turn,
@@ -45,7 +48,8 @@ operations! {
         7: Contains(key: Bytes) -> bool,
         /// Returns the number of keys.
         8: Len() -> u64,
-        /// Returns the first entries of a range, or the last ones: as many as one reply holds, and at most `limit`.
+        /// Returns the first entries of a range, or the last ones: as many as one reply holds, and at most
+        /// `limit`.
         9: Range(span: Span, is_backwards: bool, limit: u64) -> Page,
         /// Returns what a key holds, and whether a caller has the turn to update it.
         19: GetToUpdate(key: Bytes) -> (Option<Entry>, bool),

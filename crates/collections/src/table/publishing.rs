@@ -94,7 +94,8 @@ impl Watches {
         }
     }
 
-    /// Returns scopes that include each watched one with an entry. It visits the entries or the watches, whichever are fewer.
+    /// Returns scopes that include each watched one with an entry. It visits the entries or the watches,
+    /// whichever are fewer.
     fn scopes_with(&self, entries: &Entries) -> Vec<Scope> {
         if entries.len() >= self.len() {
             let has_entry = |scope: &&Scope| match scope {

@@ -7,7 +7,8 @@ use bytes::Bytes;
 
 use super::span::Span;
 
-/// A set of ranges: an AVL tree in which each node knows how far the ranges below it reach. Clones are cheap, and share their nodes.
+/// A set of ranges: an AVL tree in which each node knows how far the ranges below it reach. Clones are cheap,
+/// and share their nodes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Spans(Option<Arc<Node>>);
 
@@ -58,7 +59,8 @@ impl Spans {
         self.balance();
     }
 
-    /// Calls `found` with each range that contains a key. The time grows with their number, and with the logarithm of all ranges.
+    /// Calls `found` with each range that contains a key. The time grows with their number, and with the
+    /// logarithm of all ranges.
     pub(crate) fn containing(&self, key: &Bytes, found: &mut impl FnMut(&Span)) {
         let Some(node) = &self.0 else { return };
         if node.reach.as_ref().is_some_and(|reach| reach <= key) {

@@ -16,7 +16,8 @@ use crate::patience::{Patience, attempt};
 
 /// A barrier. See [the module](crate::barrier) for what it promises.
 ///
-/// Clones are cheap and share the open barrier. A party arrives when it calls a method, not when the future is polled.
+/// Clones are cheap and share the open barrier. A party arrives when it calls a method, not when the future
+/// is polled.
 #[derive(Clone, Debug)]
 pub struct DistributedBarrier(Arc<Contender<Barrier>>);
 
@@ -25,7 +26,8 @@ pub struct DistributedBarrier(Arc<Contender<Barrier>>);
 pub struct Passage {
     /// The round. It is the same for all its parties, and greater than those before.
     pub round: Index,
-    /// Whether this party was the last one. It is true for exactly one party, which can do what only one has to do.
+    /// Whether this party was the last one. It is true for exactly one party, which can do what only one has
+    /// to do.
     pub is_last: bool,
 }
 
@@ -50,7 +52,8 @@ impl DistributedBarrier {
         self.0.handle().path()
     }
 
-    /// Arrives, and waits for the other parties. Dropping the future breaks the round, unless all parties have arrived.
+    /// Arrives, and waits for the other parties. Dropping the future breaks the round, unless all parties
+    /// have arrived.
     ///
     /// # Errors
     /// [`LockError::Broken`]; [`LockError::Deleted`]; *not done*; *unknown*, also if the session ends
@@ -62,7 +65,8 @@ impl DistributedBarrier {
 
     /// As [`DistributedBarrier::wait`], for at most this long. Then this returns `None`, and the round is
     /// broken. Only if the last party arrives at that moment can the others pass without this one. With a
-    /// limit of zero, this party arrives only if it is the last one, and the call waits for the cluster's answer.
+    /// limit of zero, this party arrives only if it is the last one, and the call waits for the cluster's
+    /// answer.
     ///
     /// # Errors
     /// As [`DistributedBarrier::wait`].

@@ -1,4 +1,5 @@
-//! The operations of a barrier. Wire format: a released operation never changes, and a new one gets the next number.
+//! The operations of a barrier. Wire format: a released operation never changes, and a new one gets the next
+//! number.
 
 use atomix_resource::grant::{Verdict, Wait};
 use atomix_resource::{Sequence, operations};
@@ -8,7 +9,8 @@ operations! {
     /// The operations of a barrier.
     pub struct BarrierOperations;
     commands {
-        /// A party arrives. It waits for the others, unless it is the last one: then the reply is a grant of `true`.
+        /// A party arrives. It waits for the others, unless it is the last one: then the reply is a grant of
+        /// `true`.
         1: Arrive(wait: Wait) -> Verdict<bool>,
         /// A party leaves, which breaks the round. Replies whether it waited.
         2: Leave(request: Sequence) -> bool,

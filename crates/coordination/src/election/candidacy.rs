@@ -63,15 +63,15 @@ impl Elections {
         }
     }
 
-    /// Waits until this client is elected. After an earlier leadership it registers again, as the last candidate. Dropping the future does
-    /// not withdraw the candidacy.
+    /// Waits until this client is elected. After an earlier leadership it registers again, as the last
+    /// candidate. Dropping the future does not withdraw the candidacy.
     ///
-    /// If the earlier [`Leadership`] is lost, this call gives it up, although the program may still keep it. So stop the leader's work
-    /// first. A leadership stays until it is dropped if it is valid at this call, or if another task has used it last. That task then
-    /// has the time to stop.
+    /// If the earlier [`Leadership`] is lost, this call gives it up, although the program may still keep it.
+    /// So stop the leader's work first. A leadership stays until it is dropped if it is valid at this call,
+    /// or if another task has used it last. That task then has the time to stop.
     ///
-    /// If the client recovers, this goes on in its next session, again as the last candidate. That session opens after the program has
-    /// dropped its other guards.
+    /// If the client recovers, this goes on in its next session, again as the last candidate. That session
+    /// opens after the program has dropped its other guards.
     #[doc = example!(r#"
 let mut elections = election.on_election().await?;
 let mut leadership = elections.next().await?;

@@ -23,7 +23,8 @@ impl DistributedLeaderElection {
     /// Opens the election at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which the program can open it again.
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,
@@ -37,7 +38,8 @@ impl DistributedLeaderElection {
         self.0.handle().path()
     }
 
-    /// Registers this client as a candidate, behind earlier ones. When the future completes, the client can be elected.
+    /// Registers this client as a candidate, behind earlier ones. When the future completes, the client can
+    /// be elected.
     #[doc = example!(r#"
 let mut elections = election.on_election().await?;
 let leadership = elections.next().await?; // waits until this client leads
@@ -52,8 +54,8 @@ assert!(election.is_leader(leadership.epoch()).await?);
         Elections::register(self.0.clone())
     }
 
-    /// Returns whether this client leads with this epoch. Linearizable. Ask before a critical step: a client that was replaced may not
-    /// know it yet. Without a session, a client does not lead.
+    /// Returns whether this client leads with this epoch. Linearizable. Ask before a critical step: a client
+    /// that was replaced may not know it yet. Without a session, a client does not lead.
     #[doc = example!(r#"
 let leadership = election.on_election().await?.next().await?;
 let epoch = leadership.epoch();
@@ -97,8 +99,9 @@ assert_eq!(leaders.next().await?.map(|leader| leader.epoch), Some(leadership.epo
         async move { Ok(leaders.await?) }
     }
 
-    /// Takes the leadership from the present leader. Returns false if another epoch has begun. The next candidate leads after the present
-    /// leader has dropped its [`Leadership`](crate::Leadership), has asked for the next one, or has lost its session.
+    /// Takes the leadership from the present leader. Returns false if another epoch has begun. The next
+    /// candidate leads after the present leader has dropped its [`Leadership`](crate::Leadership), has asked
+    /// for the next one, or has lost its session.
     ///
     /// # Errors
     /// [`LockError::Deleted`]; *not done* or *unknown*.

@@ -1,8 +1,9 @@
 //! A leader election: one leader among the candidates, in the whole cluster.
 //!
-//! **Candidates lead in the order of their registration.** [`DistributedLeaderElection::on_election`] registers a client. When it
-//! completes, the client can be elected. If the leader resigns, closes its session, or is silent for the session's timeout, the next
-//! candidate is elected in the same entry of the log.
+//! **Candidates lead in the order of their registration.** [`DistributedLeaderElection::on_election`]
+//! registers a client. When it completes, the client can be elected. If the leader resigns, closes its
+//! session, or is silent for the session's timeout, the next candidate is elected in the same entry of the
+//! log.
 //!
 //! **The epoch** of a leadership is unique, and greater than those of all earlier leaders of the cluster.
 //!

@@ -1,4 +1,5 @@
-//! The operations and events of an election. Wire format: a released operation never changes, and a new one gets the next number.
+//! The operations and events of an election. Wire format: a released operation never changes, and a new one
+//! gets the next number.
 
 use atomix_resource::grant::{GrantEvent, Verdict};
 use atomix_resource::{Sequence, SessionId, operations};
@@ -12,7 +13,8 @@ operations! {
     commands {
         /// Registers a candidate. It waits until it is elected.
         1: Stand() -> Verdict<()>,
-        /// Ends a candidacy or a leadership: the [`Stand`] made by the same instance. Replies whether there was one.
+        /// Ends a candidacy or a leadership: the [`Stand`] made by the same instance. Replies whether there
+        /// was one.
         2: Leave(candidate: Sequence) -> bool,
         /// Takes the leadership from the present leader. Replies whether it led with this epoch.
         3: Evict(epoch: Token) -> bool,

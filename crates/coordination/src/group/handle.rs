@@ -20,12 +20,13 @@ use super::op::{self, How, Join, Listed, Remove, Status};
 use super::serve::{Server, Tasks};
 use super::state::{Group, is_last_page};
 
-/// A membership group. See [the module](crate::group) for what it promises. `M` is the type of the members' data.
+/// A membership group. See [the module](crate::group) for what it promises. `M` is the type of the members'
+/// data.
 ///
 /// Clones are cheap and share the open group. Each method submits its command when it is called.
 ///
-/// A client is a member as long as it [serves](Self::serve), or has a handle with which it has joined. A clone or a [`GroupMember`] of
-/// that handle counts too.
+/// A client is a member as long as it [serves](Self::serve), or has a handle with which it has joined. A
+/// clone or a [`GroupMember`] of that handle counts too.
 pub struct DistributedMembershipGroup<M = ()> {
     group: Arc<Opened>,
     forget_after: Option<Duration>,
@@ -36,7 +37,8 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// Opens the group at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which the program can open it again.
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,
@@ -54,15 +56,18 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         self.handle().path()
     }
 
-    /// Returns a handle that joins as persistent members which are removed when they have been dead for so long. By default they stay.
+    /// Returns a handle that joins as persistent members which are removed when they have been dead for so
+    /// long. By default they stay.
     #[must_use]
     pub fn forget_after(&self, limit: Duration) -> Self {
         DistributedMembershipGroup { forget_after: Some(limit), ..self.clone() }
     }
 
-    /// Joins the group until this client leaves, or its session ends. The group chooses the id. If the client recovers, it joins again.
+    /// Joins the group until this client leaves, or its session ends. The group chooses the id. If the client
+    /// recovers, it joins again.
     ///
-    /// When the future completes, each live client that follows the members has the new one. Dropping it ends the membership.
+    /// When the future completes, each live client that follows the members has the new one. Dropping it ends
+    /// the membership.
     ///
     /// # Errors
     /// [`GroupError::NotJoined`]; *not done*; *unknown*: the membership is ended.
@@ -118,11 +123,13 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         }
     }
 
-    /// Replaces the data of this client. When the future completes, each live client that follows the members has it.
+    /// Replaces the data of this client. When the future completes, each live client that follows the members
+    /// has it.
     ///
     /// # Errors
-    /// [`GroupError::NoMember`] if this client has not joined. [`JoinRefusal::Full`](super::JoinRefusal::Full) if the group has no room for the data; the client
-    /// then stays a member with its earlier data. *Not done* or *unknown*.
+    /// [`GroupError::NoMember`] if this client has not joined.
+    /// [`JoinRefusal::Full`](super::JoinRefusal::Full) if the group has no room for the data; the client then
+    /// stays a member with its earlier data. *Not done* or *unknown*.
     pub fn set_data(&self, data: &M) -> impl Future<Output = Result<(), GroupError>> + Send + use<M> {
         let group = self.group.clone();
         let changing = encoded(self.handle().encoder(), data).map(|data| {
@@ -156,7 +163,8 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         self.handle().command(&Remove { id: id.into() }).reply()
     }
 
-    /// Returns the members, with all changes that completed before this call. The client does not follow them afterwards.
+    /// Returns the members, with all changes that completed before this call. The client does not follow them
+    /// afterwards.
     ///
     /// # Errors
     /// *not done*.
@@ -223,8 +231,8 @@ assert_eq!(joined.next().await?.id(), member.id());
         Ok(self.view().await?.changes(Some))
     }
 
-    /// Runs the tasks that other clients ask of this member, in their order, up to 64 at the same time. Run this in a task of
-    /// your own: tasks are lost when it is dropped. If the client recovers, this goes on.
+    /// Runs the tasks that other clients ask of this member, in their order, up to 64 at the same time. Run
+    /// this in a task of your own: tasks are lost when it is dropped. If the client recovers, this goes on.
     ///
     /// | if | then |
     /// |---|---|
@@ -234,10 +242,12 @@ assert_eq!(joined.next().await?.id(), member.id());
     /// | no caller waits for a task any more | The task goes on. Once it has run for a second, its future is dropped if a wanted task needs its place. |
     /// | such tasks have waited for a second | Wanted tasks that have waited as long go first. The member keeps 256 of them, or 4 MiB. |
     ///
-    /// A [scheduled](GroupMember::schedule) task is always wanted. While a server has an earlier version, all tasks are.
+    /// A [scheduled](GroupMember::schedule) task is always wanted. While a server has an earlier version, all
+    /// tasks are.
     ///
     /// # Errors
-    /// [`GroupError::IsServing`]; *not done*: the session has ended, or the group was deleted. This returns only with an error.
+    /// [`GroupError::IsServing`]; *not done*: the session has ended, or the group was deleted. This returns
+    /// only with an error.
     pub fn serve(&self, tasks: Tasks) -> impl Future<Output = Result<(), GroupError>> + Send + use<M> {
         let group = self.group.clone();
         let serving = group.for_serving();

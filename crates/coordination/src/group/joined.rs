@@ -41,8 +41,8 @@ impl Opened {
         opened
     }
 
-    /// Joins the group through a present handle. The command is submitted immediately. The future waits until the other clients
-    /// know the member. Dropping it ends the membership, unless there was one before.
+    /// Joins the group through a present handle. The command is submitted immediately. The future waits until
+    /// the other clients know the member. Dropping it ends the membership, unless there was one before.
     pub(super) fn join(
         self: &Arc<Self>,
         handle: Handle<Group>,
@@ -87,7 +87,8 @@ pub(super) struct GroupClient {
     pub(super) requests: Arc<Requests<Group>>,
     pub(super) view: SharedView,
     membership: Arc<watch::Sender<Membership>>,
-    /// The join in the latest session. The lock also gives changes of `membership` the order of their commands.
+    /// The join in the latest session. The lock also gives changes of `membership` the order of their
+    /// commands.
     rejoin: Mutex<Option<Rejoin>>,
     /// Subscription to the end of the membership.
     ends: Renewed<Subscription>,
@@ -130,7 +131,8 @@ impl GroupClient {
         self.requests.handle()
     }
 
-    /// Changes the membership. `change` must not use the session, whose event sinks change the membership too.
+    /// Changes the membership. `change` must not use the session, whose event sinks change the membership
+    /// too.
     fn update<T>(&self, change: impl FnOnce(&mut Membership) -> T) -> T {
         let mut result = None;
         self.membership.send_modify(|membership| result = Some(change(membership)));
@@ -142,8 +144,8 @@ impl GroupClient {
         self.rejoin.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the lock for a command about the membership. If the client is a member in an earlier session than that of the present
-    /// handle, it joins again first.
+    /// Takes the lock for a command about the membership. If the client is a member in an earlier session
+    /// than that of the present handle, it joins again first.
     fn in_order(&self, handle: &Handle<Group>) -> MutexGuard<'_, Option<Rejoin>> {
         let mut rejoin = self.lock_order();
         let is_submitted =
@@ -293,7 +295,8 @@ impl GroupClient {
                 Err(error) if error != ResourceError::Deleted && !error.is_denied() => return false,
                 Ok((_, Err(_))) | Err(_) => {}
             }
-            // The group will not take this member again. The program may have joined as another one meanwhile.
+            // The group will not take this member again. The program may have joined as another one
+            // meanwhile.
             membership.joined.take_if(|joined| !joined.is_in(&handle));
             true
         });
@@ -319,7 +322,8 @@ impl Renewal for GroupClient {
     }
 }
 
-/// A pending join. Dropping it before its outcome is known leaves the group, unless the client is a member otherwise.
+/// A pending join. Dropping it before its outcome is known leaves the group, unless the client is a member
+/// otherwise.
 struct Joining {
     client: Arc<GroupClient>,
     how: How,

@@ -54,9 +54,10 @@ impl<M> GroupMember<M> {
 
     /// Has the member run a task, and returns the output.
     ///
-    /// Dropping the future cancels a task that the member does not have yet. Otherwise the task goes on, but it
-    /// [gives way](super::DistributedMembershipGroup::serve) to tasks that a caller waits for. So does a task whose caller's session
-    /// ends. For a task that needs no waiting caller, use [`GroupMember::schedule`] with a delay of zero.
+    /// Dropping the future cancels a task that the member does not have yet. Otherwise the task goes on, but
+    /// it [gives way](super::DistributedMembershipGroup::serve) to tasks that a caller waits for. So does a
+    /// task whose caller's session ends. For a task that needs no waiting caller, use
+    /// [`GroupMember::schedule`] with a delay of zero.
     ///
     /// # Errors
     /// [`GroupError::NotRun`], also if 16,384 tasks or 64 MiB wait in the group;

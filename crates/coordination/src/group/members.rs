@@ -24,9 +24,11 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Most copies in a period. The last one is kept until the period ends.
 const COPIES_PER_PERIOD: u32 = 8;
 
-/// The one copy of the members in a client. It goes with its last user, so that the client delays no join any more.
+/// The one copy of the members in a client. It goes with its last user, so that the client delays no join any
+/// more.
 ///
-/// A program that takes a view for each of its requests does follow the members. It gets the same copy for a while.
+/// A program that takes a view for each of its requests does follow the members. It gets the same copy for a
+/// while.
 #[derive(Default)]
 pub(super) struct SharedView(Mutex<Copies>);
 
@@ -79,8 +81,8 @@ impl SharedView {
 
 /// A local copy of the members of a group. Changes update it while they arrive.
 ///
-/// After a recovery, or if the client was too slow, the copy catches up by itself. While the program holds it, a join of another
-/// client waits until this client has heard of it.
+/// After a recovery, or if the client was too slow, the copy catches up by itself. While the program holds
+/// it, a join of another client waits until this client has heard of it.
 pub struct Members<M> {
     group: Arc<Opened>,
     shared: Arc<View<Group>>,
@@ -127,8 +129,8 @@ impl<M> Members<M> {
         Ok(self.view.refresh().await?)
     }
 
-    /// Waits for a change that this value has not reported yet. As with tokio's `watch`, a change between two calls is remembered.
-    /// Each clone remembers for itself. If the future is dropped, no change is lost.
+    /// Waits for a change that this value has not reported yet. As with tokio's `watch`, a change between two
+    /// calls is remembered. Each clone remembers for itself. If the future is dropped, no change is lost.
     #[doc = example!(r#"
 let group: DistributedMembershipGroup = DistributedMembershipGroup::open(&session, "/workers").await?;
 let members = group.view().await?;
@@ -148,8 +150,8 @@ assert_eq!((members.all().len(), members.has_changed()), (1, false));
         self.view.has_changed()
     }
 
-    /// Returns why the copy can't catch up any more: the group was deleted, the client has ended, or it may not read the group.
-    /// The copy then keeps the last known members.
+    /// Returns why the copy can't catch up any more: the group was deleted, the client has ended, or it may
+    /// not read the group. The copy then keeps the last known members.
     #[must_use]
     pub fn end(&self) -> Option<GroupError> {
         self.view.end().map(GroupError::from)
@@ -230,7 +232,8 @@ impl<M, T> MemberStream<M, T> {
         poll_fn(|cx| self.poll_item(cx)).await
     }
 
-    /// Makes the stream go on after the program was too slow for it. At a gap, the program reads the members again.
+    /// Makes the stream go on after the program was too slow for it. At a gap, the program reads the members
+    /// again.
     #[doc = example!(r#"
 use atomix_resource::StreamItem;
 

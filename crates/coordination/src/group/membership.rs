@@ -132,7 +132,8 @@ impl Membership {
         self.joined = Some(joined);
     }
 
-    /// Ends the membership if the program holds nothing that keeps it. Returns how the client has to leave then.
+    /// Ends the membership if the program holds nothing that keeps it. Returns how the client has to leave
+    /// then.
     pub(super) fn settle(&mut self) -> Option<Leaving> {
         let is_alive = |opened: &Weak<Opened>| opened.strong_count() > 0;
         self.servers.retain(is_alive);

@@ -1,4 +1,5 @@
-//! The operations and events of a group. Wire format: a released operation never changes, and a new one gets the next number.
+//! The operations and events of a group. Wire format: a released operation never changes, and a new one gets
+//! the next number.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +36,8 @@ operations! {
         11: Cancel(task: Sequence) -> bool,
         /// Replaces the stalls of a [`Serve`] made by the same instance.
         ///
-        /// From the first report on, the member learns of abandoned tasks, and its large outputs wait for a slow caller.
+        /// From the first report on, the member learns of abandoned tasks, and its large outputs wait for a
+        /// slow caller.
         14: Report(serve: Sequence, stalls: Stalls) -> (),
     }
     queries {
@@ -115,7 +117,8 @@ pub enum Status {
     Dead,
 }
 
-/// The work that makes no progress at a member. It does not count towards the tasks that the member may have at the same time.
+/// The work that makes no progress at a member. It does not count towards the tasks that the member may have
+/// at the same time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stalls {
     /// Names of the tasks whose handler is stuck. The member gets no further task with such a name.
@@ -180,11 +183,13 @@ pub enum GroupEvent {
         /// The encoded task.
         body: Bytes,
     },
-    /// To a client: it is no longer a member. Another client has joined with the same id, or the member was removed.
+    /// To a client: it is no longer a member. Another client has joined with the same id, or the member was
+    /// removed.
     Dismissed,
     /// To the caller of [`Execute`]: how its task ended.
     ///
-    /// To a member that has sent a [`Report`]: [`GrantEvent::Revoked`] names one task that no caller waits for any more.
+    /// To a member that has sent a [`Report`]: [`GrantEvent::Revoked`] names one task that no caller waits
+    /// for any more.
     Ended(GrantEvent<TaskEnd>),
     /// To all: the group was deleted.
     Deleted,

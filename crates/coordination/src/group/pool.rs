@@ -1,6 +1,7 @@
 //! The futures of a member's tasks, and the drivers that poll them.
 //!
-//! The future of `serve` is the first driver. If a handler blocks its thread, a further driver polls the other tasks meanwhile.
+//! The future of `serve` is the first driver. If a handler blocks its thread, a further driver polls the
+//! other tasks meanwhile.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,7 +18,8 @@ pub(super) type Work<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// What the drivers and the event sink share.
 ///
-/// The sink and wakers take the lock while the session holds its own. So no future is polled or dropped with the lock held.
+/// The sink and wakers take the lock while the session holds its own. So no future is polled or dropped with
+/// the lock held.
 pub(super) struct Pool {
     state: Mutex<State>,
     /// Signals that a driver has something to do.

@@ -1,6 +1,7 @@
 //! Decides which of a member's tasks run. Time is a count of ticks.
 //!
-//! Tasks start in the order of their arrival. That changes only when tasks have made no progress for [`LONG`].
+//! Tasks start in the order of their arrival. That changes only when tasks have made no progress for
+//! [`LONG`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -15,9 +16,11 @@ pub(super) const TICK: Duration = Duration::from_millis(100);
 const AT_ONCE: usize = 64;
 /// Ticks after which a task has run or waited for long. That is at least a second.
 const LONG: u64 = 11;
-/// Ticks after which a task can displace an abandoned one. By then, it is known if its own caller never waited.
+/// Ticks after which a task can displace an abandoned one. By then, it is known if its own caller never
+/// waited.
 const SETTLED: u64 = 2;
-/// Size from which a task that runs for long is reported. Smaller ones can't fill the bytes that a member may have.
+/// Size from which a task that runs for long is reported. Smaller ones can't fill the bytes that a member may
+/// have.
 const LARGE_BYTES: usize = 8 << 10;
 /// Most abandoned tasks that wait for long.
 const ABANDONED: usize = 256;

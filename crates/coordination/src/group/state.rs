@@ -27,7 +27,8 @@ const ID_BYTES: usize = 256;
 const DATA_BYTES: usize = 1 << 20;
 /// Bytes that each member counts, beside its id and its data.
 const MEMBER_BYTES: usize = 64;
-/// How many clients of an ended session are cleaned up with one entry. All tasks together have a limit of their own.
+/// How many clients of an ended session are cleaned up with one entry. All tasks together have a limit of
+/// their own.
 const PER_SLICE: usize = 128;
 /// Size of a page of members.
 const PAGE_BYTES: usize = 64 << 10;
@@ -75,7 +76,8 @@ pub(super) struct Client {
     pub(super) serves: Serves,
 }
 
-/// The tasks that an instance runs. The first two variants have the bytes of an `Option`, which earlier servers write.
+/// The tasks that an instance runs. The first two variants have the bytes of an `Option`, which earlier
+/// servers write.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) enum Serves {
     #[default]

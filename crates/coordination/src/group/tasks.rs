@@ -15,7 +15,8 @@ use super::table::{NO_MEMBER, Stage, Task};
 
 /// Smallest output that waits for a slow caller. All smaller ones together fit into an outbox.
 const LARGE_OUTPUT_BYTES: usize = 256;
-/// Size of a caller's outbox from which large outputs wait. The leader trims an outbox below this size, and watches lag above it.
+/// Size of a caller's outbox from which large outputs wait. The leader trims an outbox below this size, and
+/// watches lag above it.
 const FULL_OUTBOX_BYTES: u64 = limits::OPTIONAL_EVENTS_BYTES / 4 * 3;
 /// Most bytes of all outputs that wait for their callers.
 const HELD_BYTES: usize = 256 << 20;
@@ -168,7 +169,8 @@ impl Group {
         }
     }
 
-    /// Ends a task with a large output. While the caller's outbox is full, the output waits: it could end the caller's session.
+    /// Ends a task with a large output. While the caller's outbox is full, the output waits: it could end the
+    /// caller's session.
     fn end_or_hold(&mut self, cx: &mut Context<'_>, index: Index, output: Bytes) {
         if self.tasks.all.get(&index).is_some_and(|task| has_room(cx, task)) {
             return self.end_task(cx, index, &TaskEnd::Done(output));

@@ -23,8 +23,9 @@ impl DistributedCountDownLatch {
     /// Opens the latch at a path, and creates it with this count if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if it was created with another count; [`ResourceError::WrongKind`] if the path holds something
-    /// else; *not done* or *unknown*, after which the program can open it again.
+    /// [`ResourceError::OtherConfiguration`] if it was created with another count;
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,
@@ -50,8 +51,8 @@ impl DistributedCountDownLatch {
     /// Waits until the latch is open.
     ///
     /// # Errors
-    /// [`LockError::QueueFull`]; [`LockError::Deleted`]; *not done*; *unknown*, also if the session ends meanwhile and
-    /// calls do not wait for a recovery.
+    /// [`LockError::QueueFull`]; [`LockError::Deleted`]; *not done*; *unknown*, also if the session ends
+    /// meanwhile and calls do not wait for a recovery.
     pub fn wait(&self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let (latch, left) = (self.0.clone(), self.count());
         async move {
@@ -64,8 +65,8 @@ impl DistributedCountDownLatch {
         }
     }
 
-    /// Waits at most this long, from this call on. Returns whether this client has learned meanwhile that the latch is open. With a
-    /// limit of zero, it waits for the cluster's answer.
+    /// Waits at most this long, from this call on. Returns whether this client has learned meanwhile that the
+    /// latch is open. With a limit of zero, it waits for the cluster's answer.
     ///
     /// # Errors
     /// As [`DistributedCountDownLatch::wait`].

@@ -1,4 +1,5 @@
-//! The operations of a latch. Wire format: a released operation never changes, and a new one gets the next number.
+//! The operations of a latch. Wire format: a released operation never changes, and a new one gets the next
+//! number.
 
 use atomix_resource::grant::{Verdict, Wait};
 use atomix_resource::{Sequence, operations};

@@ -13,8 +13,9 @@ use crate::token::Holder;
 
 /// A lock: one holder at a time. See [the module](crate::lock) for what it promises.
 ///
-/// Clones are cheap and share the open lock. Each method submits its request when it is called, not when its future is polled. So
-/// requests queue in the order of calls. The lock is not reentrant: a second call of the same program waits like any other.
+/// Clones are cheap and share the open lock. Each method submits its request when it is called, not when its
+/// future is polled. So requests queue in the order of calls. The lock is not reentrant: a second call of the
+/// same program waits like any other.
 #[derive(Clone, Debug)]
 pub struct DistributedLock(pub(super) Opened);
 
@@ -25,7 +26,8 @@ impl DistributedLock {
     /// Opens the lock at a path, and creates it if there is none. Handles of one session share the open lock.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which the program can open it again.
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,
@@ -39,19 +41,21 @@ impl DistributedLock {
         self.0.path()
     }
 
-    /// Waits for the lock, behind earlier requests. Dropping the future ends the request, or gives the lock back.
+    /// Waits for the lock, behind earlier requests. Dropping the future ends the request, or gives the lock
+    /// back.
     #[doc = example!(r#"
 let guard = lock.lock().await?;
 guard.run(async { /* work that only one client may do at a time, with guard.token() */ }).await?;
 guard.unlock().await?;
 "#)]
-    /// A task may ask again while it keeps a lost guard, as in `guard = lock.lock().await?`. The call then gives the old grant back, if
-    /// this task has learned of the loss from the guard, and no other task has used the guard. Otherwise the call waits until the guard is
-    /// dropped, and the log names it. After the end of a session, every guard holds up the client's recovery until it is dropped.
+    /// A task may ask again while it keeps a lost guard, as in `guard = lock.lock().await?`. The call then
+    /// gives the old grant back, if this task has learned of the loss from the guard, and no other task has
+    /// used the guard. Otherwise the call waits until the guard is dropped, and the log names it. After the
+    /// end of a session, every guard holds up the client's recovery until it is dropped.
     ///
     /// # Errors
-    /// [`LockError::QueueFull`]; [`LockError::Deleted`]; *not done*, also if the session ends meanwhile; *unknown*: if the lock was
-    /// granted, it is given back.
+    /// [`LockError::QueueFull`]; [`LockError::Deleted`]; *not done*, also if the session ends meanwhile;
+    /// *unknown*: if the lock was granted, it is given back.
     #[track_caller]
     pub fn lock(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
         let request = self.0.request(Patience::FOREVER);
@@ -70,9 +74,9 @@ assert!(lock.try_lock().await?.is_none());
         self.request(Patience::NONE)
     }
 
-    /// Waits for the lock at most this long, from this call on. Returns `None` if the time was up. Both the cluster and this client
-    /// measure the time, so the call also ends if the cluster can't be reached. A limit of zero is [`DistributedLock::try_lock`], which
-    /// waits for the cluster's answer.
+    /// Waits for the lock at most this long, from this call on. Returns `None` if the time was up. Both the
+    /// cluster and this client measure the time, so the call also ends if the cluster can't be reached. A
+    /// limit of zero is [`DistributedLock::try_lock`], which waits for the cluster's answer.
     #[doc = example!(r#"
 let guard = lock.lock().await?;
 let waiting = lock.try_lock_for(Duration::from_secs(2));
@@ -86,7 +90,8 @@ assert!(waiting.await?.is_none());
         self.request(Patience::of(limit, &**self.0.session()))
     }
 
-    /// Returns the holder of the lock. Linearizable, but the holder can change before the program sees the answer.
+    /// Returns the holder of the lock. Linearizable, but the holder can change before the program sees the
+    /// answer.
     #[doc = example!(r#"
 let guard = lock.lock().await?;
 let holder = lock.holder().await?.expect("the lock is held");

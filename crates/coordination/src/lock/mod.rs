@@ -1,7 +1,7 @@
 //! A lock: one holder at a time, in the whole cluster.
 //!
-//! **Order.** Clients get the lock in the order of their requests. A request that waits sends no messages. If a call or a guard is
-//! dropped, its request ends and the lock is given back, also outside a runtime.
+//! **Order.** Clients get the lock in the order of their requests. A request that waits sends no messages. If
+//! a call or a guard is dropped, its request ends and the lock is given back, also outside a runtime.
 //!
 //! **Loss.** The cluster ends a session that is silent for its timeout, and then the next client gets the
 //! lock. Before that, [`LockGuard::valid_for`] has reached zero, and [`LockGuard::lost`] has resolved. After
@@ -18,17 +18,18 @@
 //! clock of the machine is corrected. So let the host correct the clock when it resumes a machine. A machine
 //! that is copied while it runs gives two processes with one session.
 //!
-//! **Late effects.** A holder can be paused after it has called `valid_for`, and what it has sent can arrive late. So pass
-//! [`LockGuard::token`] along with each effect, and check it there: with a [`Fence`](crate::Fence), or by a write that takes a
-//! [`fencing`](atomix_resource::fencing) token. This does not depend on clocks. A store outside the cluster must check the token of
-//! each read too, because only a request tells it of the next holder.
+//! **Late effects.** A holder can be paused after it has called `valid_for`, and what it has sent can arrive
+//! late. So pass [`LockGuard::token`] along with each effect, and check it there: with a
+//! [`Fence`](crate::Fence), or by a write that takes a [`fencing`](atomix_resource::fencing) token. This does
+//! not depend on clocks. A store outside the cluster must check the token of each read too, because only a
+//! request tells it of the next holder.
 #![doc = example!(r#"
 let mut archive = Fence::in_memory(); // kept where the archive is
 let lock = DistributedLock::open(&session, "/jobs/nightly").await?;
 let guard = lock.lock().await?;
 let work = guard.run(async {
-    // The work is dropped as soon as the lock is lost. The archive checks the token of each request that still
-    // arrives.
+    // The work is dropped as soon as the lock is lost. The archive checks the token of each request that
+    // still arrives.
     archive.check(guard.token())
 });
 work.await??;

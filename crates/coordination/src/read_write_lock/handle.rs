@@ -25,8 +25,8 @@ impl DistributedReadWriteLock {
     /// Opens the lock at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else, also a lock that the first release of Atomix created; *not done* or
-    /// *unknown*, after which the program can open it again.
+    /// [`ResourceError::WrongKind`] if the path holds something else, also a lock that the first release of
+    /// Atomix created; *not done* or *unknown*, after which the program can open it again.
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

@@ -1,7 +1,7 @@
 //! A read-write lock: many readers or one writer, in the whole cluster.
 //!
-//! **Order.** Requests are granted in their order, whether they are for reading or writing. So no reader passes a writer that waits, and no
-//! request starves.
+//! **Order.** Requests are granted in their order, whether they are for reading or writing. So no reader
+//! passes a writer that waits, and no request starves.
 //!
 //! **The same lock for both kinds of handles.** The writer holds the lock as if it had used a
 //! [`DistributedLock`](crate::DistributedLock) at the same path. A reader holds a share of it. The guarantees

@@ -13,13 +13,14 @@ use crate::error::LockError;
 use crate::guard::Permit;
 use crate::patience::{Patience, attempt};
 
-/// Marks the number of a handle that accepts any other. Such a handle recovers differently from one that compares the numbers.
+/// Marks the number of a handle that accepts any other. Such a handle recovers differently from one that
+/// compares the numbers.
 const AS_IS: u64 = 1 << 32;
 
 /// A semaphore. See [the module](crate::semaphore) for what it promises.
 ///
-/// Clones are cheap and share the open semaphore. Each method submits its request when it is called. Dropping a future ends its request, or
-/// gives the permits back.
+/// Clones are cheap and share the open semaphore. Each method submits its request when it is called. Dropping
+/// a future ends its request, or gives the permits back.
 #[derive(Clone, Debug)]
 pub struct DistributedSemaphore(Arc<Contender<Semaphore>>);
 
@@ -27,9 +28,9 @@ impl DistributedSemaphore {
     /// Opens the semaphore at a path, and creates it with this number of permits if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if it was created with another number of permits, unless its number was
-    /// [set](DistributedSemaphore::set_permits) since; [`ResourceError::WrongKind`] if the path holds something
-    /// else; *not done* or *unknown*, after which the program can open it again.
+    /// [`ResourceError::OtherConfiguration`] if it was created with another number of permits, unless its
+    /// number was [set](DistributedSemaphore::set_permits) since; [`ResourceError::WrongKind`] if the path
+    /// holds something else; *not done* or *unknown*, after which the program can open it again.
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,
@@ -38,7 +39,8 @@ impl DistributedSemaphore {
         open(session, path, &Some(permits), Sharing::Shared)
     }
 
-    /// Opens the semaphore at a path, whatever its number of permits. If there is none, creates it with this number.
+    /// Opens the semaphore at a path, whatever its number of permits. If there is none, creates it with this
+    /// number.
     ///
     /// # Errors
     /// As [`DistributedSemaphore::open`], but never [`ResourceError::OtherConfiguration`].
@@ -59,19 +61,22 @@ assert_eq!(downloads.available().await?, 3);
         }
     }
 
-    /// Sets the number of permits for all clients, and returns the former number. It needs the right `own`, as `acquire` does.
+    /// Sets the number of permits for all clients, and returns the former number. It needs the right `own`,
+    /// as `acquire` does.
     ///
     /// - With more permits, waiting requests are served at once.
-    /// - With fewer, holders keep theirs. A request is granted only when it fits into the new number beside them.
-    /// - A waiting request for more than the new number ends with [`LockError::TooMany`]. So zero permits refuse requests, and don't
-    ///   pause them.
+    /// - With fewer, holders keep theirs. A request is granted only when it fits into the new number beside
+    ///   them.
+    /// - A waiting request for more than the new number ends with [`LockError::TooMany`]. So zero permits
+    ///   refuse requests, and don't pause them.
     ///
-    /// The semaphore and its number then stay until it is deleted, also while no client has it open. Clients open it whatever number
-    /// they name. Only those built with a version of Atomix that lacks this method must name the present number.
+    /// The semaphore and its number then stay until it is deleted, also while no client has it open. Clients
+    /// open it whatever number they name. Only those built with a version of Atomix that lacks this method
+    /// must name the present number.
     ///
     /// # Errors
-    /// [`LockError::Deleted`]; [`ResourceError::NotUnderstood`] while a server has an earlier version; *not done*; *unknown*, after which
-    /// the program can set the number again.
+    /// [`LockError::Deleted`]; [`ResourceError::NotUnderstood`] while a server has an earlier version; *not
+    /// done*; *unknown*, after which the program can set the number again.
     #[doc = example!(r#"
 let old = DistributedSemaphore::open(&session, "/downloads", 3).await?;
 let _permit = old.acquire(3).await?;
@@ -91,13 +96,16 @@ assert_eq!(old.available().await?, 2);
         self.0.handle().path()
     }
 
-    /// Waits for a number of permits, behind earlier requests. No permits are granted as soon as it is their turn, and protect nothing.
+    /// Waits for a number of permits, behind earlier requests. No permits are granted as soon as it is their
+    /// turn, and protect nothing.
     ///
-    /// The call gives back lost permits of its own task, as [`DistributedLock::lock`](crate::DistributedLock::lock) does.
+    /// The call gives back lost permits of its own task, as
+    /// [`DistributedLock::lock`](crate::DistributedLock::lock) does.
     ///
     /// # Errors
-    /// [`LockError::TooMany`], also if the number is lowered meanwhile; [`LockError::QueueFull`]; [`LockError::Deleted`]; *not done*, also if the
-    /// session ends meanwhile; *unknown*: if permits were granted, they are given back.
+    /// [`LockError::TooMany`], also if the number is lowered meanwhile; [`LockError::QueueFull`];
+    /// [`LockError::Deleted`]; *not done*, also if the session ends meanwhile; *unknown*: if permits were
+    /// granted, they are given back.
     #[track_caller]
     pub fn acquire(&self, permits: u32) -> impl Future<Output = Result<Permit, LockError>> + Send + use<> {
         let request = self.request(permits, Patience::FOREVER);
@@ -133,7 +141,8 @@ assert_eq!(old.available().await?, 2);
         async move { Ok(request.await?.map(Permit)) }
     }
 
-    /// Returns the number of free permits. Linearizable, but it can change before the program sees the answer.
+    /// Returns the number of free permits. Linearizable, but it can change before the program sees the
+    /// answer.
     ///
     /// # Errors
     /// [`LockError::Deleted`]; *not done*.

@@ -64,8 +64,9 @@ impl Capacity for Limit {
     }
 }
 
-/// The form in a snapshot. Until the total is set, it has the bytes of two `u32`, as in released snapshots. After that, `free` has
-/// [`SET_BIAS`] added, so a released server refuses the snapshot instead of misreading it.
+/// The form in a snapshot. Until the total is set, it has the bytes of two `u32`, as in released snapshots.
+/// After that, `free` has [`SET_BIAS`] added, so a released server refuses the snapshot instead of misreading
+/// it.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     total: u32,

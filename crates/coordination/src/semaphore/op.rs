@@ -1,4 +1,5 @@
-//! The operations of a semaphore. Wire format: a released operation never changes, and a new one gets the next number.
+//! The operations of a semaphore. Wire format: a released operation never changes, and a new one gets the
+//! next number.
 
 use atomix_resource::grant::{Verdict, Wait};
 use atomix_resource::{Sequence, SessionId, operations};
@@ -10,7 +11,8 @@ operations! {
     commands {
         /// Requests permits.
         1: Acquire(permits: u32, wait: Wait) -> Verdict<()>,
-        /// Ends a request: takes it out of the queue, or takes its permits back. Replies whether there was one.
+        /// Ends a request: takes it out of the queue, or takes its permits back. Replies whether there was
+        /// one.
         2: Leave(request: Sequence) -> bool,
         /// Sets the number of permits, and keeps the semaphore from then on. Replies with the former number.
         5: SetPermits(permits: u32) -> u32,

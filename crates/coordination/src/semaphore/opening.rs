@@ -18,7 +18,8 @@ impl ResourceHandle for Uncompared {
     }
 }
 
-/// As [`open_configured`](atomix_resource::open_configured), but accepts each number that was set, also after a recovery.
+/// As [`open_configured`](atomix_resource::open_configured), but accepts each number that was set, also after
+/// a recovery.
 pub(super) fn open_compared(
     session: &Arc<dyn Session>,
     path: &str,

@@ -1,4 +1,5 @@
-//! Every future of a lock dropped at each of its await points leaves nothing behind: no hold, no waiter, no sink.
+//! Every future of a lock dropped at each of its await points leaves nothing behind: no hold, no waiter, no
+//! sink.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -72,7 +72,8 @@ impl Connections {
                 let removed = reason == RefusalReason::NotAMember && hello.server.is_some();
                 node.stats.removed_refused += u64::from(removed);
                 if let Some(address) = dialed.as_ref().filter(|_| reason == RefusalReason::NotAMember) {
-                    // The server there has a directory of this cluster. It is dialled again only if a member is expected at the address.
+                    // The server there has a directory of this cluster. It is dialled again only if a member
+                    // is expected at the address.
                     node.peers.met_member(address, node.now);
                 }
                 node.refuse(id, reason, &detail);
@@ -101,8 +102,8 @@ impl Connections {
                 if let Some(address) = &dialed {
                     node.note_address(server, address);
                     if !node.peers.met_member(address, node.now) {
-                        // A second address of a member. It shows that the listed server belongs to this cluster, but no second
-                        // link is needed.
+                        // A second address of a member. It shows that the listed server belongs to this
+                        // cluster, but no second link is needed.
                         return node.close(id);
                     }
                 }
@@ -111,7 +112,8 @@ impl Connections {
         }
     }
 
-    /// Accepts a member, unless another process with the same server id may still live. Then that process is probed first.
+    /// Accepts a member, unless another process with the same server id may still live. Then that process is
+    /// probed first.
     fn admit(&mut self, node: &mut Node, id: LinkId, hello: Hello, server: ServerId) {
         let older = other_processes(node, server, &hello);
         if older.is_empty() {
@@ -143,14 +145,15 @@ impl Connections {
         }
         node.send(id, &Frame::Hello(identity::hello(node, Role::Peer)));
         probing::watch(node, id);
-        // The earlier link is from the same process, which has dialled again. Nothing more comes on it, and nothing was lost.
+        // The earlier link is from the same process, which has dialled again. Nothing more comes on it, and
+        // nothing was lost.
         if let Some(before) = node.peers.incoming.insert(server, id) {
             node.close(before);
         }
     }
 
-    /// Probes a process that was just accepted, if later processes with its server id wait. It is not known yet whether this one
-    /// still lives.
+    /// Probes a process that was just accepted, if later processes with its server id wait. It is not known
+    /// yet whether this one still lives.
     fn probe_for_waiting(&self, node: &mut Node, id: LinkId, settled: &Hello) {
         for (probe, newer) in &self.contests {
             if let Some(Stage::Contested(hello)) = node.links.stage(*newer)
@@ -163,8 +166,9 @@ impl Connections {
         }
     }
 
-    /// Takes the answer to a probe. If a later process with the same directory waits for it, that one is the duplicate. If the
-    /// later process has another directory, it is not known yet which of them has the id, so it may try again.
+    /// Takes the answer to a probe. If a later process with the same directory waits for it, that one is the
+    /// duplicate. If the later process has another directory, it is not known yet which of them has the id,
+    /// so it may try again.
     pub(crate) fn on_pong(&mut self, node: &mut Node, id: LinkId, token: u64) {
         let Some(newer) = self.contests.get(&token).copied() else { return };
         let (Some(peer), Some(Stage::Contested(hello))) = (node.links.peer(id), node.links.stage(newer))
@@ -186,7 +190,8 @@ impl Connections {
         }
     }
 
-    /// Disconnects the older process, which did not answer in time. Invariant: each of its links was probed at least that long ago.
+    /// Disconnects the older process, which did not answer in time. Invariant: each of its links was probed
+    /// at least that long ago.
     pub(crate) fn end_contest(&mut self, node: &mut Node, id: LinkId) {
         let Some(Stage::Contested(hello)) = node.links.stage(id) else {
             return;
@@ -261,8 +266,8 @@ pub(crate) fn on_refusal(node: &mut Node, forming: &mut Forming, id: LinkId, ref
     }
 }
 
-/// Takes the levels of another server. It sends them once, so they are kept even if the configuration does not name it yet.
-/// Any process can pretend to be such a server, so their number is limited.
+/// Takes the levels of another server. It sends them once, so they are kept even if the configuration does
+/// not name it yet. Any process can pretend to be such a server, so their number is limited.
 pub(crate) fn on_kinds(node: &mut Node, id: LinkId, from: ServerId, kinds: Vec<(String, u16)>) {
     let crowded = node.levels.others.len() >= MEMBERS && node.record(from).is_none();
     let long = kinds.len() > KINDS || kinds.iter().any(|(kind, _)| kind.len() > PATH_BYTES);

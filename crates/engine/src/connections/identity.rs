@@ -71,16 +71,17 @@ fn check_identity(node: &Node, hello: &Hello) -> Result<(), Objection> {
     if hello.boot_nonce == node.options.boot_nonce {
         return Err((RefusalReason::WrongRole, "that is this very server".into()));
     }
-    // Each of the two processes refuses the other. If this one knows a leader, it takes part in the cluster, and the other
-    // one has to stop. Otherwise neither stops, since the copy of a directory could end the original. Another member finds
-    // out which process is live.
+    // Each of the two processes refuses the other. If this one knows a leader, it takes part in the cluster,
+    // and the other one has to stop. Otherwise neither stops, since the copy of a directory could end the
+    // original. Another member finds out which process is live.
     let takes_part = node.raft.is_none() || node.leader_address().is_some();
     let reason = if takes_part { RefusalReason::DuplicateIdentity } else { RefusalReason::WrongRole };
     Err((reason, format!("the server at {} uses this data directory's identity", node.options.address)))
 }
 
-/// Decides whether a server of this cluster is the member that its handshake names. If this configuration is too old to name
-/// that id, the server is accepted for now, and consensus decides which of its messages count. A removed server is refused.
+/// Decides whether a server of this cluster is the member that its handshake names. If this configuration is
+/// too old to name that id, the server is accepted for now, and consensus decides which of its messages
+/// count. A removed server is refused.
 fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result<Remote, Objection> {
     let refused = |detail| Err((RefusalReason::NotAMember, detail));
     let directory = short(hello.incarnation);
@@ -114,8 +115,8 @@ fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result
     }
 }
 
-/// Returns whether the server id that a link shows belongs to another data directory. This server may have learned that since
-/// the handshake.
+/// Returns whether the server id that a link shows belongs to another data directory. This server may have
+/// learned that since the handshake.
 pub(crate) fn shows_anothers_id(node: &Node, id: LinkId) -> bool {
     let (server, incarnation) = match node.links.stage(id) {
         Some(Stage::Peer(peer)) => (Some(peer.server), peer.incarnation),
@@ -129,9 +130,9 @@ pub(crate) fn shows_anothers_id(node: &Node, id: LinkId) -> bool {
 
 /// Returns whether a record shows that a server id belongs to another data directory.
 ///
-/// The record of a learner may come from a change that an earlier leader did not commit. A later leader can have given the
-/// same id to this directory, and that server may even lead by now. So the server is accepted: a learner's answers do not
-/// count for elections and commits.
+/// The record of a learner may come from a change that an earlier leader did not commit. A later leader can
+/// have given the same id to this directory, and that server may even lead by now. So the server is accepted:
+/// a learner's answers do not count for elections and commits.
 fn belongs_to_another(node: &Node, record: &Member, incarnation: Incarnation) -> bool {
     if record.incarnation == incarnation {
         return false;
@@ -147,8 +148,8 @@ pub(crate) fn refuse_id(node: &mut Node, id: LinkId) {
     node.refuse(id, RefusalReason::NotAMember, "that server id is another data directory's");
 }
 
-/// Checks a link again after a change of the configuration. A server accepted without a record may now turn out to use the id of
-/// another directory, or to answer at a wrong address.
+/// Checks a link again after a change of the configuration. A server accepted without a record may now turn
+/// out to use the id of another directory, or to answer at a wrong address.
 pub(crate) fn check_link(node: &mut Node, id: LinkId) {
     if shows_anothers_id(node, id) {
         refuse_id(node, id);

@@ -1,4 +1,5 @@
-//! Keeping connections: opening links, their handshakes, and closing those that are dead or no longer allowed.
+//! Keeping connections: opening links, their handshakes, and closing those that are dead or no longer
+//! allowed.
 
 pub(crate) mod handshake;
 pub(crate) mod identity;
@@ -20,7 +21,8 @@ pub(crate) struct Connections {
     contests: BTreeMap<u64, LinkId>,
     /// Version of the rules with which this server has compared its links.
     compared: Index,
-    /// End of the log when the rules changed. Entries up to it were allowed by the earlier rules, and may still open resources.
+    /// End of the log when the rules changed. Entries up to it were allowed by the earlier rules, and may
+    /// still open resources.
     again_at: Option<Index>,
 }
 
@@ -47,11 +49,11 @@ impl Connections {
     }
 }
 
-/// Closes the links of clients that have lost their token, the membership of their server, or the right to read what their session
-/// has open.
+/// Closes the links of clients that have lost their token, the membership of their server, or the right to
+/// read what their session has open.
 ///
-/// Such a session gets no more events, can't attach again, and expires. An earlier end would free its locks while its client may
-/// still rely on them.
+/// Such a session gets no more events, can't attach again, and expires. An earlier end would free its locks
+/// while its client may still rely on them.
 pub(crate) fn check_clients(node: &mut Node, awaits_change: impl Fn(LinkId) -> bool) {
     let rules = node.machine.access();
     let mut clients = Vec::new();
@@ -59,7 +61,8 @@ pub(crate) fn check_clients(node: &mut Node, awaits_change: impl Fn(LinkId) -> b
         if let Some((token, name)) = &mut link.origin.token {
             name.take_if(|name| rules.and_then(|rules| rules.client_of(token)) != Some(name));
         }
-        // A change of members that has begun goes on, so its operator must not get a denial instead of the outcome.
+        // A change of members that has begun goes on, so its operator must not get a denial instead of the
+        // outcome.
         if let Stage::Client(client) = &link.stage
             && (client.session.is_some() || !awaits_change(id))
         {

@@ -16,7 +16,8 @@ use crate::output::{Notice, Output};
 /// Number of unanswered probes after which a link counts as dead.
 const PROBES_UNANSWERED: u32 = 3;
 
-/// Time of silence after which an accepted link counts as dead. The server that dialled it sends probes more often.
+/// Time of silence after which an accepted link counts as dead. The server that dialled it sends probes more
+/// often.
 const SILENCE: Duration = Duration::from_secs(10);
 
 /// Dials the addresses whose pause is over.
@@ -58,8 +59,8 @@ pub(crate) fn on_accepted(node: &mut Node, id: LinkId) {
     node.links.set_deadline(id, Some(node.now + node.options.handshake_timeout));
 }
 
-/// Probes a dialled link, or closes it after too many unanswered probes. Hardly anything else comes back on such a link, so
-/// only a probe shows that it is dead. Returns whether the link stays.
+/// Probes a dialled link, or closes it after too many unanswered probes. Hardly anything else comes back on
+/// such a link, so only a probe shows that it is dead. Returns whether the link stays.
 pub(crate) fn probe(node: &mut Node, id: LinkId) -> bool {
     let Some(link) = node.links.link_mut(id) else { return false };
     link.unanswered += 1;
@@ -72,8 +73,8 @@ pub(crate) fn probe(node: &mut Node, id: LinkId) -> bool {
     true
 }
 
-/// Closes an accepted link if no frame has come since the last look. The other end sends probes. The look has a fixed
-/// interval, so that a frame does not have to move a deadline.
+/// Closes an accepted link if no frame has come since the last look. The other end sends probes. The look has
+/// a fixed interval, so that a frame does not have to move a deadline.
 pub(crate) fn watch(node: &mut Node, id: LinkId) {
     let Some(link) = node.links.link_mut(id) else { return };
     link.unanswered += 1;

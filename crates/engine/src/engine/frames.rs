@@ -19,7 +19,8 @@ use crate::reads::waiting::Read;
 use crate::{access, sessions};
 
 impl Engine {
-    /// Handles a frame according to the stage of its link. A frame that does not belong there ends the link, and has no other effect.
+    /// Handles a frame according to the stage of its link. A frame that does not belong there ends the link,
+    /// and has no other effect.
     pub(super) fn on_frame(&mut self, id: LinkId, bytes: &Bytes) {
         let node = &mut self.node;
         let Some(link) = node.links.link_mut(id) else { return };
@@ -59,7 +60,8 @@ impl Engine {
                 }
             }
             (Stage::Peer(peer), Frame::Replace) if accepted => self.agreement.on_replace(node, peer.server),
-            // Any process can open a link. Only a server that this one dialled, or that has a record, may end the link by a refusal.
+            // Any process can open a link. Only a server that this one dialled, or that has a record, may end
+            // the link by a refusal.
             (Stage::Peer(peer), Frame::Refusal(refusal))
                 if !accepted || node.record(peer.server).is_some() =>
             {
@@ -181,7 +183,8 @@ impl Engine {
         }
     }
 
-    /// Passes on what one part has left for the others: links that it has closed, and queries that it has released.
+    /// Passes on what one part has left for the others: links that it has closed, and queries that it has
+    /// released.
     pub(super) fn follow_up(&mut self) {
         while let Some((id, stage)) = self.node.links.closed.pop_front() {
             self.connections.forget(&mut self.node, id, &stage);
@@ -199,7 +202,8 @@ impl Engine {
         }
     }
 
-    /// Closes the links to servers, and those of clients that a session depends on. These clients are sent to the leader.
+    /// Closes the links to servers, and those of clients that a session depends on. These clients are sent to
+    /// the leader.
     pub(super) fn disconnect_all(&mut self) {
         let node = &mut self.node;
         let response = node.not_leader();
@@ -217,8 +221,8 @@ impl Engine {
     }
 }
 
-/// Sends a client to the leader. If this server leads, but is not established yet, the request waits instead. That takes one round,
-/// and a redirected client needs longer.
+/// Sends a client to the leader. If this server leads, but is not established yet, the request waits instead.
+/// That takes one round, and a redirected client needs longer.
 fn park_or_redirect(node: &mut Node, id: LinkId, request: ClientRequest) {
     if node.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader) {
         node.park(id, request);

@@ -37,7 +37,8 @@ impl Engine {
         self.members.is_handing_over()
     }
 
-    /// Returns whether a snapshot is due after a panic. This server should not be shut down before it is published.
+    /// Returns whether a snapshot is due after a panic. This server should not be shut down before it is
+    /// published.
     #[must_use]
     pub fn owes_snapshot(&mut self) -> bool {
         self.snapshots.is_owed(&mut self.node)
@@ -55,7 +56,8 @@ impl Engine {
         &self.node.table
     }
 
-    /// Returns what clients have acknowledged to this leader, for checkers; `None` if this server does not lead.
+    /// Returns what clients have acknowledged to this leader, for checkers; `None` if this server does not
+    /// lead.
     #[must_use]
     pub fn deliveries(&self) -> Option<&Deliveries> {
         self.leader.as_ref().map(Leader::deliveries)
@@ -79,7 +81,8 @@ impl Engine {
         self.node.peers.links_of(server)
     }
 
-    /// Returns how often interesting cases have occurred, so that a simulator can check that a run tested them.
+    /// Returns how often interesting cases have occurred, so that a simulator can check that a run tested
+    /// them.
     #[must_use]
     pub fn stats(&self) -> &Stats {
         &self.node.stats

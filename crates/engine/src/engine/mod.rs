@@ -1,4 +1,5 @@
-//! The server as a state machine. It holds the parts, and passes each input and each output of consensus to the part for it.
+//! The server as a state machine. It holds the parts, and passes each input and each output of consensus to
+//! the part for it.
 
 mod consensus;
 mod frames;
@@ -79,8 +80,8 @@ impl Engine {
 
     /// Handles one input. Outputs are collected until [`Engine::drain`].
     ///
-    /// `now` must be read after the input arrived. The silence of a session is measured from it, and must not begin before its
-    /// client sent the input.
+    /// `now` must be read after the input arrived. The silence of a session is measured from it, and must not
+    /// begin before its client sent the input.
     pub fn step(&mut self, now: LocalTime, input: Input) {
         use atomix_raft::Input as Consensus;
         let node = &mut self.node;
@@ -191,8 +192,8 @@ impl Engine {
         self.reads.serve_all(&mut self.node, self.leader.as_mut());
     }
 
-    /// The disk has failed for good. This server transfers its leadership, as far as that works without a disk. From then on it
-    /// only answers status requests.
+    /// The disk has failed for good. This server transfers its leadership, as far as that works without a
+    /// disk. From then on it only answers status requests.
     fn on_disk_failed(&mut self, why: &str) {
         if self.node.failed().is_some() {
             return;

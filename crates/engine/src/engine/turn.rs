@@ -7,10 +7,12 @@ use crate::input::Input;
 use crate::output::Output;
 
 impl Engine {
-    /// Takes inputs until `next` has no more, and returns the outputs in order. `next` may ask the engine for link ids.
+    /// Takes inputs until `next` has no more, and returns the outputs in order. `next` may ask the engine for
+    /// link ids.
     ///
-    /// The clock is read after each call of `next`, never before it. The silence of a session is measured from that time. It must not
-    /// begin before its client sent the input, even if the machine was suspended in between.
+    /// The clock is read after each call of `next`, never before it. The silence of a session is measured
+    /// from that time. It must not begin before its client sent the input, even if the machine was suspended
+    /// in between.
     pub fn turn(
         &mut self,
         clock: &dyn Fn() -> LocalTime,
@@ -29,9 +31,9 @@ impl Engine {
         self.drain(now)
     }
 
-    /// Reads the clock for an answer that only a lease allows, at the moment when the answer is about to leave. In time, the
-    /// answer becomes an [`Output::Send`]. Too late, it is dropped, and a heartbeat round confirms the read: further outputs
-    /// follow. All other outputs pass unchanged.
+    /// Reads the clock for an answer that only a lease allows, at the moment when the answer is about to
+    /// leave. In time, the answer becomes an [`Output::Send`]. Too late, it is dropped, and a heartbeat round
+    /// confirms the read: further outputs follow. All other outputs pass unchanged.
     pub fn in_time(&mut self, output: Output, clock: &dyn Fn() -> LocalTime) -> Option<Output> {
         let Output::Answer { link, frame, not_after, read } = output else { return Some(output) };
         let now = clock();

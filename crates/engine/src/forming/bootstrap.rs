@@ -1,4 +1,5 @@
-//! From an empty data directory to a member: the directory's incarnation, and forming a cluster from a list of empty servers.
+//! From an empty data directory to a member: the directory's incarnation, and forming a cluster from a list
+//! of empty servers.
 
 use std::collections::BTreeSet;
 
@@ -30,8 +31,9 @@ impl Forming {
             recovered.configuration.iter().chain(of_snapshot).max_by_key(|c| c.index).cloned();
         node.roster.committed.clone_from(&configuration);
         match (recovered.identity, configuration) {
-            // A joining server takes a new incarnation at each start. An earlier join request may have been granted and undone
-            // since. A server that is behind would then give this one a place that it no longer has.
+            // A joining server takes a new incarnation at each start. An earlier join request may have been
+            // granted and undone since. A server that is behind would then give this one a place that it no
+            // longer has.
             (identity, None) if identity.is_none() || node.joins() => {
                 node.identity = Identity { incarnation: node.options.fresh_incarnation };
                 let batch = WriteBatch { identity: Some(node.identity), ..WriteBatch::default() };
@@ -77,7 +79,8 @@ impl Forming {
         }
     }
 
-    /// Handles a message about forming a cluster, or finding one. Requests come on accepted links, answers on dialled ones.
+    /// Handles a message about forming a cluster, or finding one. Requests come on accepted links, answers on
+    /// dialled ones.
     pub(crate) fn on_bootstrap(&mut self, node: &mut Node, id: LinkId, message: BootstrapMessage) {
         let dialed = node.links.link(id).and_then(|link| link.dialed.clone());
         match (message, dialed) {
@@ -128,7 +131,8 @@ impl Forming {
         }
     }
 
-    /// An empty server learns of a cluster. It adopts the configuration if that names this very data directory.
+    /// An empty server learns of a cluster. It adopts the configuration if that names this very data
+    /// directory.
     fn meet_cluster(&mut self, node: &mut Node, id: LinkId, configuration: Configuration) {
         let Membership::Empty { outside_of } = &node.membership else { return };
         // During a change of the configuration, this server waits for the next one.
@@ -138,14 +142,15 @@ impl Forming {
         if !is_sound(&configuration) {
             return node.notice(Notice::Refused { link: id, detail: "an invalid configuration".into() });
         }
-        // A newer configuration of the same cluster does not name this server any more. An id taken from this one would be void.
+        // A newer configuration of the same cluster does not name this server any more. An id taken from this
+        // one would be void.
         if *outside_of == Some(configuration.cluster) && configuration.index < self.absent_from {
             return;
         }
         let asked = node.links.link(id).is_some_and(|link| link.dialed.is_some());
         if node.own_record(&configuration).is_none() {
-            // A server sends its configuration unasked only to those that it names. Another one must not keep this server from
-            // forming a cluster.
+            // A server sends its configuration unasked only to those that it names. Another one must not keep
+            // this server from forming a cluster.
             if asked {
                 self.stay_outside(node, &configuration);
             }
@@ -156,9 +161,9 @@ impl Forming {
         adopt(node, Adoption { configuration, from: Some(id), formed_here: false });
     }
 
-    /// Notes that the listed servers have a cluster without this one. If there are several clusters, the one with most of the
-    /// servers counts. Between equals it stays the first one while it is connected, since a single server may have the wrong
-    /// directory.
+    /// Notes that the listed servers have a cluster without this one. If there are several clusters, the one
+    /// with most of the servers counts. Between equals it stays the first one while it is connected, since a
+    /// single server may have the wrong directory.
     fn stay_outside(&mut self, node: &mut Node, configuration: &Configuration) {
         let Membership::Empty { outside_of } = &mut node.membership else { return };
         let cluster = configuration.cluster;
@@ -194,7 +199,8 @@ impl Forming {
     }
 }
 
-/// Completes this server's record in a configuration restored from a backup, which does not contain the new address.
+/// Completes this server's record in a configuration restored from a backup, which does not contain the new
+/// address.
 fn fill_in(node: &Node, configuration: &mut Configuration) {
     let members = configuration.members.iter_mut();
     for own in members.filter(|member| member.incarnation == node.identity.incarnation) {
@@ -212,8 +218,8 @@ fn find_cluster(node: &mut Node) {
     consider_forming(node);
 }
 
-/// Sends what a server without a common cluster has to know, and repeats it until the link ends. Each end closes the link
-/// when it becomes a member.
+/// Sends what a server without a common cluster has to know, and repeats it until the link ends. Each end
+/// closes the link when it becomes a member.
 pub(crate) fn send_messages(node: &mut Node, id: LinkId) {
     let Some(link) = node.links.link(id) else { return };
     let (Some(address), Stage::Forming(hello)) = (link.dialed.clone(), &link.stage) else { return };
@@ -223,7 +229,8 @@ pub(crate) fn send_messages(node: &mut Node, id: LinkId) {
             let join = joins.then(|| BootstrapMessage::Join(node.join_request()));
             (Some(BootstrapMessage::Probe { address }), join)
         }
-        // Only a committed configuration is sent. Another one may be undone, and a server that had adopted it would keep it for ever.
+        // Only a committed configuration is sent. Another one may be undone, and a server that had adopted it
+        // would keep it for ever.
         (Membership::Member { .. }, Some(configuration)) => {
             let meant = configuration.member_by_incarnation(hello.incarnation).is_some();
             let form = (hello.cluster.is_none() && meant && configuration.outgoing_voters.is_none())
@@ -257,7 +264,8 @@ fn adopt(node: &mut Node, adoption: Adoption) {
     node.membership = Membership::Adopting(adoption);
 }
 
-/// Forms a cluster, if this server has the lowest listed address and all listed servers have reported that they are empty.
+/// Forms a cluster, if this server has the lowest listed address and all listed servers have reported that
+/// they are empty.
 fn consider_forming(node: &mut Node) {
     if !matches!(node.membership, Membership::Empty { .. }) {
         return;
@@ -315,7 +323,8 @@ fn first_configuration(node: &Node, list: Vec<Address>, incarnations: &[Incarnat
     }
 }
 
-/// Closes the links, whose handshakes no longer describe this server. Links on which others wait for the first configuration stay.
+/// Closes the links, whose handshakes no longer describe this server. Links on which others wait for the
+/// first configuration stay.
 fn renew_handshakes(node: &mut Node, formed_here: bool) {
     let waits_for_form = |link: &Link| link.dialed.is_some() && matches!(link.stage, Stage::Forming(_));
     for id in node.links.ids() {
@@ -348,7 +357,8 @@ fn become_member(node: &mut Node, configuration: Configuration, recovered: Recov
     node.update_targets();
 }
 
-/// Reports a list of servers that differs from the configuration. On a directory in use the list has no effect.
+/// Reports a list of servers that differs from the configuration. On a directory in use the list has no
+/// effect.
 fn compare_list(node: &mut Node) {
     let Some(configuration) = node.configuration() else { return };
     let members: BTreeSet<&Address> = configuration.members.iter().map(|m| &m.peer_address).collect();

@@ -1,4 +1,5 @@
-//! Checks that a data directory in use belongs to the cluster of the listed servers. If they are another cluster, the server stops.
+//! Checks that a data directory in use belongs to the cluster of the listed servers. If they are another
+//! cluster, the server stops.
 
 use core::time::Duration;
 
@@ -8,13 +9,14 @@ use super::{Forming, restored};
 use crate::node::Node;
 use crate::output::StopReason;
 
-/// Longest wait for the listed servers to report their cluster. It is well below the default session timeout, so that a restart
-/// costs clients no locks.
+/// Longest wait for the listed servers to report their cluster. It is well below the default session timeout,
+/// so that a restart costs clients no locks.
 const ASKING: Duration = Duration::from_secs(2);
 
 impl Forming {
-    /// Starts the check, if the list names servers that the configuration does not. A server that is a majority by itself would
-    /// lead at once, and serve the state of a wrong cluster. So it first waits for the answers.
+    /// Starts the check, if the list names servers that the configuration does not. A server that is a
+    /// majority by itself would lead at once, and serve the state of a wrong cluster. So it first waits for
+    /// the answers.
     pub(crate) fn check_cluster(&mut self, node: &mut Node) {
         let Some(configuration) = node.configuration() else { return };
         let known = |address: &Address| {
@@ -40,7 +42,8 @@ impl Forming {
         }
         let Some(until) = self.check_until else { return };
         let alone = node.is_majority_alone();
-        // If other members are needed to elect a leader, an election shows that the cluster is right. They get the whole time.
+        // If other members are needed to elect a leader, an election shows that the cluster is right. They
+        // get the whole time.
         let is_known = self.is_confirmed || (alone && node.peers.were_all_asked(&node.options));
         if node.now < until && !is_known {
             return;
@@ -52,7 +55,8 @@ impl Forming {
         }
     }
 
-    /// Notes whether other members take part with this one. A server that is a majority by itself leads anywhere, which shows nothing.
+    /// Notes whether other members take part with this one. A server that is a majority by itself leads
+    /// anywhere, which shows nothing.
     pub(crate) fn confirm_cluster(&mut self, node: &Node) {
         let is_led = node.raft.as_ref().is_some_and(|raft| raft.leader().is_some());
         self.is_confirmed |= is_led && (!node.is_majority_alone() || node.peers.have_met_own());
@@ -68,11 +72,12 @@ impl Forming {
         }
     }
 
-    /// Stops this server if most of the other listed servers belong to another cluster, and none has ever belonged to this one. A
-    /// single foreign server does not stop the others.
+    /// Stops this server if most of the other listed servers belong to another cluster, and none has ever
+    /// belonged to this one. A single foreign server does not stop the others.
     fn stop_if_misplaced(&mut self, node: &mut Node) {
         self.confirm_cluster(node);
-        // The other servers behind a shared address may be this one's. It can't lead without them, so it may wait.
+        // The other servers behind a shared address may be this one's. It can't lead without them, so it may
+        // wait.
         let is_shared = |address| node.options.shared_addresses.contains(address);
         let may_meet_own = !node.is_majority_alone() && node.peers.foreign().any(is_shared);
         if self.is_confirmed || may_meet_own || !node.peers.is_misplaced(&node.options) {

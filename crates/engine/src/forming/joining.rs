@@ -1,4 +1,5 @@
-//! Joining a cluster that exists. The server sends join requests until it has the role that it was started to have.
+//! Joining a cluster that exists. The server sends join requests until it has the role that it was started to
+//! have.
 
 use core::time::Duration;
 
@@ -16,8 +17,8 @@ use crate::storage::Recovered;
 const PATIENCE: Duration = Duration::from_secs(2);
 
 impl Forming {
-    /// Continues an interrupted join after a restart. If the join was not interrupted, a server with a lower role reports that it
-    /// does not ask.
+    /// Continues an interrupted join after a restart. If the join was not interrupted, a server with a lower
+    /// role reports that it does not ask.
     pub(crate) fn resume_joining(&mut self, node: &mut Node, interrupted: bool) {
         self.next_join = interrupted.then_some(node.now);
         if !interrupted && lacks_wanted_role(node) {
@@ -25,7 +26,8 @@ impl Forming {
         }
     }
 
-    /// Ends the join requests once this server has the role that it wanted. From then on only an operator changes its role.
+    /// Ends the join requests once this server has the role that it wanted. From then on only an operator
+    /// changes its role.
     pub(crate) fn end_joining(&mut self, node: &Node) {
         if !lacks_wanted_role(node) {
             self.next_join = None;
@@ -42,7 +44,8 @@ impl Forming {
             return;
         }
         self.next_join = Some(node.now + REPEAT);
-        // An uncommitted configuration in the log may give this server the role, or an applied one may have given it before.
+        // An uncommitted configuration in the log may give this server the role, or an applied one may have
+        // given it before.
         let used = node.configuration().map(|configuration| configuration.index);
         if used != node.roster.committed.as_ref().map(|committed| committed.index) {
             return;
@@ -69,8 +72,9 @@ pub(crate) fn ask_members(node: &mut Node, configuration: &Configuration) {
     }
 }
 
-/// Returns whether a link to a listed address has not led into the cluster in time. The address may be a name of several servers. The
-/// server that answered may be empty too, or frozen, and the next dial reaches another one.
+/// Returns whether a link to a listed address has not led into the cluster in time. The address may be a name
+/// of several servers. The server that answered may be empty too, or frozen, and the next dial reaches
+/// another one.
 pub(crate) fn is_fruitless(node: &Node, id: LinkId) -> bool {
     let Some(address) = node.links.link(id).and_then(|link| link.dialed.as_ref()) else { return false };
     let is_waiting = node.joins() && matches!(node.membership, Membership::Empty { .. });
@@ -78,9 +82,9 @@ pub(crate) fn is_fruitless(node: &Node, id: LinkId) -> bool {
     is_waiting && is_old && !node.roster.join_addresses.contains(address)
 }
 
-/// Returns whether the directory shows that this server never had the role that it was started to have. Then it was
-/// interrupted while joining, and goes on. If it once had the role, an operator has changed it since. If a snapshot or damage
-/// hides the earlier configurations, the server does not ask again.
+/// Returns whether the directory shows that this server never had the role that it was started to have. Then
+/// it was interrupted while joining, and goes on. If it once had the role, an operator has changed it since.
+/// If a snapshot or damage hides the earlier configurations, the server does not ask again.
 pub(crate) fn was_interrupted(node: &Node, recovered: &Recovered) -> bool {
     let below = |configuration: &Configuration| {
         node.own_record(configuration).is_none_or(|record| wants_more_than(node, record.kind))

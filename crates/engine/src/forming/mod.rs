@@ -1,4 +1,5 @@
-//! From a data directory to a member: forming a cluster, joining one, and checking that the directory belongs to it.
+//! From a data directory to a member: forming a cluster, joining one, and checking that the directory belongs
+//! to it.
 
 pub(crate) mod bootstrap;
 mod check;
@@ -19,9 +20,11 @@ pub(crate) struct Forming {
     absent_from: Index,
     /// When to send the next join request.
     next_join: Option<LocalTime>,
-    /// Until when the listed servers may report their cluster. Set if the list names servers that the configuration does not.
+    /// Until when the listed servers may report their cluster. Set if the list names servers that the
+    /// configuration does not.
     check_until: Option<LocalTime>,
-    /// Whether other members have taken part with this process under a leader. Then the directory is in its own cluster.
+    /// Whether other members have taken part with this process under a leader. Then the directory is in its
+    /// own cluster.
     is_confirmed: bool,
     /// Index of the configuration that a restore wrote, if it was the newest durable one at the start.
     restored_at: Option<Index>,

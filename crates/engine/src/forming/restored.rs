@@ -1,8 +1,9 @@
 //! The first server of a restored cluster, as long as it is the only member (I2).
 //!
-//! Each restore makes a cluster of its own, whose only member needs no vote of another server. If an operator restores on
-//! several machines, each of them could lead. So this server leads for the first time only when all listed servers have shown
-//! that they are empty. A server that does not answer may be another restored one.
+//! Each restore makes a cluster of its own, whose only member needs no vote of another server. If an operator
+//! restores on several machines, each of them could lead. So this server leads for the first time only when
+//! all listed servers have shown that they are empty. A server that does not answer may be another restored
+//! one.
 
 use core::time::Duration;
 
@@ -19,8 +20,8 @@ const NEVER: Duration = Duration::from_hours(100 * 365 * 24);
 /// What an operator must do after restores on several machines.
 const REMEDY: &str = "keep the restored directory on one machine, and start all other servers with empty directories and --join";
 
-/// Returns the index of the configuration that a restore wrote, if the directory has no later one. Only that configuration
-/// lacks its member's address.
+/// Returns the index of the configuration that a restore wrote, if the directory has no later one. Only that
+/// configuration lacks its member's address.
 pub(super) fn index_of(recovered: &Recovered) -> Option<Index> {
     let configuration = recovered.configuration.as_ref()?;
     let lacks_address = configuration.members.iter().any(|member| member.peer_address.as_str().is_empty());
@@ -33,7 +34,8 @@ impl Forming {
         node.configuration().is_some_and(|configuration| Some(configuration.index) == self.restored_at)
     }
 
-    /// Suspends elections if this server has not led since the restore. A leader would have appended an entry.
+    /// Suspends elections if this server has not led since the restore. A leader would have appended an
+    /// entry.
     pub(super) fn await_listed_if_restored(&mut self, node: &mut Node) {
         let Some(raft) = &mut node.raft else { return };
         self.awaits_listed = Some(raft.last().index) == self.restored_at;
@@ -61,8 +63,8 @@ impl Forming {
 
     /// Returns the answer to a server of another cluster, while this one waits.
     ///
-    /// The usual refusal would stop a restored server that serves already. This server is no danger to it, since it never leads
-    /// while that one answers.
+    /// The usual refusal would stop a restored server that serves already. This server is no danger to it,
+    /// since it never leads while that one answers.
     pub(crate) fn refusal_while_waiting(&self) -> Option<String> {
         self.awaits_listed.then(|| format!("it was restored separately, and does not serve: {REMEDY}"))
     }

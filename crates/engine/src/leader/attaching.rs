@@ -54,7 +54,8 @@ impl Leader {
         }
     }
 
-    /// Answers the client that waits for an opening, whose entry is applied. `session` is `None` if the table refused it.
+    /// Answers the client that waits for an opening, whose entry is applied. `session` is `None` if the table
+    /// refused it.
     pub(super) fn on_opened(
         &mut self,
         node: &mut Node,
@@ -95,7 +96,8 @@ impl Leader {
     pub(crate) fn attach(&mut self, node: &mut Node, id: LinkId, attach: &Attach) {
         let session = attach.session;
         if node.table.applied().0.0 < session.0 {
-            // A later leader opened the session, and this one does not know of that leader yet. An unknown session has not ended.
+            // A later leader opened the session, and this one does not know of that leader yet. An unknown
+            // session has not ended.
             return node.respond(id, ClientResponse::NotLeader { leader: None, term: self.term });
         }
         let Some(info) = sessions::find(node, id, attach) else { return };
@@ -108,7 +110,8 @@ impl Leader {
         self.resume_events(node, session, attach.last_event);
     }
 
-    /// Makes a link the one of a session. An earlier link of the session is closed, since its client has left it.
+    /// Makes a link the one of a session. An earlier link of the session is closed, since its client has left
+    /// it.
     fn bind(&mut self, node: &mut Node, id: LinkId, session: SessionId, info: &SessionInfo) {
         if let Some(client) = node.links.client_mut(id) {
             client.detached = false;

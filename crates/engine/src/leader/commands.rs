@@ -60,7 +60,8 @@ impl Leader {
             return;
         }
         if sequence > expected {
-            // One answer for each attempt of the client. The commands that follow the gap would only repeat it.
+            // One answer for each attempt of the client. The commands that follow the gap would only repeat
+            // it.
             if attachment.since_gap.replace(sequence).is_none_or(|newest| sequence <= newest) {
                 node.stats.gaps += 1;
                 node.respond(id, ClientResponse::Gap { expected });
@@ -129,7 +130,8 @@ impl Leader {
         stats.retries_after_snapshot += u64::from(index <= stats.restored_index);
     }
 
-    /// An applied command did not continue its session's sequence. The client sends the commands from `expected` on again.
+    /// An applied command did not continue its session's sequence. The client sends the commands from
+    /// `expected` on again.
     fn on_gap(&mut self, node: &mut Node, session: SessionId, expected: Sequence) {
         let Some(attachment) = self.attachments.get_mut(&session) else { return };
         attachment.logged = expected.previous();
@@ -140,7 +142,8 @@ impl Leader {
         }
     }
 
-    /// Makes clients repeat the commands that were dropped during a leadership transfer, once that transfer has failed.
+    /// Makes clients repeat the commands that were dropped during a leadership transfer, once that transfer
+    /// has failed.
     pub(crate) fn resume_commands(&mut self, node: &mut Node) {
         let has_failed =
             node.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader && !raft.is_handing_over());
@@ -157,13 +160,15 @@ impl Leader {
     }
 }
 
-/// Returns what to log in place of a command that is allowed now, but could exceed the rights of its client when it is applied.
+/// Returns what to log in place of a command that is allowed now, but could exceed the rights of its client
+/// when it is applied.
 fn confined(node: &Node, id: LinkId, command: &Bytes) -> Option<Bytes> {
     let client = access::name_at(node, id);
     access::rules_for(node, client)?.confine(client, command)
 }
 
-/// Decides whether a command may enter the log, or a skip if there is no body. Returns what it uses of its client's limits.
+/// Decides whether a command may enter the log, or a skip if there is no body. Returns what it uses of its
+/// client's limits.
 fn admit_command(
     node: &mut Node,
     id: LinkId,

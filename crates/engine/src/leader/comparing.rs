@@ -41,8 +41,8 @@ impl Leader {
         }
     }
 
-    /// Transfers leadership to a server with a right state, because this leader's state is wrong. There may be none, as in a
-    /// cluster of one server.
+    /// Transfers leadership to a server with a right state, because this leader's state is wrong. There may
+    /// be none, as in a cluster of one server.
     fn leave_to_right_state(&mut self, node: &mut Node) {
         let Some(raft) = node.raft.as_mut().filter(|raft| raft.is_established()) else { return };
         let voters: Vec<ServerId> = raft.configuration().voters().collect();
@@ -79,14 +79,16 @@ impl Leader {
         true
     }
 
-    /// Has the state of a follower replaced. One at a time, because a follower that waits for a state commits nothing.
+    /// Has the state of a follower replaced. One at a time, because a follower that waits for a state commits
+    /// nothing.
     fn replace_diverged(&self, node: &mut Node, can_snapshot: bool) {
         let reached = |Diverged { server, .. }: &Diverged| {
             node.peers.reaches(*server) && node.levels.knows(*server, AGREEMENT)
         };
         let Some(diverged) = self.copies.diverged().find(reached) else { return };
-        // The follower commits nothing from then on, and its memory may fill up. So the leader must be able to take a snapshot
-        // first. It must also have committed the entries of earlier terms, since that may need this follower.
+        // The follower commits nothing from then on, and its memory may fill up. So the leader must be able
+        // to take a snapshot first. It must also have committed the entries of earlier terms, since that may
+        // need this follower.
         let is_able = |raft: &Raft| raft.may_take_snapshot() && raft.is_established();
         let begins = can_snapshot && node.raft.as_ref().is_some_and(is_able);
         if let Some(link) =
@@ -98,7 +100,8 @@ impl Leader {
         if raft.snapshot_index() > behind {
             node.stats.states_replaced += u64::from(raft.replace_state(node.now, diverged.server));
         } else if raft.last().index <= behind {
-            // The follower needs the state after a later entry. If the leader can't log one now, it tries again.
+            // The follower needs the state after a later entry. If the leader can't log one now, it tries
+            // again.
             let _ = self.propose_in_term(node, &SessionEntry::Time);
         }
     }

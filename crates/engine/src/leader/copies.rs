@@ -1,4 +1,5 @@
-//! The hashes that followers have sent of their copies of a program's own resources, and the decision that follows from them.
+//! The hashes that followers have sent of their copies of a program's own resources, and the decision that
+//! follows from them.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,9 +56,11 @@ pub(crate) struct Verdict {
 pub(crate) enum Remedy {
     /// These servers take the leader's state.
     Replace(Vec<ServerId>),
-    /// The leader's copy differs from the majority's. One of these servers becomes the leader, and has the copy replaced.
+    /// The leader's copy differs from the majority's. One of these servers becomes the leader, and has the
+    /// copy replaced.
     HandOver(Vec<ServerId>),
-    /// The resource stops, because no majority agrees, or because copies differ again and again. These servers take the leader's state.
+    /// The resource stops, because no majority agrees, or because copies differ again and again. These
+    /// servers take the leader's state.
     Stop(Vec<ServerId>),
 }
 
@@ -70,8 +73,8 @@ pub(crate) struct Diverged {
 }
 
 impl Copies {
-    /// Takes a follower's report. On a new link the follower sends all its hashes again. With another state or program, the
-    /// earlier ones are void.
+    /// Takes a follower's report. On a new link the follower sends all its hashes again. With another state
+    /// or program, the earlier ones are void.
     pub(crate) fn hear(&mut self, from: ServerId, link: LinkId, report: TraceReport) {
         let TraceReport { program, since, through, waits, wrong, traces } = report;
         let before = self.others.remove(&from);
@@ -87,8 +90,8 @@ impl Copies {
         self.others.insert(from, copy);
     }
 
-    /// Compares the new hashes with the leader's `hashes`, and decides on the first difference. Only equal programs are compared, since others may differ
-    /// for good reason.
+    /// Compares the new hashes with the leader's `hashes`, and decides on the first difference. Only equal
+    /// programs are compared, since others may differ for good reason.
     pub(crate) fn judge(
         &mut self,
         hashes: &Traces,
@@ -111,7 +114,8 @@ impl Copies {
         let is_late = now.since(*self.found.get_or_insert(now)) >= PATIENCE;
         let remedy = |key: &TraceKey| Some((*key, self.remedy(hashes, key, program, own, voters, is_late)?));
         let decided: Vec<(TraceKey, Remedy)> = keys.iter().filter_map(remedy).collect();
-        // A leader with a wrong copy would spread it with its state. So it transfers leadership before any other state is replaced.
+        // A leader with a wrong copy would spread it with its state. So it transfers leadership before any
+        // other state is replaced.
         let hands_over = decided.iter().find(|(_, remedy)| matches!(remedy, Remedy::HandOver(_)));
         let (key, remedy) = hands_over.or(decided.first())?;
         let remedy = match remedy {
@@ -124,8 +128,9 @@ impl Copies {
         Some(Verdict { key: first, remedy: self.note_remedy(now, first.resource, remedy) })
     }
 
-    /// Chooses the servers of a majority that have no other wrong copy. A server with one would transfer leadership in its turn,
-    /// without end. If there is none, no server has a right state of everything, and the resource stops.
+    /// Chooses the servers of a majority that have no other wrong copy. A server with one would transfer
+    /// leadership in its turn, without end. If there is none, no server has a right state of everything, and
+    /// the resource stops.
     fn choose_leader(&self, key: &TraceKey, majority: &[ServerId], decided: &[(TraceKey, Remedy)]) -> Remedy {
         let is_wrong = |server: &ServerId| {
             let Some(copy) = self.others.get(server) else { return false };
@@ -139,7 +144,8 @@ impl Copies {
         if leaders.is_empty() { Remedy::Stop(self.differing(key)) } else { Remedy::HandOver(leaders) }
     }
 
-    /// Returns the followers whose copies differ from the leader's, without those that are being replaced already.
+    /// Returns the followers whose copies differ from the leader's, without those that are being replaced
+    /// already.
     fn differing(&self, key: &TraceKey) -> Vec<ServerId> {
         let differing = self.others.iter().filter(|(_, copy)| copy.differ.contains(key) && !copy.diverged);
         differing.map(|(server, _)| *server).collect()

@@ -1,4 +1,5 @@
-//! Duties of a leader beside commands: confirming contacts, expiring silent sessions, and logging the entries that it decides on.
+//! Duties of a leader beside commands: confirming contacts, expiring silent sessions, and logging the entries
+//! that it decides on.
 
 use core::time::Duration;
 
@@ -10,7 +11,8 @@ use atomix_raft::Refused;
 use super::Leader;
 use crate::node::Node;
 
-/// Longest time between two entries while a timer of a resource is pending. Each entry carries the cluster time.
+/// Longest time between two entries while a timer of a resource is pending. Each entry carries the cluster
+/// time.
 const TIME_ENTRY_EVERY: Duration = Duration::from_secs(60);
 
 impl Leader {
@@ -20,7 +22,8 @@ impl Leader {
         self.record_contact(node, session, Some(alive.contact));
     }
 
-    /// Notes that a frame came from a session. `contact` is the client's number for it, if it wants a confirmation.
+    /// Notes that a frame came from a session. `contact` is the client's number for it, if it wants a
+    /// confirmation.
     pub(crate) fn record_contact(&mut self, node: &Node, session: SessionId, contact: Option<u64>) {
         if let Some(raft) = node.raft.as_ref().filter(|_| node.is_established()) {
             self.liveness.contact(node.now, session, contact, raft.round());
@@ -55,7 +58,8 @@ impl Leader {
         self.duties.retry_at = refused.then(|| node.now + node.options.raft.heartbeat);
     }
 
-    /// Logs the expiry of silent sessions. Only the committed entry ends a session, and only if it was logged in the term of the decision.
+    /// Logs the expiry of silent sessions. Only the committed entry ends a session, and only if it was logged
+    /// in the term of the decision.
     fn expire_silent(&mut self, node: &mut Node) -> Result<(), Refused> {
         while let Some(&session) = self.duties.silent.front() {
             self.propose_in_term(node, &SessionEntry::Expire(Expire { session, decided_in: self.term }))?;

@@ -1,4 +1,5 @@
-//! Events of resources, as a leader delivers them: when they leave, when acknowledgements are logged, which replies wait for them.
+//! Events of resources, as a leader delivers them: when they leave, when acknowledgements are logged, which
+//! replies wait for them.
 
 use atomix_protocol::client::{ClientResponse, NotLogged, ReplyHeader, ReplyOutcome};
 use atomix_protocol::oversize::ReplyTooLarge;
@@ -13,8 +14,9 @@ use super::{Leader, readers};
 use crate::node::Node;
 
 impl Leader {
-    /// Sends the reply to a command. After an atomic write the reply waits until all live sessions have acknowledged the events of its
-    /// index; a retry waits in the same way. Replies to other commands do not wait behind it.
+    /// Sends the reply to a command. After an atomic write the reply waits until all live sessions have
+    /// acknowledged the events of its index; a retry waits in the same way. Replies to other commands do not
+    /// wait behind it.
     pub(super) fn answer(
         &mut self,
         node: &mut Node,
@@ -84,7 +86,8 @@ impl Leader {
         }
     }
 
-    /// Sends the events after `last_event` on a session's new link. `last_event` is the last one that the client has.
+    /// Sends the events after `last_event` on a session's new link. `last_event` is the last one that the
+    /// client has.
     pub(super) fn resume_events(&mut self, node: &mut Node, session: SessionId, last_event: Index) {
         let before = self.deliveries.first_atomic(&node.table, session);
         self.deliveries.attached(&node.table, session, last_event);
@@ -145,8 +148,8 @@ impl Leader {
         }
     }
 
-    /// A session was given up for its full outbox, or as a late reader. Its contacts count no more, so it expires. No reply waits for its
-    /// acknowledgements.
+    /// A session was given up for its full outbox, or as a late reader. Its contacts count no more, so it
+    /// expires. No reply waits for its acknowledgements.
     pub(super) fn on_given_up(&mut self, node: &mut Node, session: SessionId) {
         node.stats.overflows += 1;
         self.duties.giving_up.remove(&session);
@@ -201,8 +204,9 @@ impl Leader {
         Ok(())
     }
 
-    /// Logs acknowledgements before a snapshot, so that the snapshot does not contain acknowledged events. Returns whether the
-    /// snapshot has to wait for that entry. If the log takes no entry now, the snapshot does not wait.
+    /// Logs acknowledgements before a snapshot, so that the snapshot does not contain acknowledged events.
+    /// Returns whether the snapshot has to wait for that entry. If the log takes no entry now, the snapshot
+    /// does not wait.
     pub(crate) fn fold_before_snapshot(&mut self, node: &mut Node, first: bool) -> bool {
         if first && self.fold(node).is_err() {
             return false;

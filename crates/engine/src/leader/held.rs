@@ -11,7 +11,8 @@ use bytes::Bytes;
 #[derive(Debug, Default)]
 pub(crate) struct HeldReplies {
     by_index: BTreeMap<Index, Held>,
-    /// The indexes that each session has not acknowledged. Invariant: each is in `by_index`, and counts once in its `waits_for`.
+    /// The indexes that each session has not acknowledged. Invariant: each is in `by_index`, and counts once
+    /// in its `waits_for`.
     by_session: BTreeMap<SessionId, BTreeSet<Index>>,
 }
 
@@ -50,7 +51,8 @@ impl HeldReplies {
         self.by_index.is_empty()
     }
 
-    /// Notes that a session has acknowledged all events through `through`. Returns what waits for no other session.
+    /// Notes that a session has acknowledged all events through `through`. Returns what waits for no other
+    /// session.
     pub(crate) fn release(&mut self, session: SessionId, through: Index) -> Vec<Held> {
         let Some(indexes) = self.by_session.get_mut(&session) else {
             return Vec::new();

@@ -1,4 +1,5 @@
-//! Raising the levels of resource kinds. When the programs of all members have a higher level, the leader logs it.
+//! Raising the levels of resource kinds. When the programs of all members have a higher level, the leader
+//! logs it.
 //!
 //! Until a kind has a level, the leader refuses commands that would create such a resource.
 
@@ -10,15 +11,16 @@ use super::Leader;
 use crate::node::Node;
 
 impl Leader {
-    /// Logs the levels that all members with a state have by now. Each leader compares them again in its own term.
+    /// Logs the levels that all members with a state have by now. Each leader compares them again in its own
+    /// term.
     pub(super) fn raise_levels(&mut self, node: &mut Node) -> Result<(), Refused> {
         let is_stale = self.duties.levels_compared != Some(node.levels.changes);
         let Some(raft) = node.raft.as_ref().filter(|_| is_stale) else { return Ok(()) };
         let (term, own) = (self.term, raft.server());
         let members = &raft.configuration().members;
-        // A wiped server that came back has a new id, and its old record names the same address. The old record's state is gone,
-        // so its level does not count. Any process can pretend to be the new server, so that one must answer at the address, and
-        // the old one must not.
+        // A wiped server that came back has a new id, and its old record names the same address. The old
+        // record's state is gone, so its level does not count. Any process can pretend to be the new server,
+        // so that one must answer at the address, and the old one must not.
         let is_there = |member: &Member| node.peers.reaches(member.id);
         let is_replaced = |member: &&Member| {
             let address = &member.peer_address;
@@ -26,7 +28,8 @@ impl Leader {
                 && members.iter().any(|m| m.id > member.id && m.peer_address == *address && is_there(m))
         };
         let is_gone = |member: &Member| !node.levels.others.contains_key(&member.id) && is_replaced(&member);
-        // A link can stay open for a while after the process at its other end has died. A live process answers a probe.
+        // A link can stay open for a while after the process at its other end has died. A live process
+        // answers a probe.
         let doubtful =
             members.iter().filter(is_replaced).filter_map(|member| node.levels.others.get(&member.id));
         let doubtful: Vec<LinkId> = doubtful.map(|(link, _)| *link).collect();

@@ -1,4 +1,5 @@
-//! Serving clients while leading. A [`Leader`] exists only while this server leads, and goes when the term ends.
+//! Serving clients while leading. A [`Leader`] exists only while this server leads, and goes when the term
+//! ends.
 
 mod attaching;
 mod commands;
@@ -65,7 +66,8 @@ struct Duties {
     overflowing: BTreeSet<SessionId>,
     /// Sessions whose `Overflow` entry is in the log, and not applied yet.
     giving_up: BTreeSet<SessionId>,
-    /// Stops of resources that are in the log, each with its entry. A resource that was resumed can stop again.
+    /// Stops of resources that are in the log, each with its entry. A resource that was resumed can stop
+    /// again.
     stops: BTreeSet<(ResourceId, Option<Index>)>,
     /// The unapplied `Acknowledge` entry, at most one at a time.
     fold: Option<Index>,
@@ -86,16 +88,19 @@ struct Attachment {
     link: Option<LinkId>,
     /// Last sequence in this leader's log. Invariant: all earlier ones are in the log too, or were applied.
     logged: Sequence,
-    /// Newest sequence received since a gap was reported. A sequence that is not newer begins another attempt.
+    /// Newest sequence received since a gap was reported. A sequence that is not newer begins another
+    /// attempt.
     since_gap: Option<Sequence>,
-    /// Whether a command was dropped during a leadership transfer. Later commands are dropped too, until the transfer ends.
+    /// Whether a command was dropped during a leadership transfer. Later commands are dropped too, until the
+    /// transfer ends.
     dropped: bool,
     closing: bool,
     /// Name of the client at the latest link.
     client: Option<Box<str>>,
     /// The timeout that the client was told last.
     timeout: Duration,
-    /// Whether the client has asked to open a resource whose writers may wait for it, and that it can't change.
+    /// Whether the client has asked to open a resource whose writers may wait for it, and that it can't
+    /// change.
     opens_to_read: bool,
     /// Unanswered commands whose entries are confined to the rights of the client.
     confined: BTreeSet<Sequence>,
@@ -128,7 +133,8 @@ impl Leader {
         }
     }
 
-    /// Ends the leadership, and sends its clients to the next leader. `redirect_reads` does so with the queries of a link.
+    /// Ends the leadership, and sends its clients to the next leader. `redirect_reads` does so with the
+    /// queries of a link.
     pub(crate) fn step_down(mut self, node: &mut Node, mut redirect_reads: impl FnMut(&mut Node, LinkId)) {
         node.leads_in = None;
         self.applied(node, Index(u64::MAX));

@@ -1,13 +1,15 @@
 //! How many `Time` entries a leader logs at once.
 //!
-//! One entry handles only a few deadlines of a resource, and all versions must agree on that number. So if many deadlines pass at
-//! once, the leader logs more entries per round trip.
+//! One entry handles only a few deadlines of a resource, and all versions must agree on that number. So if
+//! many deadlines pass at once, the leader logs more entries per round trip.
 
 use atomix_protocol::limits;
 
-/// Most entries at once. With 8 deadlines each, they remove as many keys as one session can have writes in flight.
+/// Most entries at once. With 8 deadlines each, they remove as many keys as one session can have writes in
+/// flight.
 const MOST_ENTRIES: u32 = 128;
-/// Unacknowledged bytes in an outbox from which the pace falls. Acknowledged ones that are not logged yet may take half of the room.
+/// Unacknowledged bytes in an outbox from which the pace falls. Acknowledged ones that are not logged yet may
+/// take half of the room.
 const CROWDED_BYTES: u64 = limits::OPTIONAL_EVENTS_BYTES / 8;
 
 /// The number of `Time` entries in the last round.
@@ -24,7 +26,8 @@ impl Pace {
         self.is_crowded |= bytes >= CROWDED_BYTES;
     }
 
-    /// Returns the number of entries for the next round. `is_behind`: the last applied entry has left a timer that was due.
+    /// Returns the number of entries for the next round. `is_behind`: the last applied entry has left a timer
+    /// that was due.
     pub(super) fn next_round(&mut self, is_behind: bool) -> u32 {
         let entries = match (is_behind, self.is_crowded) {
             (false, _) => 1,

@@ -1,10 +1,12 @@
 //! Clients that may only read a resource must not delay its writers for a time of their own choice (A5).
 //!
-//! A writer may wait until all watchers have acknowledged its events. Three measures bound that wait for readers:
+//! A writer may wait until all watchers have acknowledged its events. Three measures bound that wait for
+//! readers:
 //!
 //! 1. A client without any other right gets at most the timeout of readers for its session.
-//! 2. Another client learns that timeout when it becomes a reader of such a resource, and counts on its session for no longer.
-//!    The cluster keeps the session for the timeout in the log, because the client may not have learned of the lower one.
+//! 2. Another client learns that timeout when it becomes a reader of such a resource, and counts on its
+//!    session for no longer. The cluster keeps the session for the timeout in the log, because the client may
+//!    not have learned of the lower one.
 //! 3. The leader gives up a session that has not acknowledged such an event within the timeout of readers.
 //!    No keep-alive is confirmed meanwhile, so the client no longer counts on its session by then.
 
@@ -24,7 +26,8 @@ use super::Leader;
 use crate::access;
 use crate::node::Node;
 
-/// Indexes with events that writers may wait for, each with the start of its wait on the clock without stalls. Oldest first.
+/// Indexes with events that writers may wait for, each with the start of its wait on the clock without
+/// stalls. Oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Awaited(VecDeque<(LocalTime, Index)>);
 
@@ -58,8 +61,8 @@ pub(super) fn longest_timeout(node: &Node, id: LinkId) -> Duration {
     }
 }
 
-/// Reports the end of a session that was given up, if its client would otherwise wait longer for it than the timeout of readers.
-/// Returns whether it did. The session keeps its locks until it expires.
+/// Reports the end of a session that was given up, if its client would otherwise wait longer for it than the
+/// timeout of readers. Returns whether it did. The session keeps its locks until it expires.
 pub(super) fn dismiss(node: &mut Node, id: LinkId, session: SessionId) -> bool {
     let lingers = |info: SessionInfo| info.given_up && info.timeout > reader_timeout(node);
     let is_dismissed = node.rules().is_some() && node.table.session(session).is_some_and(lingers);
@@ -92,8 +95,8 @@ impl Leader {
         attachment.timeout
     }
 
-    /// Makes a client learn the timeout of readers before a command opens a resource whose writers may wait for it. Returns whether
-    /// the link was closed for that. The client then sends the command again.
+    /// Makes a client learn the timeout of readers before a command opens a resource whose writers may wait
+    /// for it. Returns whether the link was closed for that. The client then sends the command again.
     pub(super) fn lower_timeout_for(
         &mut self,
         node: &mut Node,
@@ -131,8 +134,8 @@ impl Leader {
         }
     }
 
-    /// Logs that sessions are given up which owe an acknowledgement as readers for too long. Each event has its own time, so a reader
-    /// gains nothing by acknowledging slowly.
+    /// Logs that sessions are given up which owe an acknowledgement as readers for too long. Each event has
+    /// its own time, so a reader gains nothing by acknowledging slowly.
     pub(super) fn give_up_readers(&mut self, node: &mut Node) -> Result<(), Refused> {
         let Some(now) = self.liveness.read_clock(node.now).filter(|_| node.is_established()) else {
             return Ok(());

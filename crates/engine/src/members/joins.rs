@@ -1,6 +1,8 @@
-//! Join requests, as a leader handles them. It adds the server as a learner, and promotes it when it has caught up.
+//! Join requests, as a leader handles them. It adds the server as a learner, and promotes it when it has
+//! caught up.
 //!
-//! A server whose directory was wiped joins in the same way, under a new id. The change that gives it the vote removes its old record.
+//! A server whose directory was wiped joins in the same way, under a new id. The change that gives it the
+//! vote removes its old record.
 
 use atomix_protocol::change::{Change, ChangeRefused, NewMember};
 use atomix_protocol::{Configuration, LinkId, Member, MemberKind, ServerId};
@@ -11,8 +13,8 @@ use crate::node::Node;
 use crate::node::links::Stage;
 use crate::output::Notice;
 
-/// Handles a join request: from a server without a cluster, or from a member that wants a higher role or has moved. Only the
-/// leader acts on it. What the leader can't do yet is requested again.
+/// Handles a join request: from a server without a cluster, or from a member that wants a higher role or has
+/// moved. Only the leader acts on it. What the leader can't do yet is requested again.
 pub(crate) fn on_join(node: &mut Node, id: LinkId, joining: &NewMember) {
     let (itself, server) = match node.links.stage(id) {
         Some(Stage::Forming(hello)) => (Some(hello.incarnation), None),
@@ -26,7 +28,8 @@ pub(crate) fn on_join(node: &mut Node, id: LinkId, joining: &NewMember) {
     if itself != Some(joining.incarnation) {
         return node.reject(id, "a join request for another data directory than the sender's".into());
     }
-    // A long address could make the configuration too large for a frame. It does not appear in the notice either.
+    // A long address could make the configuration too large for a frame. It does not appear in the notice
+    // either.
     if joining.address_too_long().is_some() {
         return node.reject(id, "a join request with an address that is too long".into());
     }
@@ -35,7 +38,8 @@ pub(crate) fn on_join(node: &mut Node, id: LinkId, joining: &NewMember) {
     {
         return;
     }
-    // A removed server that does not know of its removal yet is not added again, since its directory has an id already.
+    // A removed server that does not know of its removal yet is not added again, since its directory has an
+    // id already.
     let removed = server.is_some_and(|id| node.configuration().is_none_or(|c| c.member(id).is_none()))
         || node.roster.has_departed(joining.incarnation);
     if removed || !node.is_established() || node.unnoted_configuration().is_some() {
@@ -68,8 +72,8 @@ pub(crate) fn on_join(node: &mut Node, id: LinkId, joining: &NewMember) {
     }
 }
 
-/// Returns the next change towards a configuration in which the server has the role that it wants. `None` if no change is needed,
-/// or possible.
+/// Returns the next change towards a configuration in which the server has the role that it wants. `None` if
+/// no change is needed, or possible.
 fn step_towards(
     configuration: &Configuration,
     joining: &NewMember,
@@ -140,7 +144,8 @@ mod tests {
         NewMember { incarnation, peer_address, client_address, kind, priority: 0 }
     }
 
-    /// Server 1 leads three voters, each at the address of its number, and these. `reached` are those it has links to.
+    /// Server 1 leads three voters, each at the address of its number, and these. `reached` are those it has
+    /// links to.
     #[track_caller]
     fn check(others: Vec<Member>, joining: NewMember, reached: &[u64], expected: &str) {
         let mut members: Vec<Member> = (1..=3).map(|id| member(id, id, Voter)).collect();

@@ -1,4 +1,5 @@
-//! Keeping members: changes of the configuration and of the leader, and what follows from a new configuration.
+//! Keeping members: changes of the configuration and of the leader, and what follows from a new
+//! configuration.
 
 pub(crate) mod joins;
 mod moved;
@@ -13,7 +14,8 @@ use crate::node::Node;
 use crate::node::membership::{Membership, NonMember};
 use crate::output::Notice;
 
-/// How long a removed server may still connect, to learn of its removal: a multiple of the longest election timeout.
+/// How long a removed server may still connect, to learn of its removal: a multiple of the longest election
+/// timeout.
 const GRACE: u32 = 10;
 
 /// Changes of members that are under way.
@@ -97,7 +99,8 @@ impl Members {
     /// Returns true once after each change of the configuration in use, or of the committed one.
     pub(crate) fn take_new_configuration(&mut self, node: &Node) -> bool {
         let Some(raft) = &node.raft else { return false };
-        // An uncommitted configuration can be undone, and replaced by another one at the same index. So its term counts too.
+        // An uncommitted configuration can be undone, and replaced by another one at the same index. So its
+        // term counts too.
         let used = raft.configuration().index;
         let configurations = ((raft.entry_term(used), used), node.roster.committed_index());
         self.linked_for.replace(configurations) != Some(configurations)

@@ -1,7 +1,7 @@
 //! Members that have moved: they answer at another address than the configuration names.
 //!
-//! A server that moves keeps its data directory, and so its vote. The others find it through their lists, or through its own
-//! report. The leader then writes the new address into the configuration.
+//! A server that moves keeps its data directory, and so its vote. The others find it through their lists, or
+//! through its own report. The leader then writes the new address into the configuration.
 
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::change::NewMember;
@@ -15,7 +15,8 @@ use crate::node::Node;
 use crate::output::Notice;
 
 impl Members {
-    /// Forgets the new addresses that the configuration in use contains, and reports this server's own one if that is missing.
+    /// Forgets the new addresses that the configuration in use contains, and reports this server's own one if
+    /// that is missing.
     pub(crate) fn compare_addresses(&mut self, node: &mut Node) {
         let Some(configuration) = node.configuration().cloned() else { return };
         let is_new = |server: &ServerId, address: &Address| match configuration.member(*server) {
@@ -45,8 +46,8 @@ impl Members {
         }
     }
 
-    /// Transfers leadership once, so that another leader logs this server's new address. A leader does not know whether the
-    /// others reach it there.
+    /// Transfers leadership once, so that another leader logs this server's new address. A leader does not
+    /// know whether the others reach it there.
     fn move_leader(&mut self, node: &mut Node, own: ServerId, new: &NewMember) {
         if !node.is_established() {
             return;
@@ -97,7 +98,8 @@ pub(crate) fn on_new_address(node: &mut Node, server: ServerId, new: &NewMember)
     true
 }
 
-/// Writes the addresses of a member into the configuration. If this leader can't do that now, the member repeats its report.
+/// Writes the addresses of a member into the configuration. If this leader can't do that now, the member
+/// repeats its report.
 fn relocate(node: &mut Node, server: ServerId, new: &NewMember) {
     if retired::before_move(node, server, &new.peer_address).is_err() {
         return;

@@ -10,7 +10,8 @@ use crate::node::Node;
 
 /// Most waiting requests of operators on one link.
 const WAITING: usize = 16;
-/// Longest wait of a server that is to be shut down for the next leader: a multiple of the longest election timeout.
+/// Longest wait of a server that is to be shut down for the next leader: a multiple of the longest election
+/// timeout.
 const HAND_OVER: u32 = 2;
 
 impl Members {
@@ -45,8 +46,8 @@ impl Members {
         }
     }
 
-    /// This server is to be shut down. It transfers its leadership first, so that the cluster does not have to wait for an
-    /// election timeout.
+    /// This server is to be shut down. It transfers its leadership first, so that the cluster does not have
+    /// to wait for an election timeout.
     pub(crate) fn on_hand_over(&mut self, node: &mut Node) {
         let handed = matches!(transfer(node, None), Ok(_) | Err(TransferRefused::Pending));
         node.stats.handed_over_at_shutdown += u64::from(handed);

@@ -1,10 +1,12 @@
-//! Addresses that have left the cluster. A certificate that names one must not join again by itself, and so regain all rights.
+//! Addresses that have left the cluster. A certificate that names one must not join again by itself, and so
+//! regain all rights.
 //!
-//! The replicated levels hold one pseudo kind for each such address. An odd level means that the address has left, and an even one that
-//! it was admitted again. Servers of all releases apply these entries alike, and keep the levels in snapshots and backups.
+//! The replicated levels hold one pseudo kind for each such address. An odd level means that the address has
+//! left, and an even one that it was admitted again. Servers of all releases apply these entries alike, and
+//! keep the levels in snapshots and backups.
 //!
-//! The leader logs the level before the configuration. So no removal is committed without it. If the removal is lost, the level does
-//! no harm, because it counts only for certificates that name no member.
+//! The leader logs the level before the configuration. So no removal is committed without it. If the removal
+//! is lost, the level does no harm, because it counts only for certificates that name no member.
 
 use atomix_protocol::change::{Change, ChangeRefused};
 use atomix_protocol::session::{RaiseLevel, SessionEntry};
@@ -44,7 +46,8 @@ pub(super) fn change(node: &mut Node, change: &Change) -> Result<EntryId, Change
     node.raft.as_mut().ok_or(not_leader)?.change(node.now, change)
 }
 
-/// Logs that a member is about to move to another address. An earlier certificate may name only the address that it leaves.
+/// Logs that a member is about to move to another address. An earlier certificate may name only the address
+/// that it leaves.
 pub(super) fn before_move(node: &mut Node, server: ServerId, to: &Address) -> Result<(), ChangeRefused> {
     let from = node.record(server).map(|record| record.peer_address.clone());
     let Some(from) = from.filter(|from| from != to && uses_certificates(node)) else { return Ok(()) };

@@ -1,4 +1,5 @@
-//! What each client uses of this server. The state is not replicated: only the server that accepts a request decides about limits.
+//! What each client uses of this server. The state is not replicated: only the server that accepts a request
+//! decides about limits.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -40,7 +41,8 @@ impl Amounts {
     }
 }
 
-/// The two rates of a client. A refused command costs a skip. With one rate, the skips of a client that retries would use all of it.
+/// The two rates of a client. A refused command costs a skip. With one rate, the skips of a client that
+/// retries would use all of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rate {
     Commands,
@@ -100,7 +102,8 @@ impl Accounts {
         has_room
     }
 
-    /// Removes unused accounts when their number has doubled. An account outlives its connections, so a new one does not renew a rate.
+    /// Removes unused accounts when their number has doubled. An account outlives its connections, so a new
+    /// one does not renew a rate.
     pub(crate) fn sweep(&mut self, now: LocalTime) {
         if self.accounts.len() > 2 * self.kept {
             self.accounts.retain(|_, account| {

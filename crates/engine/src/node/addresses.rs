@@ -8,7 +8,8 @@ use super::Node;
 use super::membership::Membership;
 
 impl Node {
-    /// Returns a server's record from the configuration in use, or else from the committed one, or from before its removal.
+    /// Returns a server's record from the configuration in use, or else from the committed one, or from
+    /// before its removal.
     pub(crate) fn record(&self, server: ServerId) -> Option<&Member> {
         let used = self.configuration().and_then(|configuration| configuration.member(server));
         let committed = || self.roster.committed.as_ref().and_then(|committed| committed.member(server));
@@ -16,7 +17,8 @@ impl Node {
         used.or_else(committed).or_else(departed)
     }
 
-    /// Chooses the addresses to dial: those of the list, of the configurations in use and committed, and of members removed lately.
+    /// Chooses the addresses to dial: those of the list, of the configurations in use and committed, and of
+    /// members removed lately.
     pub(crate) fn update_targets(&mut self) {
         let mut wanted: BTreeMap<Address, bool> = BTreeMap::new();
         let has_left = match &self.membership {
@@ -32,7 +34,8 @@ impl Node {
             let members = configurations.flat_map(|configuration| &configuration.members);
             let departed = self.roster.departed.values().map(|(member, _)| member);
             let own = self.server().and_then(|own| self.record(own)).map(|own| own.peer_address.clone());
-            // Another server may use this one's earlier address now. In that case an operator has listed the address.
+            // Another server may use this one's earlier address now. In that case an operator has listed the
+            // address.
             let known = members.chain(departed).map(|member| &member.peer_address);
             let known = known.chain(self.roster.moved.values());
             let known =
@@ -44,8 +47,8 @@ impl Node {
         self.peers.set_targets(self.now, wanted);
     }
 
-    /// Notes the address at which a member answered. If the member is connected at no other address, it is dialled there until
-    /// the configuration names that address.
+    /// Notes the address at which a member answered. If the member is connected at no other address, it is
+    /// dialled there until the configuration names that address.
     pub(crate) fn note_address(&mut self, server: ServerId, address: &Address) {
         // A configuration that is too old to name the member does not name its address either.
         if self.record(server).is_some_and(|record| record.peer_address == *address) {

@@ -13,11 +13,14 @@ use atomix_session::{EVENT_ROOM, KindLevel, LEADERSHIPS};
 /// The levels of the members' programs.
 #[derive(Debug, Default)]
 pub(crate) struct Levels {
-    /// Levels of this server's program, by kind. Empty if the state machine has no kinds, and so needs no levels.
+    /// Levels of this server's program, by kind. Empty if the state machine has no kinds, and so needs no
+    /// levels.
     pub(crate) own: BTreeMap<String, u16>,
-    /// Levels of the other servers, each with the link on which they came. A server that disconnects may come back with another program.
+    /// Levels of the other servers, each with the link on which they came. A server that disconnects may come
+    /// back with another program.
     pub(crate) others: BTreeMap<ServerId, (LinkId, BTreeMap<String, u16>)>,
-    /// Number of times that a member, or its program, may have changed. A leader compares the levels again after each.
+    /// Number of times that a member, or its program, may have changed. A leader compares the levels again
+    /// after each.
     pub(crate) changes: u64,
 }
 
@@ -58,12 +61,14 @@ impl Levels {
         self.others.get(&server).is_some_and(|(_, kinds)| kinds.contains_key(kind))
     }
 
-    /// Returns whether a connected server lacks a kind that all had before. Such a server runs an earlier program again.
+    /// Returns whether a connected server lacks a kind that all had before. Such a server runs an earlier
+    /// program again.
     pub(crate) fn is_missing(&self, kind: &str) -> bool {
         self.others.values().any(|(_, kinds)| !kinds.contains_key(kind))
     }
 
-    /// Returns the level of a kind that all of these servers have. It is zero if one of them lacks the kind, or has not reported.
+    /// Returns the level of a kind that all of these servers have. It is zero if one of them lacks the kind,
+    /// or has not reported.
     pub(crate) fn common(&self, kind: &str, own: u16, servers: impl Iterator<Item = ServerId>) -> u16 {
         let of = |server| self.others.get(&server).and_then(|(_, kinds)| kinds.get(kind)).copied();
         servers.fold(own, |least, server| least.min(of(server).unwrap_or(0)))

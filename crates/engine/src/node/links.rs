@@ -49,8 +49,8 @@ pub(crate) enum Stage {
     Contested(Hello),
     /// To a server without a common cluster. Only messages about forming and joining a cluster pass.
     Forming(Hello),
-    /// To a member. Raft messages go from the dialling end to the other one. Only a server whose configuration does not name this one's
-    /// address yet answers on the same link.
+    /// To a member. Raft messages go from the dialling end to the other one. Only a server whose
+    /// configuration does not name this one's address yet answers on the same link.
     Peer(PeerLink),
     /// From a client.
     Client(ClientLink),
@@ -60,7 +60,8 @@ pub(crate) enum Stage {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerLink {
     pub(crate) server: ServerId,
-    /// The data directory shown in the handshake. Invariant: no frame counts once a record of `server` names another directory.
+    /// The data directory shown in the handshake. Invariant: no frame counts once a record of `server` names
+    /// another directory.
     pub(crate) incarnation: Incarnation,
     pub(crate) boot_nonce: BootNonce,
 }
@@ -72,7 +73,8 @@ pub(crate) struct ClientLink {
     pub(crate) session: Option<SessionId>,
     /// The session that only reads on this link.
     pub(crate) reads_as: Option<SessionId>,
-    /// Whether a session was attached, and its client has learned that it no longer is. Requests sent before that are ignored.
+    /// Whether a session was attached, and its client has learned that it no longer is. Requests sent before
+    /// that are ignored.
     pub(crate) detached: bool,
     /// A request that waits until this leader is established, or until the session is known here.
     pub(crate) parked: Option<ClientRequest>,

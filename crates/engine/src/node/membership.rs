@@ -1,4 +1,5 @@
-//! What this server is in its cluster, and what it knows of the members beside the configuration that consensus uses.
+//! What this server is in its cluster, and what it knows of the members beside the configuration that
+//! consensus uses.
 
 use std::collections::BTreeMap;
 
@@ -95,8 +96,8 @@ impl Roster {
         self.departed.values().any(|(member, _)| member.incarnation == directory)
     }
 
-    /// Returns the earlier id of a server that a change would add again. Its directory keeps that id, so the server would never
-    /// use a new one.
+    /// Returns the earlier id of a server that a change would add again. Its directory keeps that id, so the
+    /// server would never use a new one.
     pub(crate) fn departed_with(&self, change: &Change) -> Option<ServerId> {
         let had = |member: &Member| change.add.iter().any(|new| new.incarnation == member.incarnation);
         self.departed.values().find(|(member, _)| had(member)).map(|(member, _)| member.id)

@@ -1,6 +1,7 @@
 //! What all parts of a server share: consensus, the replicated state, the links, and the outputs.
 //!
-//! The parts call [`Node`]. It calls none of them. When it closes a link, the engine tells the parts afterwards.
+//! The parts call [`Node`]. It calls none of them. When it closes a link, the engine tells the parts
+//! afterwards.
 
 pub(crate) mod accounts;
 mod addresses;
@@ -39,8 +40,8 @@ pub(crate) struct Node {
     pub(crate) identity: Identity,
     pub(crate) membership: Membership,
     pub(crate) roster: Roster,
-    /// Consensus. Invariant: `Some` iff the disk works, and this directory is in its durable configuration, or was at some time since this
-    /// process started.
+    /// Consensus. Invariant: `Some` iff the disk works, and this directory is in its durable configuration,
+    /// or was at some time since this process started.
     pub(crate) raft: Option<Raft>,
     /// The term in which this server leads. Invariant: `Some` iff the engine has a `Leader`.
     pub(crate) leads_in: Option<Term>,
@@ -101,7 +102,8 @@ impl Node {
         }
     }
 
-    /// Appends an entry of the session table to the log, and returns its index. With `decided_in`, only a leader of that term does.
+    /// Appends an entry of the session table to the log, and returns its index. With `decided_in`, only a
+    /// leader of that term does.
     pub(crate) fn propose(&mut self, payload: Bytes, decided_in: Option<Term>) -> Result<Index, Refused> {
         let Some(raft) = &mut self.raft else { return Err(Refused::NotLeader { leader: None }) };
         Ok(raft.propose(self.now, EntryKind::Session, payload, decided_in)?.index)
@@ -205,7 +207,8 @@ impl Node {
         self.raft.as_ref().is_some_and(|raft| raft.is_majority(|server| server == raft.server()))
     }
 
-    /// Returns the client address of the leader, if one is known. This server names itself only once it is established.
+    /// Returns the client address of the leader, if one is known. This server names itself only once it is
+    /// established.
     pub(crate) fn leader_address(&self) -> Option<Address> {
         if let Some(failed) = self.failed() {
             return failed.leader.clone();
@@ -223,8 +226,9 @@ impl Node {
         ClientResponse::NotLeader { leader: self.leader_address(), term }
     }
 
-    /// Returns the index of a configuration that is committed, but whose removed servers this leader has not noted yet. Until
-    /// then no change starts. Otherwise a removed server could be added a second time, and keep its earlier id.
+    /// Returns the index of a configuration that is committed, but whose removed servers this leader has not
+    /// noted yet. Until then no change starts. Otherwise a removed server could be added a second time, and
+    /// keep its earlier id.
     pub(crate) fn unnoted_configuration(&self) -> Option<Index> {
         let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader)?;
         let noted = self.roster.committed_index();

@@ -1,7 +1,8 @@
 //! Sends large results only as fast as their client takes them (S15).
 //!
-//! A thousand small requests can have a gigabyte of results. If the server sent them all at once, it would close the link for the
-//! bytes that wait. So the server sends a ping behind its results. Clients of all releases answer it, and so confirm those results.
+//! A thousand small requests can have a gigabyte of results. If the server sent them all at once, it would
+//! close the link for the bytes that wait. So the server sends a ping behind its results. Clients of all
+//! releases answer it, and so confirm those results.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ use bytes::Bytes;
 
 use super::Node;
 
-/// A ping follows after this many bytes. The answer then usually arrives before the server has to wait for it.
+/// A ping follows after this many bytes. The answer then usually arrives before the server has to wait for
+/// it.
 const PING_EVERY: u64 = RESULT_BYTES_IN_FLIGHT / 4;
 /// Shorter replies never wait. A whole window of them is small.
 const LARGE_REPLY_BYTES: usize = 1 << 10;

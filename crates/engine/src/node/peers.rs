@@ -44,7 +44,8 @@ pub(crate) struct Target {
 #[derive(Debug)]
 pub(crate) struct Peers {
     pub(crate) targets: BTreeMap<Address, Target>,
-    /// Links that this server dialled. Its messages leave on them. A server that does not know this one's address answers on them too.
+    /// Links that this server dialled. Its messages leave on them. A server that does not know this one's
+    /// address answers on them too.
     pub(crate) outgoing: BTreeMap<ServerId, LinkId>,
     /// Links that the other servers dialled. Their messages arrive on them.
     pub(crate) incoming: BTreeMap<ServerId, LinkId>,
@@ -104,8 +105,8 @@ impl Peers {
         }
     }
 
-    /// Notes that a server of this cluster answered at a dialled address. Returns whether a member is expected there. An address
-    /// that is only listed is not dialled again.
+    /// Notes that a server of this cluster answered at a dialled address. Returns whether a member is
+    /// expected there. An address that is only listed is not dialled again.
     pub(crate) fn met_member(&mut self, address: &Address, now: LocalTime) -> bool {
         let Some(target) = self.targets.get_mut(address) else { return false };
         target.asked = true;
@@ -148,8 +149,8 @@ impl Peers {
         listed.filter(|address| self.targets.get(*address).is_some_and(|target| target.open_since.is_none()))
     }
 
-    /// Returns how many of the other listed servers belonged to a cluster when they last answered, and whether one of them is
-    /// connected now.
+    /// Returns how many of the other listed servers belonged to a cluster when they last answered, and
+    /// whether one of them is connected now.
     pub(crate) fn presence(&self, cluster: ClusterId, options: &Options) -> (usize, bool) {
         let members = || self.listed(options).filter(|target| target.cluster == Some(cluster));
         (members().count(), members().any(|target| target.open_since.is_some()))

@@ -18,9 +18,9 @@ impl Node {
         self.push(Output::Send(id, frame.encode(GroupId::DEFAULT)));
     }
 
-    /// Sends a message of consensus, or drops it if the server is not connected: consensus repeats what matters. If this server's
-    /// configuration is too old to name the other one's address, the answer goes back on the other one's link. Otherwise that one
-    /// might never be elected.
+    /// Sends a message of consensus, or drops it if the server is not connected: consensus repeats what
+    /// matters. If this server's configuration is too old to name the other one's address, the answer goes
+    /// back on the other one's link. Otherwise that one might never be elected.
     pub(crate) fn send_to(&mut self, to: ServerId, message: PeerMessage) {
         let links = [&self.peers.outgoing, &self.peers.incoming];
         if let Some(link) = links.iter().find_map(|links| links.get(&to)).copied() {
@@ -32,8 +32,8 @@ impl Node {
         self.send(id, &Frame::Response(response));
     }
 
-    /// Sends clients the addresses of the members, since those that a client was started with may all be replaced one day. A removed server
-    /// sends them too.
+    /// Sends clients the addresses of the members, since those that a client was started with may all be
+    /// replaced one day. A removed server sends them too.
     pub(crate) fn tell_servers(&mut self, links: &[LinkId]) {
         let Some(configuration) = self.roster.committed.as_ref().or(self.configuration()) else { return };
         let of_kind = |kind| configuration.members.iter().filter(move |member| member.kind == kind);

@@ -27,14 +27,16 @@ const READS: usize = 4_096;
 /// Most memory that the waiting queries of all links take together.
 const READ_BYTES: usize = 64 << 20;
 
-/// A follower answers from its own state while the last heartbeat is at most this many heartbeat intervals old.
+/// A follower answers from its own state while the last heartbeat is at most this many heartbeat intervals
+/// old.
 const FRESH_HEARTBEATS: u32 = 2;
 
 /// The reads of this server.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     waiting: WaitingReads,
-    /// Attachments of clients that have seen entries which this leader lacks. Each waits for the read that confirms the leadership.
+    /// Attachments of clients that have seen entries which this leader lacks. Each waits for the read that
+    /// confirms the leadership.
     attachments: BTreeMap<u64, (LinkId, Attach)>,
     /// The latest leadership that was reported to clients that read here.
     reported: Option<Leadership>,
@@ -100,8 +102,8 @@ impl Reads {
         }
     }
 
-    /// Marks reads as confirmed. Either a heartbeat round has begun after they came, or the lease allows them for now. Otherwise the
-    /// client accepts a state as fresh as this server's.
+    /// Marks reads as confirmed. Either a heartbeat round has begun after they came, or the lease allows them
+    /// for now. Otherwise the client accepts a state as fresh as this server's.
     pub(crate) fn confirm(&mut self, node: &mut Node, reads: &[u64], index: Index, lease: bool) {
         let (applied, _) = node.table.applied();
         for read in reads {

@@ -1,4 +1,5 @@
-//! Links that only read, and attachments that need a read: those of clients that have seen more than this server has.
+//! Links that only read, and attachments that need a read: those of clients that have seen more than this
+//! server has.
 
 use core::time::Duration;
 
@@ -13,8 +14,8 @@ use crate::sessions;
 const ATTACH_WAIT: Duration = Duration::from_millis(500);
 
 impl Reads {
-    /// Confirms the leadership before it is decided whether a client that is ahead comes from another history. A deposed leader
-    /// lacks entries too.
+    /// Confirms the leadership before it is decided whether a client that is ahead comes from another
+    /// history. A deposed leader lacks entries too.
     pub(crate) fn confirm_before_attaching(&mut self, node: &mut Node, id: LinkId, attach: Attach) {
         let read = self.waiting.next_number();
         match node.raft.as_mut().map(|raft| raft.read_by_round(node.now, read)) {
@@ -25,8 +26,9 @@ impl Reads {
         }
     }
 
-    /// Decides on a client that is ahead. A quorum has confirmed that this server led when the client attached, so it has every entry
-    /// of its cluster that the client can have seen. Returns the request, if the client may attach now.
+    /// Decides on a client that is ahead. A quorum has confirmed that this server led when the client
+    /// attached, so it has every entry of its cluster that the client can have seen. Returns the request, if
+    /// the client may attach now.
     pub(crate) fn attach_confirmed(
         &mut self,
         node: &mut Node,
@@ -68,9 +70,9 @@ impl Reads {
     }
 }
 
-/// Attaches a link that only reads, at any server that knows the session. A session's id is the index of the entry that
-/// opened it, so the table is complete for it once that index is applied. The same holds for the entries that the client has
-/// seen.
+/// Attaches a link that only reads, at any server that knows the session. A session's id is the index of the
+/// entry that opened it, so the table is complete for it once that index is applied. The same holds for the
+/// entries that the client has seen.
 pub(crate) fn attach_to_read(node: &mut Node, id: LinkId, attach: Attach) {
     if node.failed().is_some() {
         return node.respond(id, node.not_leader());

@@ -9,8 +9,8 @@ use bytes::Bytes;
 /// Memory that a waiting query takes beside its own bytes.
 pub(crate) const READ_OVERHEAD: usize = 256;
 
-/// A query of a client. If its answer comes after the end of the lease that allowed it, the driver gives it back with
-/// [`Input::TooLate`](crate::Input::TooLate).
+/// A query of a client. If its answer comes after the end of the lease that allowed it, the driver gives it
+/// back with [`Input::TooLate`](crate::Input::TooLate).
 #[derive(Clone, Debug)]
 pub struct Read {
     pub(crate) link: LinkId,
@@ -68,7 +68,8 @@ impl WaitingReads {
         number
     }
 
-    /// Notes that the answer to a read must show at least `index`. Returns the index that it waits for, which may be a later one.
+    /// Notes that the answer to a read must show at least `index`. Returns the index that it waits for, which
+    /// may be a later one.
     pub(crate) fn confirm(&mut self, read: u64, index: Index, lease: bool) -> Option<Index> {
         let waiting = self.waiting.get_mut(&read)?;
         waiting.lease = lease;
@@ -78,7 +79,8 @@ impl WaitingReads {
         Some(index)
     }
 
-    /// Moves the reads whose index is applied to `by_sequence`. An index that a hostile client makes up costs only the wait.
+    /// Moves the reads whose index is applied to `by_sequence`. An index that a hostile client makes up costs
+    /// only the wait.
     pub(crate) fn take_reached(&mut self, applied: Index) {
         while let Some((_, read)) = self.by_index.first().copied().filter(|(index, _)| *index <= applied) {
             self.by_index.pop_first();

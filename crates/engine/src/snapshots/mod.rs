@@ -51,8 +51,8 @@ impl Snapshots {
         Snapshots { newest, ..Snapshots::default() }
     }
 
-    /// Starts a snapshot if the log since the last one has outgrown that one. On a full disk it is due sooner, and the size of
-    /// the state does not count, since only a shorter log makes room.
+    /// Starts a snapshot if the log since the last one has outgrown that one. On a full disk it is due
+    /// sooner, and the size of the state does not count, since only a shorter log makes room.
     pub(crate) fn begin(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
         let has_panic = has_panic_in_log(node);
         let Some(raft) = &node.raft else { return };
@@ -71,8 +71,8 @@ impl Snapshots {
             return;
         }
         let first = !core::mem::replace(&mut self.folded, true);
-        // Logging acknowledgements first could block the snapshot for ever. It may need room that only the snapshot makes, or the
-        // commit of a follower that waits for this snapshot.
+        // Logging acknowledgements first could block the snapshot for ever. It may need room that only the
+        // snapshot makes, or the commit of a follower that waits for this snapshot.
         if !node.disk.full
             && !replaces
             && leader.is_some_and(|leader| leader.fold_before_snapshot(node, first))
@@ -171,13 +171,14 @@ impl Snapshots {
         }
     }
 
-    /// Restores the state machine from a received snapshot, in place, because it can't be created a second time. Returns whether the
-    /// state is replaced.
+    /// Restores the state machine from a received snapshot, in place, because it can't be created a second
+    /// time. Returns whether the state is replaced.
     pub(crate) fn on_loaded(&mut self, node: &mut Node, last: EntryId, bytes: &Bytes) -> bool {
         self.replace_state(node, last, |node| node.table.restore(bytes, node.machine.as_mut()))
     }
 
-    /// Takes the state that was read from a received snapshot. Returns whether it has replaced the present one.
+    /// Takes the state that was read from a received snapshot. Returns whether it has replaced the present
+    /// one.
     pub(crate) fn on_restored(&mut self, node: &mut Node, last: EntryId, restored: Restored) -> bool {
         self.replace_state(node, last, |node| {
             let (sessions, machine) = restored.0?;
@@ -212,8 +213,8 @@ impl Snapshots {
     }
 }
 
-/// Returns whether the code of a resource has panicked at an entry that no snapshot covers. After a restart, a corrected
-/// program would apply that entry without a panic, and its state would differ.
+/// Returns whether the code of a resource has panicked at an entry that no snapshot covers. After a restart,
+/// a corrected program would apply that entry without a panic, and its state would differ.
 fn has_panic_in_log(node: &mut Node) -> bool {
     let panicked = node.machine.traced().map(|traced| traced.last_panic()).unwrap_or_default();
     node.raft

@@ -93,7 +93,8 @@ fn a1_every_kind_of_command_and_query_needs_a_right_at_its_path() {
     let secret = world.open(permissions.client, Long::KIND, "/ab");
     world.permit(permissions, "team", Right::Manage, "/a");
     let team = world.named("team");
-    // A body is a tag, as a rule a path, and more fields. All tags are tried, also those that have no meaning yet.
+    // A body is a tag, as a rule a path, and more fields. All tags are tried, also those that have no meaning
+    // yet.
     let bodies = (0..=u8::MAX)
         .flat_map(|tag| (0..4).map(move |zeros| [&[tag, 3][..], b"/ab", &vec![0; zeros]].concat()));
     for body in bodies.map(Bytes::from).chain([secret.body(&Get {}), secret.body(&Watch {})]) {

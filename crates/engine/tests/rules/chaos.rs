@@ -1,4 +1,5 @@
-//! Crashes, restarts and cuts together, while clients write and read. A small version of the simulator, for this crate alone.
+//! Crashes, restarts and cuts together, while clients write and read. A small version of the simulator, for
+//! this crate alone.
 
 use std::time::Duration;
 

@@ -32,8 +32,9 @@ fn open_as<R: Resource>(configuration: &R::Configuration) -> Bytes {
     Envelope::Open(OpenResource { path, kind, configuration, sharing: Sharing::Shared }).encode()
 }
 
-/// Creates a resource of the kind `R`, and removes it just ahead of `opening` by a client with `right`. The leader crashes after
-/// `crash`. Returns whether the opening was refused, and checks that it has created nothing.
+/// Creates a resource of the kind `R`, and removes it just ahead of `opening` by a client with `right`. The
+/// leader crashes after `crash`. Returns whether the opening was refused, and checks that it has created
+/// nothing.
 fn race<R: Resource>(
     configuration: &R::Configuration,
     cause: Cause,

@@ -62,7 +62,8 @@ fn d4_a_server_with_a_damaged_log_says_so_and_votes_when_it_is_whole_again() {
     }
 }
 
-/// Two of three servers have lost entries that the third never had. No leader is elected, and the entries are not lost.
+/// Two of three servers have lost entries that the third never had. No leader is elected, and the entries are
+/// not lost.
 #[test]
 fn d4_what_only_those_have_who_are_away_is_waited_for() {
     let (mut world, server, client) = damaged(false);
@@ -118,7 +119,8 @@ fn d4_the_only_voter_stops_for_nobody_can_repair_it() {
     assert!(why.contains("may be lost, nobody knows how much, and no other"), "{why}");
 }
 
-/// A log segment is missing together with its mark, so the number of lost entries is unknown. The notice gives no number.
+/// A log segment is missing together with its mark, so the number of lost entries is unknown. The notice
+/// gives no number.
 #[test]
 fn d4_what_is_lost_and_nobody_knows_how_much_is_said_in_words() {
     let (mut world, server, _) = damaged(false);
@@ -136,7 +138,8 @@ fn d4_what_is_lost_and_nobody_knows_how_much_is_said_in_words() {
     assert!(through.is_some_and(|through| (Index(6)..=Index(50)).contains(&through)), "{through:?}");
 }
 
-/// Two of three servers are damaged, and all three are up. The third can't lead, and its notice names the servers without a vote.
+/// Two of three servers are damaged, and all three are up. The third can't lead, and its notice names the
+/// servers without a vote.
 #[test]
 fn d4_where_too_few_have_a_vote_it_is_said_who_gives_none() {
     let (mut world, server, _) = damaged(false);
@@ -160,7 +163,8 @@ fn d4_where_too_few_have_a_vote_it_is_said_who_gives_none() {
         let notice = world.status(damaged).notice;
         assert!(notice.contains("a majority of the members is reached"), "{notice}");
     }
-    // A server that is not connected is not named as one that refused. Without two servers, the majority is missing.
+    // A server that is not connected is not named as one that refused. Without two servers, the majority is
+    // missing.
     world.crash(leader);
     world.until("one", |world| {
         let notice = world.status(third).notice;
@@ -170,8 +174,8 @@ fn d4_where_too_few_have_a_vote_it_is_said_who_gives_none() {
     world.until("none", |world| world.status(third).notice.ends_with("must be reachable"));
 }
 
-/// An operator replaces a member's directory by an older copy. Nothing in the copy shows that entries are missing, but the leader
-/// notices.
+/// An operator replaces a member's directory by an older copy. Nothing in the copy shows that entries are
+/// missing, but the leader notices.
 #[test]
 fn d4_a_follower_whose_directory_is_an_older_copy_is_named() {
     let (mut world, server, client) = damaged(false);
@@ -200,8 +204,8 @@ fn d4_a_follower_whose_directory_is_an_older_copy_is_named() {
     assert_eq!(told(&world), [(status.server.expect("a member"), status.address)]);
 }
 
-/// The only voter can't be repaired, even if a server without a vote has a copy. One of two voters can, and so can a server
-/// without a vote.
+/// The only voter can't be repaired, even if a server without a vote has a copy. One of two voters can, and
+/// so can a server without a vote.
 #[test]
 fn d4_only_the_only_voter_stops() {
     for (voters, own_kind, stops) in [
@@ -248,7 +252,8 @@ fn d4_who_is_no_member_is_none_with_damage_either() {
     }
 }
 
-/// A learner was a voter before, and an operator took its vote. The entry with that change is among the lost ones.
+/// A learner was a voter before, and an operator took its vote. The entry with that change is among the lost
+/// ones.
 #[test]
 fn d4_a_damaged_log_does_not_show_that_a_server_never_was_what_it_wants_to_be() {
     for (damage, asks) in [(vec![], true), (vec![DAMAGE.to_owned()], false)] {

@@ -222,7 +222,8 @@ fn e3_a_full_outbox_ends_the_session_in_two_steps() {
     assert!(info.given_up && lone.outbox(watcher).is_empty());
     assert_eq!(lone.stats().overflows, 1);
     let (before, start) = (lone.told(watcher), lone.solo.now);
-    // Its contacts no longer count. Its commands still work, but their replies wait for events that never arrive.
+    // Its contacts no longer count. Its commands still work, but their replies wait for events that never
+    // arrive.
     lone.keep_alive(watcher, 2, info.event_index.0);
     lone.command(other, 10, "tell b");
     lone.command(watcher, 2, "x");

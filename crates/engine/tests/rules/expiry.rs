@@ -33,7 +33,8 @@ fn s7_silence_ends_no_session_without_a_commit() {
     assert!(!lone.is_open(user));
 }
 
-/// The machine may be suspended at any moment. A time from before that would let the silence of a session begin too early.
+/// The machine may be suspended at any moment. A time from before that would let the silence of a session
+/// begin too early.
 #[test]
 fn s7_an_input_gets_a_time_after_its_arrival() {
     let mut lone = Lone::new(|_| ());
@@ -60,7 +61,8 @@ fn s7_a_command_behind_the_expiry_is_skipped_both_live_and_in_a_replay() {
     assert_eq!(Journal::lines_of(lone.solo.engine.machine()), live, "replicas differ");
 }
 
-/// An earlier leader may have committed the expiry. The new leader learns that only when it commits its own no-op.
+/// An earlier leader may have committed the expiry. The new leader learns that only when it commits its own
+/// no-op.
 #[test]
 fn s6_a_new_leader_confirms_no_contact_before_its_own_no_op() {
     let session = SessionId(1);

@@ -1,5 +1,5 @@
-//! A server whose disk has failed (D5). It gives up its leadership first, then takes part no more, and its status names the
-//! cause.
+//! A server whose disk has failed (D5). It gives up its leadership first, then takes part no more, and its
+//! status names the cause.
 
 use std::time::Duration;
 

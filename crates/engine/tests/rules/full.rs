@@ -61,7 +61,8 @@ fn d5_commands_go_to_a_server_with_room() {
     assert!(world.servers[leader].notices.contains(&Notice::Full(true)));
 }
 
-/// Commands of the third server may not use the reserve of the other two. Without it, no leader could begin its term.
+/// Commands of the third server may not use the reserve of the other two. Without it, no leader could begin
+/// its term.
 #[test]
 fn d5_a_leader_with_room_takes_no_commands_that_nobody_else_has_room_for() {
     let mut world = formed();
@@ -177,7 +178,8 @@ fn d5_the_configuration_changes_on_what_is_kept_in_reserve() {
     assert_eq!(configuration.members.iter().filter(|m| m.kind == MemberKind::Voter).count(), 2);
 }
 
-/// An empty directory on a full disk. Its incarnation finds no room at first, and is written when there is some.
+/// An empty directory on a full disk. Its incarnation finds no room at first, and is written when there is
+/// some.
 #[test]
 fn d5_an_identity_without_room_is_written_later() {
     let mut solo = Solo::recovered(Recovered::default(), vec![address(1)]);

@@ -53,7 +53,8 @@ pub(crate) fn certificate(client: &str) -> String {
 }
 
 impl World {
-    /// Starts three servers. Returns the permissions, which the client `operator` has open. There are no rules yet.
+    /// Starts three servers. Returns the permissions, which the client `operator` has open. There are no
+    /// rules yet.
     pub(crate) fn without_rules(seed: u64, options: fn(&mut Options)) -> (World, Open) {
         let mut world = World::new(3).seeded(seed);
         world.options = options;

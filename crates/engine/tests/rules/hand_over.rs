@@ -173,8 +173,8 @@ fn a_shutdown_waits_for_nobody_longer_than_two_election_timeouts() {
     assert!(world.now.since(start) <= Duration::from_millis(1_200), "{:?}", world.now.since(start));
 }
 
-/// Found with the real binary: a removed leader waited for a successor that had no reason to send it anything. Its clients waited
-/// too.
+/// Found with the real binary: a removed leader waited for a successor that had no reason to send it
+/// anything. Its clients waited too.
 #[test]
 fn nobody_waits_at_a_leader_that_was_removed() {
     let mut world = formed();

@@ -1,4 +1,5 @@
-//! Clients that have seen more than the cluster has, after all servers were restored from an older copy (S12, S13).
+//! Clients that have seen more than the cluster has, after all servers were restored from an older copy (S12,
+//! S13).
 
 use std::time::Duration;
 

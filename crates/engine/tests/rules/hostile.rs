@@ -171,7 +171,8 @@ const STATES: u8 = 9;
 /// Bytes before the header of a frame.
 const FIXED: usize = 9;
 
-/// Random bytes fail before the engine sees a frame. So this changes one byte of a valid header, which often gives another valid frame.
+/// Random bytes fail before the engine sees a frame. So this changes one byte of a valid header, which often
+/// gives another valid frame.
 #[test]
 fn broken_frames_never_panic() {
     for frame in frames(2, 1) {
@@ -210,7 +211,8 @@ proptest! {
     #[test]
     fn valid_frames_where_they_do_not_belong_never_panic(
         state in 0..STATES,
-        // Terms and indexes that no member ever sends would mean a broken invariant of a member, not the frame of a stranger.
+        // Terms and indexes that no member ever sends would mean a broken invariant of a member, not the
+        // frame of a stranger.
         frames in prop::collection::vec((any::<prop::sample::Index>(), 0u64..6, 0u64..6), 1..12),
     ) {
         let (mut solo, link) = solo_in(state);

@@ -15,7 +15,8 @@ use codec::Frame;
 use crate::solo::{Solo, address, client, configuration, incarnation, on_disk, peer};
 use crate::world::World;
 
-/// The answer of server 1. Its configuration names servers 1, 2 and 4; server 3 was removed, and 5 is the next id.
+/// The answer of server 1. Its configuration names servers 1, 2 and 4; server 3 was removed, and 5 is the
+/// next id.
 #[track_caller]
 fn check(hello: Hello, expected: Result<(), &str>) {
     let mut recovered = on_disk(4);
@@ -192,7 +193,8 @@ fn i14_nothing_of_a_stranger_counts_from_the_entry_on_that_names_the_owner() {
     assert!(matches!(&solo.sent(owner)[..], [Frame::Hello(_)]), "{:?}", solo.sent(owner));
 }
 
-/// A server without a record answers at a member's address. It may have replaced that member, or have moved there.
+/// A server without a record answers at a member's address. It may have replaced that member, or have moved
+/// there.
 #[test]
 fn i5_a_server_that_answers_elsewhere_is_reached_there() {
     for place in [2, 4] {
@@ -208,7 +210,8 @@ fn i5_a_server_that_answers_elsewhere_is_reached_there() {
     }
 }
 
-/// Until the configuration is known here, it is open which of two directories has an id. The later one may try again.
+/// Until the configuration is known here, it is open which of two directories has an id. The later one may
+/// try again.
 #[test]
 fn i5_of_two_directories_under_an_unknown_id_none_is_a_duplicate() {
     let contested = || {
@@ -238,7 +241,8 @@ fn i5_of_two_directories_under_an_unknown_id_none_is_a_duplicate() {
     assert!(solo.is_closed(owner) && !solo.is_closed(stranger));
 }
 
-/// Two clusters of three. Server 3 of the first one is gone, and server 3 of the second one answers at its address.
+/// Two clusters of three. Server 3 of the first one is gone, and server 3 of the second one answers at its
+/// address.
 #[test]
 fn n12_another_cluster_at_a_members_address_is_refused_both_ways() {
     let mut world = World::formed(3);

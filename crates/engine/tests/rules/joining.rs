@@ -206,7 +206,8 @@ fn r7_a_reserve_says_that_all_is_well() {
     assert_eq!(world.status(fourth).notice, "no other member is reached");
 }
 
-/// Its directory has an id, and gets no other one. If an operator added it again, the new member would never connect.
+/// Its directory has an id, and gets no other one. If an operator added it again, the new member would never
+/// connect.
 #[test]
 fn i3_a_removed_directory_is_not_added_again_as_a_member_that_never_comes() {
     let mut world = formed();
@@ -264,8 +265,9 @@ fn i3_a_removed_server_that_still_wants_a_vote_does_not_come_back() {
     assert_eq!(world.status(leader).members.len(), 3);
 }
 
-/// Found by the simulator (full, seed 10354): an old join request arrived after the server had been added and removed again. It
-/// was added once more, under an id that its directory did not have, and never used that id.
+/// Found by the simulator (full, seed 10354): an old join request arrived after the server had been added and
+/// removed again. It was added once more, under an id that its directory did not have, and never used that
+/// id.
 #[test]
 fn i3_a_join_request_from_before_a_removal_is_void() {
     let mut world = formed();
@@ -285,8 +287,8 @@ fn i3_a_join_request_from_before_a_removal_is_void() {
     assert_eq!((status.members.len(), world.engine(leader).stats().joins), (3, 1), "{status:?}");
 }
 
-/// Found by the simulator (full, seed 17079): while a joining server was being added again, a server with an old configuration
-/// sent it its earlier record, and it adopted that.
+/// Found by the simulator (full, seed 17079): while a joining server was being added again, a server with an
+/// old configuration sent it its earlier record, and it adopted that.
 #[test]
 fn i3_a_joiner_takes_no_place_that_it_is_known_to_have_lost() {
     let mut joiner = Solo::empty(3);
@@ -319,8 +321,8 @@ fn i3_a_joiner_takes_no_place_that_it_is_known_to_have_lost() {
     }
 }
 
-/// Found by the simulator (full, seed 10063): a joining server was killed while it was being added. After its restart, a server
-/// with an old configuration sent it a record that had been removed since.
+/// Found by the simulator (full, seed 10063): a joining server was killed while it was being added. After its
+/// restart, a server with an old configuration sent it a record that had been removed since.
 #[test]
 fn i3_a_joiner_asks_under_another_name_each_time_it_comes_up_until_it_has_a_place() {
     let mut world = formed();
@@ -467,8 +469,8 @@ fn r7_the_place_in_an_uncommitted_configuration_is_told_to_nobody() {
     world.until("a vote", |world| world.status(fourth).votes);
 }
 
-/// Found by the simulator (full, seed 9569): a join request was taken for that of another directory, and the link was closed
-/// twice a second.
+/// Found by the simulator (full, seed 9569): a join request was taken for that of another directory, and the
+/// link was closed twice a second.
 #[test]
 fn r7_a_server_that_is_behind_does_not_hang_up_on_a_newer_member() {
     let mut behind = Solo::member(3);
@@ -533,8 +535,8 @@ impl Joiner {
     }
 }
 
-/// Found by the simulator (full, seed 9108342): one server had the directory of another cluster for a while, and the joining
-/// server sent its requests to that cluster for ever.
+/// Found by the simulator (full, seed 9108342): one server had the directory of another cluster for a while,
+/// and the joining server sent its requests to that cluster for ever.
 #[test]
 fn r7_a_joiner_asks_the_cluster_that_most_of_its_list_belong_to() {
     let mut joiner = Joiner::new();

@@ -6,9 +6,10 @@ use atomix_session::{
 };
 use bytes::Bytes;
 
-/// Replies to each command with its place. `timer N` also sets a timer of N milliseconds, which adds a line of its own. `watch`
-/// makes the session a watcher: `tell TEXT` publishes the text to all watchers, `fill N` a body of N bytes. With a `?` in front,
-/// watchers acknowledge the event at once. With a `!`, the reply waits for that as well (E6).
+/// Replies to each command with its place. `timer N` also sets a timer of N milliseconds, which adds a line
+/// of its own. `watch` makes the session a watcher: `tell TEXT` publishes the text to all watchers, `fill N`
+/// a body of N bytes. With a `?` in front, watchers acknowledge the event at once. With a `!`, the reply
+/// waits for that as well (E6).
 #[derive(Default)]
 pub(crate) struct Journal {
     lines: Vec<String>,

@@ -30,7 +30,8 @@ fn answered(solo: &Solo, link: LinkId) -> Vec<u64> {
     answers.collect()
 }
 
-/// Tickets of answers that depend on the clock, each with its latest time and the read to give back after that.
+/// Tickets of answers that depend on the clock, each with its latest time and the read to give back after
+/// that.
 fn by_lease(solo: &Solo) -> Vec<(u64, LocalTime, Read)> {
     let answers = solo.outputs.iter().filter_map(|output| match output {
         Output::Answer { frame, not_after, read, .. } => match Frame::decode(frame) {

@@ -1,5 +1,5 @@
-//! One server with its disk, and clients whose frames the test writes itself. After a restart it leads in a later term, with
-//! nothing but its log.
+//! One server with its disk, and clients whose frames the test writes itself. After a restart it leads in a
+//! later term, with nothing but its log.
 
 use std::time::Duration;
 
@@ -161,8 +161,8 @@ impl Lone {
         self.solo.engine.table().session(user.session).is_some()
     }
 
-    /// What a client received on its link: `eI<P:a+b` for events of index I after P (`E` if atomic), `rS@I` for the reply to
-    /// sequence S with last event I, `attached`, `ended`.
+    /// What a client received on its link: `eI<P:a+b` for events of index I after P (`E` if atomic), `rS@I`
+    /// for the reply to sequence S with last event I, `attached`, `ended`.
     pub(crate) fn told(&self, user: User) -> String {
         let word = |response| match response {
             ClientResponse::Event(header, bytes) => {

@@ -1,4 +1,5 @@
-//! The rules of docs/internals/protocol.md, tested with one server, with a few servers, and with clients. Tests are named by rule.
+//! The rules of docs/internals/protocol.md, tested with one server, with a few servers, and with clients.
+//! Tests are named by rule.
 
 mod access;
 mod bootstrap;

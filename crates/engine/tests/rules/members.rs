@@ -207,7 +207,8 @@ fn r7_a_server_that_was_down_when_it_was_removed_is_refused_and_says_why() {
     assert!(world.engine(leader).stats().removed_refused > 0);
 }
 
-/// Found with the real binary: after a rolling replacement, clients looked for the next leader at addresses without a server.
+/// Found with the real binary: after a rolling replacement, clients looked for the next leader at addresses
+/// without a server.
 #[test]
 fn clients_are_told_where_the_cluster_is_also_by_a_removed_server() {
     let mut world = World::formed(3);

@@ -151,7 +151,8 @@ fn i2_a_member_with_an_old_list_goes_on_when_its_cluster_is_there() {
     assert!(is_misplaced(&solo), "none of its own was there");
 }
 
-/// The directory of a one-server cluster comes up in the place of a server of three, where that server's clients connect.
+/// The directory of a one-server cluster comes up in the place of a server of three, where that server's
+/// clients connect.
 #[test]
 fn i2_clients_are_never_served_from_the_directory_of_another_cluster() {
     let mut other = World::new(1).seeded(1);

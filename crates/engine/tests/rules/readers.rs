@@ -67,7 +67,8 @@ impl World {
     }
 }
 
-/// Cuts a subscriber off. The writer goes on within `bound`, but only after the subscriber has stopped counting on its session.
+/// Cuts a subscriber off. The writer goes on within `bound`, but only after the subscriber has stopped
+/// counting on its session.
 fn check_frozen(
     world: &mut World,
     writer: usize,

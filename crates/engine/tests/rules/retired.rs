@@ -19,7 +19,8 @@ fn of_server(name: impl std::fmt::Display) -> String {
     format!("atomix://test/server/{name}")
 }
 
-/// Starts three servers with certificates and rules. The operator's desk is anonymous. Returns a follower too.
+/// Starts three servers with certificates and rules. The operator's desk is anonymous. Returns a follower
+/// too.
 fn secured() -> (World, Open, usize) {
     let mut world = World::new(3);
     world.certificates.extend((0..3).map(|server| (server, of_server(format!("server-{}", server + 1)))));

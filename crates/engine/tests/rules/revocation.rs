@@ -1,4 +1,5 @@
-//! Rules change and limits refuse, while servers crash and links break. `ATOMIX_SEEDS=FROM..TO` chooses other seeds.
+//! Rules change and limits refuse, while servers crash and links break. `ATOMIX_SEEDS=FROM..TO` chooses other
+//! seeds.
 
 use std::time::Duration;
 
@@ -91,7 +92,8 @@ fn play(seed: u64, world: &mut World, permissions: Open, writer: Open) -> (Vec<u
     (changes, writes)
 }
 
-/// Returns how many commands were done, forbidden, and above a limit, and whether the watcher lost its session.
+/// Returns how many commands were done, forbidden, and above a limit, and whether the watcher lost its
+/// session.
 fn run(seed: u64) -> [u64; 4] {
     let (mut world, permissions, [writer, watcher]) = set_up(seed);
     let (operator, (changes, writes)) = (permissions.client, play(seed, &mut world, permissions, writer));

@@ -272,8 +272,8 @@ fn r6_an_own_snapshot_gives_way_to_a_received_one() {
     assert_eq!(solo.engine.stats().snapshots_abandoned, 1);
 }
 
-/// Entries that no snapshot covers can't be compacted. On a full disk only that makes room, and no command comes that would make
-/// a snapshot due.
+/// Entries that no snapshot covers can't be compacted. On a full disk only that makes room, and no command
+/// comes that would make a snapshot due.
 #[test]
 fn d5_on_a_full_disk_a_snapshot_is_due_sooner_and_the_log_is_compacted() {
     let (mut solo, _) = follower_with_entries(1_000);

@@ -1,5 +1,6 @@
-//! A few servers and clients in one thread, on virtual time. Links are queues with a delay, and a write becomes durable a while
-//! after its request. A crash loses what was not durable. The same seed gives the same run.
+//! A few servers and clients in one thread, on virtual time. Links are queues with a delay, and a write
+//! becomes durable a while after its request. A crash loses what was not durable. The same seed gives the
+//! same run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

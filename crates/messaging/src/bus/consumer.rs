@@ -91,7 +91,8 @@ impl Drop for Answering {
     }
 }
 
-/// Takes the requests to a name: messages of the type `Q`, to be answered with an `A`. Dropping this withdraws the consumer.
+/// Takes the requests to a name: messages of the type `Q`, to be answered with an `A`. Dropping this
+/// withdraws the consumer.
 ///
 /// As a [`Stream`], it returns the error of [`Consumer::next`] once, and then ends.
 pub struct Consumer<Q, A> {
@@ -191,8 +192,8 @@ impl<Q, A: Serialize> Request<Q, A> {
         &self.message
     }
 
-    /// Returns whether the caller has given up: it has dropped its future, has timed out, or is gone. That is never so for a
-    /// [one-way request](super#cancelling).
+    /// Returns whether the caller has given up: it has dropped its future, has timed out, or is gone. That is
+    /// never so for a [one-way request](super#cancelling).
     #[must_use]
     pub fn is_abandoned(&self) -> bool {
         self.answering.consumers.with(|inbox| inbox.is_abandoned(self.answering.asker))
@@ -225,7 +226,8 @@ impl<Q, A: Serialize> Request<Q, A> {
     /// Answers the request.
     ///
     /// # Errors
-    /// [`BusError::Unreadable`] or [`BusError::TooLarge`] if this can't be sent. The caller gets [`BusError::Unanswered`].
+    /// [`BusError::Unreadable`] or [`BusError::TooLarge`] if this can't be sent. The caller gets
+    /// [`BusError::Unanswered`].
     pub fn reply(self, answer: &A) -> Result<(), BusError> {
         let answer = encode(answer)?;
         self.answering.end(End::Answered(answer));

@@ -24,13 +24,15 @@ use super::state::Bus;
 
 /// Most events that are taken before their outputs are carried out.
 const PER_TURN: usize = 256;
-/// Time that a consumer has to take the request for which it was woken. Then the other consumers of its name are woken.
+/// Time that a consumer has to take the request for which it was woken. Then the other consumers of its name
+/// are woken.
 const TURN: Duration = Duration::from_millis(5);
 
 /// What the program wants.
 #[derive(Debug)]
 pub(super) enum Order {
-    /// An answer to a message, in this time. The driver stores the number of the request for the next two orders.
+    /// An answer to a message, in this time. The driver stores the number of the request for the next two
+    /// orders.
     Ask { name: Arc<str>, message: Bytes, within: Duration, number: Arc<AtomicU64>, asking: Asking },
     /// The request is one-way.
     Detach(Arc<AtomicU64>),
@@ -84,7 +86,8 @@ impl Driver {
         loop {
             let limit = self.core.next_limit().into_iter().chain(self.end_of_turn).min();
             let limit = limit.map(|at| self.begin + at);
-            // Most limits end before their time, so an alarm that is too early costs less than a new one for each.
+            // Most limits end before their time, so an alarm that is too early costs less than a new one for
+            // each.
             if let Some(limit) = limit
                 && (alarm.is_elapsed() || alarm.deadline() > limit)
             {
@@ -138,8 +141,8 @@ impl Driver {
         }
     }
 
-    /// A client learns that its place is known after the views have it. So the driver finds the place for each later request, if it looks
-    /// after it has received the request.
+    /// A client learns that its place is known after the views have it. So the driver finds the place for
+    /// each later request, if it looks after it has received the request.
     fn look_at_places(&mut self) {
         let places = self.view.values();
         if !places.ptr_eq(&self.places) {

@@ -23,8 +23,8 @@ pub enum BusError {
     /// No client that serves this name could be reached in time.
     #[error("not done: no consumer with the name {0:?} could be reached")]
     Unreachable(String),
-    /// No consumer had room for the request within its time limit, or this client has too many bytes of requests that have not
-    /// ended. See [the limits](super#limits).
+    /// No consumer had room for the request within its time limit, or this client has too many bytes of
+    /// requests that have not ended. See [the limits](super#limits).
     #[error("not done: the consumer is busy, and too many bytes of requests wait for it")]
     Busy,
     /// The message is above 2 MiB. Its encoding has stopped at this length.

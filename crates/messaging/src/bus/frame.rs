@@ -1,8 +1,9 @@
 //! The frames between two clients. Wire format: a released frame never changes, and a new one comes at the
 //! end.
 //!
-//! A *legacy* client knows only the first four frames, and closes the connection at any other. So the client that accepts a
-//! connection sends [`Frame::OFFER`], which a legacy client ignores. The other frames follow only after it.
+//! A *legacy* client knows only the first four frames, and closes the connection at any other. So the client
+//! that accepts a connection sends [`Frame::OFFER`], which a legacy client ignores. The other frames follow
+//! only after it.
 
 use atomix_resource::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
@@ -27,13 +28,15 @@ pub(super) enum Frame<'a> {
         #[serde(borrow)]
         end: End<Body<'a>>,
     },
-    /// The caller has read this many further bytes of replies. The first of these frames accepts [`Frame::OFFER`].
+    /// The caller has read this many further bytes of replies. The first of these frames accepts
+    /// [`Frame::OFFER`].
     Read { bytes: usize },
     /// The caller wants no answer to this request. It is to be handled even if the caller goes.
     OneWay { number: u64 },
     /// The caller has stopped waiting for this request. It needs no reply.
     Abandon { number: u64 },
-    /// The caller asks for `Alive` now, and for `Ready` later. Up to `recall` of its queued requests are to end as busy.
+    /// The caller asks for `Alive` now, and for `Ready` later. Up to `recall` of its queued requests are to
+    /// end as busy.
     Probe { name: &'a str, recall: usize },
     /// The connection works.
     Alive,
@@ -79,7 +82,8 @@ impl<B> End<B> {
 }
 
 impl<'a> Frame<'a> {
-    /// Follows `Welcome`, and offers the frames that a legacy client does not know. No request has this number.
+    /// Follows `Welcome`, and offers the frames that a legacy client does not know. No request has this
+    /// number.
     pub(super) const OFFER: Self = Frame::Reply { number: 0, end: End::NoConsumer };
 
     pub(super) fn encode(&self) -> Bytes {

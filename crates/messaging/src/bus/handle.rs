@@ -26,8 +26,9 @@ use super::state::Bus;
 
 /// A message bus. See [the module](crate::bus) for what it promises.
 ///
-/// Clones are cheap and share the bus. So do the other handles of this bus in this client: once one has opened it, all can use it.
-/// It closes when all these handles, their producers and their consumers are dropped.
+/// Clones are cheap and share the bus. So do the other handles of this bus in this client: once one has
+/// opened it, all can use it. It closes when all these handles, their producers and their consumers are
+/// dropped.
 #[derive(Clone)]
 pub struct DistributedMessageBus(Arc<Shared>);
 
@@ -67,7 +68,8 @@ impl Shared {
 }
 
 impl Siblings {
-    /// Adds a handle, if there is a new one. Then each handle without an open bus gets that of another handle.
+    /// Adds a handle, if there is a new one. Then each handle without an open bus gets that of another
+    /// handle.
     fn share(&self, new: Option<&Arc<Shared>>) {
         let mut handles = self.handles.lock();
         handles.retain(|handle| handle.strong_count() > 0);
@@ -85,10 +87,12 @@ impl Siblings {
 }
 
 impl DistributedMessageBus {
-    /// Finds the bus at a path, and creates it if there is none. Its clients connect to each other over `transport`.
+    /// Finds the bus at a path, and creates it if there is none. Its clients connect to each other over
+    /// `transport`.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which the program can try again.
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can try again.
     pub fn find(
         session: &Arc<dyn Session>,
         path: &str,
@@ -127,16 +131,17 @@ impl DistributedMessageBus {
         self.0.handle.path()
     }
 
-    /// Listens at an address at which the other clients reach this one. Completes when all of them know. Returns the address; a port of
-    /// zero is replaced by the one that was given.
+    /// Listens at an address at which the other clients reach this one. Completes when all of them know.
+    /// Returns the address; a port of zero is replaced by the one that was given.
     ///
-    /// If another handle of this client has opened the bus at this address, this returns at once. At another address, this handle
-    /// listens by itself from then on.
+    /// If another handle of this client has opened the bus at this address, this returns at once. At another
+    /// address, this handle listens by itself from then on.
     ///
     /// Must be called within a tokio runtime, which then moves the messages.
     ///
     /// # Errors
-    /// [`BusError::CannotListen`]; [`BusError::IsOpen`]; [`BusError::Resource`] if the cluster has not registered this client.
+    /// [`BusError::CannotListen`]; [`BusError::IsOpen`]; [`BusError::Resource`] if the cluster has not
+    /// registered this client.
     pub async fn open(&self, address: &str) -> Result<String, BusError> {
         let _one_at_a_time = self.0.siblings.opening.lock().await;
         match self.0.place() {
@@ -194,7 +199,8 @@ impl DistributedMessageBus {
         Ok(address)
     }
 
-    /// Serves a name. When the future completes, all clients know. Several consumers of a name share its requests.
+    /// Serves a name. When the future completes, all clients know. Several consumers of a name share its
+    /// requests.
     ///
     /// # Errors
     /// [`BusError::NotOpen`]; [`BusError::Resource`] if the cluster has not registered the name.

@@ -187,7 +187,8 @@ impl Inbox {
 
     /// Takes the next request for a consumer. `None` if no more will come.
     ///
-    /// A wanted request comes before abandoned ones. Those that it overtakes are dropped, so that no order is reversed.
+    /// A wanted request comes before abandoned ones. Those that it overtakes are dropped, so that no order is
+    /// reversed.
     pub(super) fn take(
         &mut self,
         name: &Arc<str>,
@@ -236,7 +237,8 @@ impl Inbox {
         !self.woken.is_empty()
     }
 
-    /// Wakes all consumers for the requests that are still there. A stream that has been polled may never be polled again.
+    /// Wakes all consumers for the requests that are still there. A stream that has been polled may never be
+    /// polled again.
     pub(super) fn wake_others(&mut self) {
         for name in mem::take(&mut self.woken) {
             if let Some(queue) = self.queues.get_mut(&name).filter(|queue| !queue.is_empty()) {

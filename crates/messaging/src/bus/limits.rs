@@ -8,9 +8,11 @@ pub(super) const UNFINISHED_BYTES: usize = 256 << 20;
 pub(super) const SENT_BYTES: usize = 4 << 20;
 /// Bytes of requests that may wait for the consumers of one name in one client.
 pub(super) const QUEUE_BYTES: usize = 64 << 20;
-/// Further room in that queue for each connected client. So a client that obeys [`SENT_BYTES`] is not refused.
+/// Further room in that queue for each connected client. So a client that obeys [`SENT_BYTES`] is not
+/// refused.
 pub(super) const QUEUE_BYTES_PER_CALLER: usize = 8 << 20;
-/// Bytes of abandoned requests that stay in that queue, for a consumer with nothing else to do. The newest one always stays.
+/// Bytes of abandoned requests that stay in that queue, for a consumer with nothing else to do. The newest
+/// one always stays.
 pub(super) const ABANDONED_BYTES: usize = 64 << 10;
 /// Bytes of answers that a client has not read, at which consumers get no more of its requests.
 pub(super) const UNREAD_BYTES: usize = 16 << 20;

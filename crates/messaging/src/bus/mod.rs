@@ -7,17 +7,19 @@
 //! **All know.** When [`open`](DistributedMessageBus::open) or [`consumer`](DistributedMessageBus::consumer)
 //! completes, each other live client that has the bus open knows the address and the name.
 //!
-//! **A request is handled once at most.** It goes to a second client only if no consumer of the first has seen it.
-//! Each request ends with an answer or an error within its time limit. The error distinguishes whether the request
-//! was [certainly not handled](BusError::is_not_done), or [may have been](BusError::is_unknown).
+//! **A request is handled once at most.** It goes to a second client only if no consumer of the first has
+//! seen it. Each request ends with an answer or an error within its time limit. The error distinguishes
+//! whether the request was [certainly not handled](BusError::is_not_done), or [may have
+//! been](BusError::is_unknown).
 //!
-//! **Order.** A consumer gets the requests of one client in the order of the calls, as long as their connection lasts.
-//! Only a request that another consumer could not take comes later. The requests of different clients take turns.
+//! **Order.** A consumer gets the requests of one client in the order of the calls, as long as their
+//! connection lasts. Only a request that another consumer could not take comes later. The requests of
+//! different clients take turns.
 //!
-//! **Consumers that work get the requests.** Consumers of a name take turns, and a fast one gets more than a slow one.
-//! If a consumer gives no answer for 100 ms, or for a quarter of the time limit, later requests go to the others.
-//! So do those that it has not taken yet. A consumer that has let a request time out, or has dropped one, is passed
-//! over until it answers again. After 1 to 16 seconds, one request tests it.
+//! **Consumers that work get the requests.** Consumers of a name take turns, and a fast one gets more than a
+//! slow one. If a consumer gives no answer for 100 ms, or for a quarter of the time limit, later requests go
+//! to the others. So do those that it has not taken yet. A consumer that has let a request time out, or has
+//! dropped one, is passed over until it answers again. After 1 to 16 seconds, one request tests it.
 //!
 //! **If the client recovers**, it registers its address and its names again in the next session, and its
 //! consumers go on. Requests are not affected. A client that does not recover closes the bus when its session
@@ -34,7 +36,8 @@
 //!
 //! # Limits
 //!
-//! Under load, requests wait for their consumer, within their time limit. A request counts for its message and 256 bytes.
+//! Under load, requests wait for their consumer, within their time limit. A request counts for its message
+//! and 256 bytes.
 //!
 //! | what | limit | beyond it |
 //! |---|---|---|
@@ -44,10 +47,11 @@
 //! | abandoned requests beside those | 64 KiB, or one request | the oldest are dropped |
 //! | answers that a client has not read | 16 MiB | consumers get no further requests of this client |
 //!
-//! A producer stops sending at 4 MiB of requests that the consumer has not taken, so the queue is much shorter as a rule.
+//! A producer stops sending at 4 MiB of requests that the consumer has not taken, so the queue is much
+//! shorter as a rule.
 //!
-//! Clients of the first release with a bus neither report abandoned requests nor give queued ones back. Their queue holds
-//! 1,024 requests. As producers, they don't wait for room, and get [`BusError::Busy`].
+//! Clients of the first release with a bus neither report abandoned requests nor give queued ones back. Their
+//! queue holds 1,024 requests. As producers, they don't wait for room, and get [`BusError::Busy`].
 
 mod consumer;
 mod core;

@@ -1,4 +1,5 @@
-//! The operations and events of a bus. Wire format: a released operation never changes, and a new one gets the next number.
+//! The operations and events of a bus. Wire format: a released operation never changes, and a new one gets
+//! the next number.
 
 use std::collections::BTreeSet;
 

@@ -42,8 +42,8 @@ impl Producer {
         self
     }
 
-    /// Sets the bytes of unfinished requests beyond which this producer's calls end as [`BusError::Busy`]. The requests of all
-    /// producers of the open bus count. The default is 256 MiB.
+    /// Sets the bytes of unfinished requests beyond which this producer's calls end as [`BusError::Busy`].
+    /// The requests of all producers of the open bus count. The default is 256 MiB.
     ///
     /// ```
     /// # fn thumbnails(bus: &atomix_messaging::DistributedMessageBus) -> atomix_messaging::Producer {
@@ -56,7 +56,8 @@ impl Producer {
         self
     }
 
-    /// Sends a message to one consumer, and waits for its answer. The message is on its way when this returns.
+    /// Sends a message to one consumer, and waits for its answer. The message is on its way when this
+    /// returns.
     ///
     /// For a one-way message, drop the future without polling it. If it is dropped later, the request
     /// [gives way to others](super#cancelling).
@@ -112,7 +113,8 @@ impl Drop for Room {
     }
 }
 
-/// The answer to a request. If this is dropped before, the driver learns whether the program has ever waited for it.
+/// The answer to a request. If this is dropped before, the driver learns whether the program has ever waited
+/// for it.
 struct Answer {
     receiver: oneshot::Receiver<Result<Bytes, BusError>>,
     /// Weak: a request keeps no bus open.

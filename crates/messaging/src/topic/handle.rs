@@ -44,7 +44,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
     /// Opens the topic at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which the program can open it again.
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,
@@ -58,13 +59,15 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
         self.handle.path()
     }
 
-    /// Returns a handle whose [`publish`](DistributedTopic::publish) completes at this moment. The default is [`Delivery::Sequential`].
+    /// Returns a handle whose [`publish`](DistributedTopic::publish) completes at this moment. The default is
+    /// [`Delivery::Sequential`].
     #[must_use]
     pub fn with(&self, delivery: Delivery) -> Self {
         DistributedTopic { delivery, ..self.clone() }
     }
 
-    /// Subscribes to the messages that are published from now on. When the future completes, the client is subscribed.
+    /// Subscribes to the messages that are published from now on. When the future completes, the client is
+    /// subscribed.
     ///
     /// # Errors
     /// [`ResourceError::Deleted`]; *not done* or *unknown*.
@@ -79,7 +82,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
 
     /// Sends a message to all subscribers. Returns the number of subscriptions.
     ///
-    /// The message can have any type whose encoding reads as a `T`, such as `&str` for `String`. This call checks that.
+    /// The message can have any type whose encoding reads as a `T`, such as `&str` for `String`. This call
+    /// checks that.
     ///
     /// # Errors
     /// [`ResourceError::Refused`] if a `T` can't be read back from its encoding, and
@@ -165,7 +169,8 @@ impl MessageError {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether it is unknown if the call has changed something. That is never so for reading a stream.
+    /// Returns whether it is unknown if the call has changed something. That is never so for reading a
+    /// stream.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown
@@ -181,7 +186,8 @@ impl HasEffect for MessageError {
     }
 }
 
-/// The messages of a topic, in the order of the log. [`DistributedTopic::on_message`](super::DistributedTopic::on_message) returns it.
+/// The messages of a topic, in the order of the log.
+/// [`DistributedTopic::on_message`](super::DistributedTopic::on_message) returns it.
 ///
 /// This is also a [`Stream`], whose last item is the error that ended it. To end the subscription, drop it.
 #[must_use = "dropping the stream ends the subscription"]
@@ -196,13 +202,14 @@ impl<T: DeserializeOwned> Messages<T> {
     /// Waits for the next message. If the future is dropped, no message is lost.
     ///
     /// # Errors
-    /// [`MessageError::Ended`] once the stream has ended, on this call and every later one. After [`MessageError::Unreadable`], it goes on.
+    /// [`MessageError::Ended`] once the stream has ended, on this call and every later one. After
+    /// [`MessageError::Unreadable`], it goes on.
     pub async fn next(&mut self) -> Result<T, MessageError> {
         poll_fn(|cx| self.poll(cx)).await
     }
 
-    /// Makes the stream subscribe again after its client has recovered, or after it has lagged. In place of the messages in between, it
-    /// returns [`StreamItem::Gap`](atomix_resource::StreamItem::Gap).
+    /// Makes the stream subscribe again after its client has recovered, or after it has lagged. In place of
+    /// the messages in between, it returns [`StreamItem::Gap`](atomix_resource::StreamItem::Gap).
     ///
     /// ```
     /// # use atomix_messaging::*;

@@ -1,4 +1,5 @@
-//! The operations and events of a topic. Wire format: a released operation never changes, and a new one gets the next number.
+//! The operations and events of a topic. Wire format: a released operation never changes, and a new one gets
+//! the next number.
 
 use atomix_resource::{Bytes, Sequence, operations};
 use serde::{Deserialize, Serialize};
@@ -7,7 +8,8 @@ operations! {
     /// The operations of a topic.
     pub struct TopicOperations;
     commands {
-        /// Sends a message to all subscriptions, and replies how many these are. With `is_atomic`, their clients acknowledge it at once.
+        /// Sends a message to all subscriptions, and replies how many these are. With `is_atomic`, their
+        /// clients acknowledge it at once.
         1: Publish(message: Bytes, is_atomic: bool) -> u64,
         /// Subscribes the caller to later messages.
         2: Subscribe() -> (),

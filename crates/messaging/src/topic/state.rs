@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::op::{Publish, Subscribe, Subscriptions, TopicEvent, TopicOperations, Unsubscribe};
 
-/// The subscriptions to a topic. Its messages are only in the log, and in the outboxes of the subscribers' sessions.
+/// The subscriptions to a topic. Its messages are only in the log, and in the outboxes of the subscribers'
+/// sessions.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Topic {
     subscriptions: Watchers<()>,

@@ -1,7 +1,7 @@
 //! Decoders accept any input.
 //!
-//! Random bytes fail at the group or the length of a frame, before the decoder of any kind sees them. So these tests damage valid
-//! messages, and check that the damage has reached every kind.
+//! Random bytes fail at the group or the length of a frame, before the decoder of any kind sees them. So
+//! these tests damage valid messages, and check that the damage has reached every kind.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -71,9 +71,11 @@ fn damage_body(message: &[u8], edits: &[Edit]) -> Vec<u8> {
     [&message[..1], &edited(&message[1..], edits)].concat()
 }
 
-/// Decodes damaged copies of messages, whose first byte is their kind. `empty` follows that byte in a message without content.
+/// Decodes damaged copies of messages, whose first byte is their kind. `empty` follows that byte in a message
+/// without content.
 ///
-/// The decoder of each kind must have refused a copy. If its messages have content, it must have accepted a changed one too.
+/// The decoder of each kind must have refused a copy. If its messages have content, it must have accepted a
+/// changed one too.
 fn check<T: Debug + PartialEq>(
     messages: &[T],
     empty: &[u8],

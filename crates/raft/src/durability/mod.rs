@@ -100,8 +100,8 @@ impl Durability {
         self.hard_state
     }
 
-    /// Records that the log was truncated after `id`. If a write in flight still contains the removed entries, the next one
-    /// truncates them.
+    /// Records that the log was truncated after `id`. If a write in flight still contains the removed
+    /// entries, the next one truncates them.
     pub(crate) fn truncated(&mut self, id: EntryId) {
         if self.written > id.index {
             self.written = id.index;
@@ -135,7 +135,8 @@ impl Durability {
     /// - Term and vote are written with the entries of their term or before them.
     /// - `committed` is the latest committed configuration. Later ones are in the log.
     /// - `repaired` ends the repair of a damaged log. Everything that this depends on is durable already.
-    /// - The size is limited, so that term and vote never wait long. Without `room` the limit is lower, to spare the disk's reserve.
+    /// - The size is limited, so that term and vote never wait long. Without `room` the limit is lower, to
+    ///   spare the disk's reserve.
     pub(crate) fn next_write(
         &mut self,
         now: LocalTime,
@@ -192,7 +193,8 @@ impl Durability {
         self.in_flight.map(|in_flight| now.since(in_flight.since))
     }
 
-    /// Records that a write is durable. Returns its number of entries, or `None` for a token that is not outstanding.
+    /// Records that a write is durable. Returns its number of entries, or `None` for a token that is not
+    /// outstanding.
     pub(crate) fn complete(&mut self, token: u64) -> Option<u64> {
         let in_flight = self.in_flight.filter(|in_flight| in_flight.token == token)?;
         self.in_flight = None;
@@ -203,10 +205,11 @@ impl Durability {
         Some(in_flight.entries)
     }
 
-    /// Records that a full disk refused a write, so that nothing in it counts. Returns false for a token that is not outstanding.
+    /// Records that a full disk refused a write, so that nothing in it counts. Returns false for a token that
+    /// is not outstanding.
     ///
-    /// Term and vote are written again at once without the entries, since they need little space. Entries wait for
-    /// [`Durability::try_again`].
+    /// Term and vote are written again at once without the entries, since they need little space. Entries
+    /// wait for [`Durability::try_again`].
     pub(crate) fn refuse(&mut self, token: u64) -> bool {
         let Some(in_flight) = self.in_flight.take_if(|in_flight| in_flight.token == token) else {
             return false;

@@ -18,8 +18,8 @@ impl Leader {
         target: Result<&Configuration, &ChangeRefused>,
     ) -> Result<(), ChangeRefused> {
         let current = server.log.configuration();
-        // Without a committed entry of its own term, two successive leaders could each change a configuration that the other
-        // does not know (§4.1).
+        // Without a committed entry of its own term, two successive leaders could each change a configuration
+        // that the other does not know (§4.1).
         if server.commit_index < self.first {
             return Err(ChangeRefused::NotEstablished);
         }
@@ -89,10 +89,12 @@ impl Leading<'_> {
         false
     }
 
-    /// Hands over because the committed configuration excludes this leader. Returns whether it steps down (§4.2.2).
+    /// Hands over because the committed configuration excludes this leader. Returns whether it steps down
+    /// (§4.2.2).
     ///
-    /// First it sends all followers the new commit index, also those that were removed with it: after the TimeoutNow it sends
-    /// nothing more. It steps down right after the TimeoutNow, since the new leader does not inform it.
+    /// First it sends all followers the new commit index, also those that were removed with it: after the
+    /// TimeoutNow it sends nothing more. It steps down right after the TimeoutNow, since the new leader does
+    /// not inform it.
     fn leave(&mut self) -> bool {
         let first = !core::mem::replace(&mut self.leader.is_removed, true);
         self.server.stats.leader_removed_itself += u64::from(first);

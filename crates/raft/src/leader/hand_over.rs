@@ -1,7 +1,7 @@
 //! Transfer of leadership to another voter (§3.10).
 //!
-//! Causes: an operator or a removed leader requests it, the own disk does not respond, is full or has failed, or another voter has
-//! a higher priority.
+//! Causes: an operator or a removed leader requests it, the own disk does not respond, is full or has failed,
+//! or another voter has a higher priority.
 
 use core::cmp::Reverse;
 
@@ -27,7 +27,8 @@ pub(crate) struct HandOver {
     until: LocalTime,
     /// Whether the caller requested the transfer, and so learns of its failure.
     requested: bool,
-    /// The TimeoutNow was sent. From then on heartbeats request no promises, which would block the successor's election.
+    /// The TimeoutNow was sent. From then on heartbeats request no promises, which would block the
+    /// successor's election.
     pub(super) sent: bool,
 }
 
@@ -107,7 +108,8 @@ impl Leading<'_> {
         }
     }
 
-    /// Ends the own lease and returns the TimeoutNow. The message names the last round whose promises it lifts.
+    /// Ends the own lease and returns the TimeoutNow. The message names the last round whose promises it
+    /// lifts.
     fn timeout_now(&mut self) -> PeerMessage {
         let round = self.leader.reads.round;
         self.leader.lease.give_up(round);
@@ -123,11 +125,11 @@ impl Leading<'_> {
         }
     }
 
-    /// Hands over to the voter with the furthest durable log if the own disk does not respond. Returns whether the leader steps down,
-    /// which it does if no successor takes over in time.
+    /// Hands over to the voter with the furthest durable log if the own disk does not respond. Returns
+    /// whether the leader steps down, which it does if no successor takes over in time.
     ///
-    /// Neither needs the disk, since term and vote stay the same. Until then entries are committed by the copies of others
-    /// (§10.2.1). The only voter continues to lead.
+    /// Neither needs the disk, since term and vote stay the same. Until then entries are committed by the
+    /// copies of others (§10.2.1). The only voter continues to lead.
     pub(super) fn check_disk(&mut self) -> bool {
         let others = self.server.log.configuration().voters().any(|id| id != self.server.id);
         if !(others && self.server.is_disk_stalled(self.now)) {
@@ -147,10 +149,11 @@ impl Leading<'_> {
         false
     }
 
-    /// Hands over to a caught-up voter with free disk space, since a leader with a full disk accepts no commands.
+    /// Hands over to a caught-up voter with free disk space, since a leader with a full disk accepts no
+    /// commands.
     ///
-    /// The pause before the next such hand-over holds across terms. Otherwise disks that fill up in turn would keep moving the
-    /// leadership.
+    /// The pause before the next such hand-over holds across terms. Otherwise disks that fill up in turn
+    /// would keep moving the leadership.
     pub(super) fn yield_for_room(&mut self) {
         let (server, first) = (&mut *self.server, self.leader.first);
         if server.room || self.now < server.yield_full_at || server.commit_index < first || !self.may_yield()
@@ -169,7 +172,8 @@ impl Leading<'_> {
         self.leader.hand_over.is_none() && self.leader.stalled.is_none() && !self.server.is_change_pending()
     }
 
-    /// Hands over to a caught-up voter of higher priority, except to the one that handed over to this leader in this term.
+    /// Hands over to a caught-up voter of higher priority, except to the one that handed over to this leader
+    /// in this term.
     pub(super) fn yield_to_priority(&mut self) {
         let longest = self.server.config.election_timeout.1;
         let settled = self.now.since(self.leader.since) >= longest * SETTLED;

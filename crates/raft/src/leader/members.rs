@@ -1,4 +1,5 @@
-//! The leader's followers as the configuration changes: new members, and removed ones that are still to learn of it (§4.2.2).
+//! The leader's followers as the configuration changes: new members, and removed ones that are still to learn
+//! of it (§4.2.2).
 
 use core::time::Duration;
 
@@ -10,7 +11,8 @@ use crate::progress::{Progress, Removal};
 use crate::quorum;
 use crate::server::Server;
 
-/// Longest time for which a removed server is informed of its removal, in multiples of the longest election timeout.
+/// Longest time for which a removed server is informed of its removal, in multiples of the longest election
+/// timeout.
 ///
 /// A server that is down for longer finds out when no member answers it.
 const INFORM: u32 = 10;
@@ -41,8 +43,8 @@ impl Leader {
 
     /// Refuses a change that makes a server a voter before it has caught up (§4.2.1).
     ///
-    /// The server must answer, and must hold the whole log of an election timeout ago. That equals the last of the rounds of
-    /// §4.2.1, completed within an election timeout.
+    /// The server must answer, and must hold the whole log of an election timeout ago. That equals the last
+    /// of the rounds of §4.2.1, completed within an election timeout.
     pub(super) fn check_caught_up(
         &self,
         server: &Server,
@@ -53,8 +55,8 @@ impl Leader {
         let matched = progress.map_or(Index::ZERO, |progress| progress.match_index());
         let (shortest, longest) = server.config.election_timeout;
         let may_vote = |progress: &Progress| {
-            // A server that repairs its log would add to the voters without voting. After a pause of this leader or of the link,
-            // the last reply may be old, and the server may have lost its log since.
+            // A server that repairs its log would add to the voters without voting. After a pause of this
+            // leader or of the link, the last reply may be old, and the server may have lost its log since.
             !progress.repairing && self.is_recent(now, progress.round, longest)
         };
         let holds = matched >= self.last_before(shortest);

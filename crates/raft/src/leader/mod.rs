@@ -1,4 +1,5 @@
-//! What only a leader has and does. The value is created by an election and dropped when the leader steps down.
+//! What only a leader has and does. The value is created by an election and dropped when the leader steps
+//! down.
 //!
 //! Methods that return `bool` report whether the leader must step down; the caller then drops it.
 
@@ -122,7 +123,8 @@ impl Leader {
         server.log.compact(server.snapshots.tail);
     }
 
-    /// The greatest value that a quorum has reached: `own` for this server, and the result of `of` for a follower.
+    /// The greatest value that a quorum has reached: `own` for this server, and the result of `of` for a
+    /// follower.
     fn reached<T: Copy + Default + Ord>(
         &self,
         server: &Server,
@@ -133,7 +135,8 @@ impl Leader {
         quorum::reached(server.log.configuration(), value)
     }
 
-    /// Whether a server has answered this leader within the shortest election timeout. The leader itself always has.
+    /// Whether a server has answered this leader within the shortest election timeout. The leader itself
+    /// always has.
     pub(crate) fn answers(&self, server: &Server, now: LocalTime, id: ServerId) -> bool {
         let recent = |contact| now.since(contact) < server.config.election_timeout.0;
         id == server.id || self.progress.get(&id).is_some_and(|p| p.answered && recent(p.contact))
@@ -141,8 +144,9 @@ impl Leader {
 
     /// Whether a disk that is full or nearly full keeps a quorum of voters from storing commands.
     ///
-    /// A voter that has not answered yet counts as one with free space until it is silent for the longest election timeout.
-    /// Otherwise a new leader would refuse commands because the server with the full disk answered first.
+    /// A voter that has not answered yet counts as one with free space until it is silent for the longest
+    /// election timeout. Otherwise a new leader would refuse commands because the server with the full disk
+    /// answered first.
     pub(crate) fn lacks_room(&self, server: &Server, now: LocalTime) -> bool {
         let configuration = server.log.configuration();
         let room = |id| match self.progress.get(&id) {
@@ -161,7 +165,8 @@ impl Leader {
 impl Leading<'_> {
     /// Does what is due with every heartbeat, and begins a round. Returns whether the leader steps down.
     pub(crate) fn on_heartbeat(&mut self) -> bool {
-        // Rounds begun by reads do not delay the heartbeat: a steady stream of reads would starve the work below.
+        // Rounds begun by reads do not delay the heartbeat: a steady stream of reads would starve the work
+        // below.
         self.server.timers.heartbeat = self.now + self.server.config.heartbeat;
         self.leader.progress.values_mut().for_each(Progress::retry_fetch);
         if self.leader.has_lost_quorum(self.server, self.now) {

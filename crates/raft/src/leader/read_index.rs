@@ -54,8 +54,8 @@ impl Reads {
         self.unsent = true;
     }
 
-    /// Records that a quorum answered `round`. Returns the reads that this confirms, each batch with the index that it must see,
-    /// or `None` if the round was confirmed before.
+    /// Records that a quorum answered `round`. Returns the reads that this confirms, each batch with the
+    /// index that it must see, or `None` if the round was confirmed before.
     fn confirm(&mut self, round: Round) -> Option<Vec<(Index, Vec<u64>)>> {
         if round <= self.confirmed {
             return None;
@@ -80,13 +80,15 @@ impl Leader {
         self.reached(server, now, |p| p.contact)
     }
 
-    /// Whether no quorum has answered for the shortest election timeout. The leader then steps down (check-quorum, §6.2).
+    /// Whether no quorum has answered for the shortest election timeout. The leader then steps down
+    /// (check-quorum, §6.2).
     pub(super) fn has_lost_quorum(&self, server: &Server, now: LocalTime) -> bool {
         let timeout = server.config.election_timeout.0;
         self.quorum_contact(server, now).is_none_or(|at| now.since(at) >= timeout)
     }
 
-    /// Whether heartbeats request promises. After a TimeoutNow they don't: its receiver could not win against new promises.
+    /// Whether heartbeats request promises. After a TimeoutNow they don't: its receiver could not win against
+    /// new promises.
     pub(super) fn requests_promises(&self) -> bool {
         self.hand_over.as_ref().is_none_or(|hand_over| !hand_over.sent)
     }
@@ -101,8 +103,8 @@ impl Leader {
 impl Leading<'_> {
     /// Begins one round for all reads since the last drain, except those that the lease confirms.
     ///
-    /// The reads wait until an entry of this term is committed. Before that, the commit index may lie behind what an earlier
-    /// leader answered (§6.4).
+    /// The reads wait until an entry of this term is committed. Before that, the commit index may lie behind
+    /// what an earlier leader answered (§6.4).
     pub(crate) fn begin_read_round(&mut self) {
         let leases = self.leader.lease_until(self.server).is_some_and(|until| self.now <= until);
         let reads = &mut self.leader.reads;
@@ -127,13 +129,15 @@ impl Leading<'_> {
         if batch.is_empty() {
             return;
         }
-        // An answer to an earlier round does not show that this server still leads, so every batch needs a new round.
+        // An answer to an earlier round does not show that this server still leads, so every batch needs a
+        // new round.
         self.leader.begin_round(self.now);
         self.leader.reads.pending.push_back(Batch { round: self.leader.reads.round, index, reads: batch });
         self.server.counters.read_rounds += 1;
     }
 
-    /// Confirms the latest round that a quorum has answered, and its reads. The leader has answered every round that it began.
+    /// Confirms the latest round that a quorum has answered, and its reads. The leader has answered every
+    /// round that it began.
     pub(super) fn confirm_rounds(&mut self) {
         self.extend_lease();
         let current = self.leader.reads.round;

@@ -11,7 +11,8 @@ use crate::lease::promise_ms;
 use crate::progress::{Mode, Progress};
 
 impl Leader {
-    /// Records that a follower answered `round` in this term. Returns `None` for a server that is no follower.
+    /// Records that a follower answered `round` in this term. Returns `None` for a server that is no
+    /// follower.
     pub(super) fn on_answer(
         &mut self,
         now: LocalTime,
@@ -29,7 +30,8 @@ impl Leader {
 }
 
 impl Leading<'_> {
-    /// Sends every follower the entries that it lacks, as far as its window allows, and the round that was begun, if any.
+    /// Sends every follower the entries that it lacks, as far as its window allows, and the round that was
+    /// begun, if any.
     pub(crate) fn replicate(&mut self) {
         let begun = core::mem::take(&mut self.leader.reads.unsent);
         let followers: Vec<ServerId> = self.leader.progress.keys().copied().collect();
@@ -87,7 +89,8 @@ impl Leading<'_> {
         self.send_append(to, prev, entries);
     }
 
-    /// Sends an AppendEntries without entries. It names the last entry sent as `prev`, so that the reply reveals a loss.
+    /// Sends an AppendEntries without entries. It names the last entry sent as `prev`, so that the reply
+    /// reveals a loss.
     fn send_heartbeat(&mut self, to: ServerId) {
         let Some(progress) = self.leader.progress.get_mut(&to) else { return };
         let prev = match progress.heartbeat_prev() {
@@ -116,7 +119,8 @@ impl Leading<'_> {
         self.server.send(to, PeerMessage::AppendEntries(message));
     }
 
-    /// Sends entries that were read from storage because memory no longer held them. Without entries the follower gets a snapshot.
+    /// Sends entries that were read from storage because memory no longer held them. Without entries the
+    /// follower gets a snapshot.
     pub(crate) fn on_fetched(&mut self, to: ServerId, from: Index, entries: Option<Vec<Entry>>) {
         let progress = self.leader.progress.get_mut(&to).filter(|p| p.fetching == Some(from));
         let Some(progress) = progress else { return };
@@ -185,7 +189,8 @@ impl Leading<'_> {
 
     /// Commits what a quorum holds durably, if it ends with an entry of this term.
     ///
-    /// Entries of earlier terms are committed only together with such an entry, never by counting copies (§3.6.2, Figure 3.7).
+    /// Entries of earlier terms are committed only together with such an entry, never by counting copies
+    /// (§3.6.2, Figure 3.7).
     pub(crate) fn advance_commit(&mut self) {
         let own = self.server.durability.index();
         let Some(index) = self.leader.reached(self.server, own, Progress::match_index) else { return };

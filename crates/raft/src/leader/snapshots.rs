@@ -22,8 +22,8 @@ impl Leader {
         self.progress.get_mut(&to)?.transfer_mut()
     }
 
-    /// Returns the index through which the log may be compacted. Followers that receive or just received a snapshot still need
-    /// the entries behind it.
+    /// Returns the index through which the log may be compacted. Followers that receive or just received a
+    /// snapshot still need the entries behind it.
     pub(crate) fn compactable_index(&self, server: &Server) -> Index {
         self.progress.values().filter_map(Progress::held_back).fold(server.snapshots.tail, Index::min)
     }
@@ -32,7 +32,8 @@ impl Leader {
 impl Leading<'_> {
     /// Begins to send the newest snapshot to a follower that needs entries which are gone.
     ///
-    /// If the follower already has everything in that snapshot, storage has lost entries. The next heartbeat then tries again.
+    /// If the follower already has everything in that snapshot, storage has lost entries. The next heartbeat
+    /// then tries again.
     pub(super) fn send_snapshot(&mut self, to: ServerId) {
         let transfer = self.new_transfer();
         let Some((progress, transfer)) = self.leader.progress.get_mut(&to).zip(transfer) else { return };
@@ -42,7 +43,8 @@ impl Leading<'_> {
         }
     }
 
-    /// Begins to send the newest snapshot to a follower whose state is wrong. Returns false if a snapshot is on its way already.
+    /// Begins to send the newest snapshot to a follower whose state is wrong. Returns false if a snapshot is
+    /// on its way already.
     pub(crate) fn replace_state(&mut self, to: ServerId) -> bool {
         let transfer = self.new_transfer();
         let Some((progress, transfer)) = self.leader.progress.get_mut(&to).zip(transfer) else {
@@ -86,8 +88,8 @@ impl Leading<'_> {
 
     /// Sends chunks again where replies are overdue.
     ///
-    /// A transfer ends if its follower stays silent or makes no progress. Otherwise the log behind that snapshot could never be
-    /// compacted.
+    /// A transfer ends if its follower stays silent or makes no progress. Otherwise the log behind that
+    /// snapshot could never be compacted.
     pub(super) fn resend_chunks(&mut self) {
         let longest = self.server.config.election_timeout.1 * SILENCE;
         let first = self.server.log.first_in_memory();
@@ -109,7 +111,8 @@ impl Leading<'_> {
         late.into_iter().for_each(|to| self.resend_chunks_to(to));
     }
 
-    /// Sends a chunk that storage has read. Without data, a newer snapshot has replaced the one that is being sent.
+    /// Sends a chunk that storage has read. Without data, a newer snapshot has replaced the one that is being
+    /// sent.
     pub(crate) fn on_chunk_read(&mut self, to: ServerId, last: EntryId, offset: u64, data: Option<Bytes>) {
         let (round, retry, term) = (self.leader.reads.round, self.retry(), self.server.hard_state.term);
         let Some(transfer) = self.leader.transfer_to(to).filter(|t| t.meta.last == last) else { return };
@@ -125,7 +128,8 @@ impl Leading<'_> {
         self.read_chunk(to);
     }
 
-    /// Restarts a transfer with the newest snapshot. If that is the same one, it is sent again after a timeout.
+    /// Restarts a transfer with the newest snapshot. If that is the same one, it is sent again after a
+    /// timeout.
     fn restart_transfer(&mut self, to: ServerId) {
         let retry = self.retry();
         let Some(progress) = self.leader.progress.get_mut(&to) else { return };
@@ -166,7 +170,8 @@ impl Leading<'_> {
 
     /// Continues with entries behind a snapshot that a follower has installed.
     ///
-    /// A newer transfer may have begun meanwhile. What counts is that this log contains the snapshot's last entry.
+    /// A newer transfer may have begun meanwhile. What counts is that this log contains the snapshot's last
+    /// entry.
     fn finish_transfer(&mut self, from: ServerId, last: EntryId) {
         let ours = self.server.log.contains(last);
         if let Some(progress) = self.leader.progress.get_mut(&from).filter(|_| ours) {

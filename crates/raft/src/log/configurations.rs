@@ -10,8 +10,8 @@ use super::Log;
 /// Known configurations, ascending by index. The first is committed, the others are in entries behind it.
 #[derive(Debug)]
 pub(super) struct Configurations {
-    /// The first was in use at the log's base, or is a later one. A server that joins learns the current configuration before it
-    /// has the log, and then ignores older ones. Invariant: not empty.
+    /// The first was in use at the log's base, or is a later one. A server that joins learns the current
+    /// configuration before it has the log, and then ignores older ones. Invariant: not empty.
     known: Vec<Configuration>,
 }
 
@@ -36,7 +36,8 @@ impl Configurations {
 
     /// Adds a committed configuration, even if the log does not reach it yet. It replaces all before it.
     ///
-    /// If the log `conflicts` with it at its index, the later configurations in the log were never committed, and are removed.
+    /// If the log `conflicts` with it at its index, the later configurations in the log were never committed,
+    /// and are removed.
     pub(super) fn learn_committed(&mut self, configuration: Configuration, conflicts: bool) {
         if configuration.index < self.first().index {
             return;
@@ -84,12 +85,14 @@ impl Log {
         self.configurations.known.iter().rev().nth(1)
     }
 
-    /// Returns the latest configuration at or before an index. If that is not known, returns the first one, which is later.
+    /// Returns the latest configuration at or before an index. If that is not known, returns the first one,
+    /// which is later.
     pub(crate) fn configuration_at(&self, index: Index) -> &Configuration {
         self.configurations.at(index)
     }
 
-    /// Returns the committed configurations behind index `known`, ascending, if the log is committed through `commit`.
+    /// Returns the committed configurations behind index `known`, ascending, if the log is committed through
+    /// `commit`.
     pub(crate) fn committed_configurations(
         &self,
         known: Index,

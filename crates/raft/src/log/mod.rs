@@ -14,7 +14,8 @@ pub(crate) use configurations::later;
 /// Entries, terms and configurations of one server's log.
 #[derive(Debug)]
 pub(crate) struct Log {
-    /// First entry whose term is known. The known part of the log lies behind it. Invariant: covered by the snapshot.
+    /// First entry whose term is known. The known part of the log lies behind it. Invariant: covered by the
+    /// snapshot.
     base: EntryId,
     /// First index of each run of entries with the same term, behind `base`, ascending.
     terms: Vec<(Index, Term)>,
@@ -81,7 +82,8 @@ impl Log {
         if index >= self.last.index { 0 } else { self.end() - before }
     }
 
-    /// Returns the index before the last entries through `through` that are in memory and have at most `bytes` together.
+    /// Returns the index before the last entries through `through` that are in memory and have at most
+    /// `bytes` together.
     pub(crate) fn tail(&self, through: Index, bytes: u64) -> Index {
         let Some(end) = self.stored(through).map(|stored| stored.end) else { return through };
         if end - self.start <= bytes {
@@ -177,18 +179,21 @@ impl Log {
 
     /// Replaces the log by an empty one behind a snapshot.
     pub(crate) fn reset(&mut self, base: EntryId, time: ClusterTime, configuration: Configuration) {
-        // The entries conflict with the snapshot, and so may their configurations. Only the first configuration is committed.
+        // The entries conflict with the snapshot, and so may their configurations. Only the first
+        // configuration is committed.
         let configuration = later(self.configurations.first().clone(), configuration);
         *self = Log::new(base, time, configuration, Vec::new());
     }
 
-    /// Allows memory to drop the entries through `through`. Drops the oldest of them while memory holds more than `bound` bytes.
+    /// Allows memory to drop the entries through `through`. Drops the oldest of them while memory holds more
+    /// than `bound` bytes.
     pub(crate) fn release(&mut self, through: Index, bound: u64) {
         self.released = self.released.max(through.min(self.last.index));
         self.drop_oldest(self.released, bound);
     }
 
-    /// Drops released entries through `through`, the oldest first, while memory holds more than `bound` bytes.
+    /// Drops released entries through `through`, the oldest first, while memory holds more than `bound`
+    /// bytes.
     pub(crate) fn drop_oldest(&mut self, through: Index, bound: u64) {
         while let Some(oldest) = self.entries.front()
             && oldest.entry.id.index <= through.min(self.released)
@@ -217,7 +222,8 @@ impl Log {
         self.configurations.compact(through);
     }
 
-    /// Returns the last index, at or before that of `id`, whose entry another log that contains `id` may have too.
+    /// Returns the last index, at or before that of `id`, whose entry another log that contains `id` may have
+    /// too.
     ///
     /// Whole terms later than that of `id` are skipped (§3.5). An index before `base` is returned as it is.
     pub(crate) fn could_match(&self, id: EntryId) -> Index {

@@ -48,8 +48,9 @@ impl Server {
 
     /// Makes the promise that the leader requests; the acknowledgement of the round confirms it.
     ///
-    /// A promise longer than the shortest election timeout is declined, since the next process on this disk would not keep it.
-    /// The follower then still confirms the round, which is enough for the leader to know that it leads.
+    /// A promise longer than the shortest election timeout is declined, since the next process on this disk
+    /// would not keep it. The follower then still confirms the round, which is enough for the leader to know
+    /// that it leads.
     fn make_promise(&mut self, now: LocalTime, leader: ServerId, round: Round, millis: u32) {
         let requested = Duration::from_millis(millis.into());
         if requested > self.config.election_timeout.0 {
@@ -74,7 +75,8 @@ impl Server {
 
     /// Appends new entries. Only an entry that conflicts is removed, with all behind it (§3.5).
     ///
-    /// Returns the last index that now agrees with the leader's log. When memory is at its bound, the remaining entries are dropped.
+    /// Returns the last index that now agrees with the leader's log. When memory is at its bound, the
+    /// remaining entries are dropped.
     fn take_entries(&mut self, prev: EntryId, entries: Vec<Entry>) -> Index {
         let mut through = prev.index;
         for entry in entries {
@@ -86,8 +88,9 @@ impl Server {
                 None => {}
             }
             if index > self.log.last().index {
-                // Only entries that wait for this disk count. The leader bounds those that wait for a commit, and dropping them
-                // could delay that commit forever. A server that waits for a new state commits nothing, so there they count too.
+                // Only entries that wait for this disk count. The leader bounds those that wait for a commit,
+                // and dropping them could delay that commit forever. A server that waits for a new state
+                // commits nothing, so there they count too.
                 let waiting = if self.snapshots.waits { self.commit_index } else { self.durability.index() };
                 if self.log.bytes_behind(waiting) >= self.config.log_memory_bytes {
                     self.stats.busy += 1;
@@ -118,8 +121,8 @@ impl Server {
 
     /// Acknowledges the entries that agree with the leader's log and are durable.
     ///
-    /// The reply waits for the disk if more entries are about to be durable. A `prompt` reply does not wait: the leader needs it
-    /// to confirm a round.
+    /// The reply waits for the disk if more entries are about to be durable. A `prompt` reply does not wait:
+    /// the leader needs it to confirm a round.
     fn acknowledge(&mut self, prompt: bool) {
         let Some(leader) = self.following.leader else { return };
         let matched = self.following.matched;

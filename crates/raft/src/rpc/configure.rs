@@ -28,7 +28,8 @@ impl Server {
 }
 
 impl Raft {
-    /// Learns a committed configuration. A server that holds a log gets one too, if it became a reserve member while it was away.
+    /// Learns a committed configuration. A server that holds a log gets one too, if it became a reserve
+    /// member while it was away.
     pub(crate) fn on_configure(&mut self, now: LocalTime, message: Configure) {
         let Configure { term, configuration } = message;
         if !could_be_configuration(&configuration) {
@@ -38,7 +39,8 @@ impl Raft {
         if term < self.server.hard_state.term || self.as_leader().is_some() {
             return;
         }
-        // The newer of the two ends every change behind it that the log contradicts and that was never committed.
+        // The newer of the two ends every change behind it that the log contradicts and that was never
+        // committed.
         self.server.log.learn_committed(later(configuration, self.server.committed_configuration.clone()));
         if !self.server.is_eligible(now) {
             self.follow(now);

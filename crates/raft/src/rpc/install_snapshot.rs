@@ -8,7 +8,8 @@ use crate::server::Server;
 use crate::snapshot::{Receiving, Stage};
 use crate::{Output, Raft};
 
-/// Limit on the bytes that wait for this disk, in multiples of the own window. A leader's window may be larger than that.
+/// Limit on the bytes that wait for this disk, in multiples of the own window. A leader's window may be
+/// larger than that.
 const UNWRITTEN_WINDOWS: u64 = 4;
 
 impl Raft {
@@ -55,10 +56,11 @@ impl Server {
 
     /// Hands a chunk to storage if it is the next one.
     ///
-    /// Chunks of the same snapshot count whichever leader sent them. So a repeated first chunk does not restart the transfer.
-    /// Otherwise a delayed copy of it would make leader and follower disagree for good.
+    /// Chunks of the same snapshot count whichever leader sent them. So a repeated first chunk does not
+    /// restart the transfer. Otherwise a delayed copy of it would make leader and follower disagree for good.
     ///
-    /// A reply names only what storage has written. A smaller offset than before would tell the leader that the transfer restarted.
+    /// A reply names only what storage has written. A smaller offset than before would tell the leader that
+    /// the transfer restarted.
     fn take_chunk(&mut self, from: ServerId, message: InstallSnapshot) {
         let InstallSnapshot { term, meta, offset, data, done, .. } = message;
         let last = meta.last;
@@ -92,7 +94,8 @@ impl Server {
         self.outputs.push(Output::WriteChunk { meta, offset, data, done });
     }
 
-    /// Replies to a chunk that was sent in term `asked`. After a change of term the leader would misread the reply, so it is dropped.
+    /// Replies to a chunk that was sent in term `asked`. After a change of term the leader would misread the
+    /// reply, so it is dropped.
     pub(crate) fn reply_install(
         &mut self,
         to: ServerId,

@@ -1,6 +1,7 @@
 //! PreVote: whether an election could be won (§9.6).
 //!
-//! It changes neither term nor vote of the receiver, so a server that was cut off does not disturb the cluster when it returns.
+//! It changes neither term nor vote of the receiver, so a server that was cut off does not disturb the
+//! cluster when it returns.
 
 use alloc::collections::BTreeSet;
 

@@ -20,7 +20,8 @@ impl Server {
         }
     }
 
-    /// Whether a candidate's log is at least as up to date as this server's (§3.6.1): by term first, then by length.
+    /// Whether a candidate's log is at least as up to date as this server's (§3.6.1): by term first, then by
+    /// length.
     pub(crate) fn is_up_to_date(&self, last: EntryId) -> bool {
         let own = self.log.last();
         last >= own
@@ -28,7 +29,8 @@ impl Server {
 }
 
 impl Raft {
-    /// Starts an election in the next term. The requests, and the own vote, wait until term and vote are durable.
+    /// Starts an election in the next term. The requests, and the own vote, wait until term and vote are
+    /// durable.
     pub(crate) fn start_election(&mut self, now: LocalTime, transfer: Option<(ServerId, Round)>) {
         let server = &mut self.server;
         let term = server.hard_state.term.next();
@@ -49,7 +51,8 @@ impl Raft {
     }
 
     pub(crate) fn on_request_vote(&mut self, now: LocalTime, from: ServerId, message: &RequestVote) {
-        // A TimeoutNow of the previous term's leader may have caused this election. It lifts promises to that leader.
+        // A TimeoutNow of the previous term's leader may have caused this election. It lifts promises to that
+        // leader.
         let lifted = message.transfer.map(|round| (message.term.previous(), round));
         let bound = self.is_bound(now, lifted);
         let sticky = bound || (lifted.is_none() && self.is_sticky(now, from));

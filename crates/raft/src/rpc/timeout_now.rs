@@ -8,8 +8,8 @@ use crate::Raft;
 impl Raft {
     /// Starts an election at once, without a pre-vote, since the leader itself hands over.
     ///
-    /// The message lifts only the promises through the round that it names. This server ignores the message if it is from an
-    /// earlier term, if this server leads, or if it is not eligible.
+    /// The message lifts only the promises through the round that it names. This server ignores the message
+    /// if it is from an earlier term, if this server leads, or if it is not eligible.
     pub(crate) fn on_timeout_now(&mut self, now: LocalTime, from: ServerId, message: &TimeoutNow) {
         let from_leader =
             message.term == self.server.hard_state.term && self.server.following.leader == Some(from);

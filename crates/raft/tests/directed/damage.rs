@@ -5,8 +5,8 @@ use atomix_raft::Role;
 
 use crate::harness::{Cluster, Settings};
 
-/// Server 1 and server 2 commit entries that server 3 lacks. Server 2 loses its copy and restarts twice. It must still not vote.
-/// Otherwise server 3 wins when server 1 is down, and committed entries are lost.
+/// Server 1 and server 2 commit entries that server 3 lacks. Server 2 loses its copy and restarts twice. It
+/// must still not vote. Otherwise server 3 wins when server 1 is down, and committed entries are lost.
 #[test]
 fn a_vote_that_was_lost_with_the_log() {
     let mut cluster = Cluster::new(Settings::default());
@@ -37,8 +37,8 @@ fn a_vote_that_was_lost_with_the_log() {
     assert!(cluster.leader().is_some_and(|leader| leader != 1), "S2 votes again");
 }
 
-/// The disk of the leader server 1 refuses an entry, and its process ends. Server 2 has the entry. After a restart, server 1 must not
-/// lead on in the same term. It would give the index of that entry to another one.
+/// The disk of the leader server 1 refuses an entry, and its process ends. Server 2 has the entry. After a
+/// restart, server 1 must not lead on in the same term. It would give the index of that entry to another one.
 #[test]
 fn a_term_ends_with_its_leader() {
     let mut cluster = Cluster::new(Settings::default());

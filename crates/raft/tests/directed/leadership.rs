@@ -6,17 +6,17 @@ use atomix_raft::Config;
 
 use crate::harness::{Cluster, Settings};
 
-/// The leader's clock is slow, and those of the followers are fast, within the allowed drift. The leader is cut off,
-/// and the others elect a new one. The old leader still answers reads by its lease. Its lease must be shorter than the
-/// followers' promises (sofastack/sofa-jraft#26, #34).
+/// The leader's clock is slow, and those of the followers are fast, within the allowed drift. The leader is
+/// cut off, and the others elect a new one. The old leader still answers reads by its lease. Its lease must
+/// be shorter than the followers' promises (sofastack/sofa-jraft#26, #34).
 #[test]
 fn a_lease_ends_before_its_promises() {
     let config = Config { promise: Duration::from_millis(300), drift_ppm: 200_000, ..Config::default() };
     (1..=5).for_each(|seed| cut_off(config.clone(), [80, 120, 120], seed));
 }
 
-/// As before, but the clocks agree, and all links of the leader close. The followers must keep their promises even
-/// then. Otherwise a new leader is elected within milliseconds.
+/// As before, but the clocks agree, and all links of the leader close. The followers must keep their promises
+/// even then. Otherwise a new leader is elected within milliseconds.
 #[test]
 fn a_closed_link_lifts_no_promise() {
     let config = Config { promise: Duration::from_millis(300), ..Config::default() };
@@ -49,9 +49,9 @@ fn cut_off(config: Config, rates: [u64; 3], seed: u64) {
     assert!(matches!(cluster.leader(), Some(2 | 3)));
 }
 
-/// Followers answer a heartbeat of the leader, which is paused. Meanwhile another leader is elected and commits an
-/// entry. The old leader wakes up, gets a read, and receives the old answers. They must not confirm the read
-/// (etcd-io/etcd#20418, etcd-io/raft#397).
+/// Followers answer a heartbeat of the leader, which is paused. Meanwhile another leader is elected and
+/// commits an entry. The old leader wakes up, gets a read, and receives the old answers. They must not
+/// confirm the read (etcd-io/etcd#20418, etcd-io/raft#397).
 #[test]
 fn old_answers_confirm_no_read() {
     let mut cluster = Cluster::of_voters(3, &[], Config::default());
@@ -75,8 +75,8 @@ fn old_answers_confirm_no_read() {
     }
 }
 
-/// The leader's disk hangs. At first the leader commits with the copies of the others. Then its memory is full, and it
-/// takes no more commands. It must hand over leadership (hashicorp/raft#503, #612, #666).
+/// The leader's disk hangs. At first the leader commits with the copies of the others. Then its memory is
+/// full, and it takes no more commands. It must hand over leadership (hashicorp/raft#503, #612, #666).
 #[test]
 fn a_leader_whose_disk_hangs_gives_way() {
     let config = Config { log_memory_bytes: 4_096, ..Config::default() };

@@ -19,8 +19,8 @@ fn cluster(voters: u64, config: Config, terms: &[(u64, &[u64])]) -> Cluster {
     cluster
 }
 
-/// Figure 8 of the Raft paper. An entry of an earlier term is on a majority and is overwritten later. A leader must
-/// not commit it by counting copies.
+/// Figure 8 of the Raft paper. An entry of an earlier term is on a majority and is overwritten later. A
+/// leader must not commit it by counting copies.
 #[test]
 fn figure_8() {
     let config = Config { append_bytes: 1, ..Config::default() };
@@ -52,13 +52,14 @@ fn figure_8() {
     assert_eq!(cluster.raft(3).entry_term(Index(2)), Some(Term(3)));
 }
 
-/// A follower has uncommitted entries at the end of its log. A heartbeat brings a higher commit index, but does not
-/// confirm these entries. The follower must not commit them.
+/// A follower has uncommitted entries at the end of its log. A heartbeat brings a higher commit index, but
+/// does not confirm these entries. The follower must not commit them.
 #[test]
 fn commit_bound() {
     let config = Config { log_memory_bytes: 1, ..Config::default() };
     let mut cluster = cluster(3, config, &[(1, &[1]), (2, &[1, 1, 1]), (3, &[1])]);
-    // Server 1 leads term 2 and commits indexes 2 and 3 with server 3. Server 2 has other entries there and receives no message.
+    // Server 1 leads term 2 and commits indexes 2 and 3 with server 3. Server 2 has other entries there and
+    // receives no message.
     cluster.elect_by(1, &[3]);
     cluster.cut(1, 2);
     cluster.settle();
@@ -82,8 +83,8 @@ fn commit_bound() {
     assert!(cluster.agreed().is_some());
 }
 
-/// A leader gets an acknowledgement from an earlier term. The acknowledged entries were overwritten since. The
-/// acknowledgement must not count.
+/// A leader gets an acknowledgement from an earlier term. The acknowledged entries were overwritten since.
+/// The acknowledgement must not count.
 #[test]
 fn late_acknowledgement() {
     let propose = |cluster: &mut Cluster| (0..4).for_each(|_| assert!(cluster.propose(1, "x").is_ok()));
@@ -120,8 +121,8 @@ fn late_acknowledgement() {
     cluster.settle();
 }
 
-/// Server 2 has voted for server 1 in term 1. A pre-vote request of server 4 must not clear that vote. Otherwise server 2 also votes for server 3,
-/// and term 1 has two leaders (canonical/raft PR 247).
+/// Server 2 has voted for server 1 in term 1. A pre-vote request of server 4 must not clear that vote.
+/// Otherwise server 2 also votes for server 3, and term 1 has two leaders (canonical/raft PR 247).
 #[test]
 fn pre_vote_keeps_the_vote() {
     let mut cluster = cluster(5, Config::default(), &[]);
@@ -151,8 +152,8 @@ fn pre_vote_keeps_the_vote() {
     }
 }
 
-/// A newer snapshot interrupts a transfer. The receiver's file still has chunks of the old snapshot. The receiver must
-/// not append the new chunks to them.
+/// A newer snapshot interrupts a transfer. The receiver's file still has chunks of the old snapshot. The
+/// receiver must not append the new chunks to them.
 #[test]
 fn chunk_behind_a_stale_one() {
     let config = Config { log_memory_bytes: 1, snapshot_chunk_bytes: 2, ..Config::default() };

@@ -1,4 +1,5 @@
-//! A single server with a damaged log: what it must not do before the log is repaired, and when the repair ends.
+//! A single server with a damaged log: what it must not do before the log is repaired, and when the repair
+//! ends.
 
 use atomix_protocol::peer::{
     AppendEntries, AppendOutcome, InstallSnapshot, PeerMessage, RequestVote, SnapshotMeta, TimeoutNow,
@@ -10,7 +11,8 @@ use bytes::Bytes;
 use crate::harness::Machine;
 use crate::harness::words::*;
 
-/// Returns one of three voters in term 2. These entries are left of a log that had acknowledged entries through `until`.
+/// Returns one of three voters in term 2. These entries are left of a log that had acknowledged entries
+/// through `until`.
 fn damaged(until: u64, terms: &[u64]) -> Machine {
     recovered(until, terms, configuration(3, 0))
 }
@@ -22,8 +24,8 @@ fn recovered(until: u64, terms: &[u64], configuration: Configuration) -> Machine
     Machine::recovered(Config::default(), 1, recovered)
 }
 
-/// Delivers entries of these terms behind `prev`, from the leader of this term. The leader's log ends at `last`, and
-/// `commit` is its commit index.
+/// Delivers entries of these terms behind `prev`, from the leader of this term. The leader's log ends at
+/// `last`, and `commit` is its commit index.
 fn send(term: u64, prev: EntryId, terms: &[u64], commit: u64, last: u64) -> PeerMessage {
     let entries = terms.iter().zip(prev.index.0 + 1..).map(|(term, index)| entry(*term, index)).collect();
     let PeerMessage::AppendEntries(message) = append(term, prev, entries, commit) else { unreachable!() };
@@ -93,7 +95,8 @@ fn d4_alone_it_never_leads() {
     assert_eq!((machine.raft.role(), machine.raft.term()), (Role::Follower, Term(2)));
 }
 
-/// During the repair the server acknowledges what is durable now, even if that is less than before, and answers rounds.
+/// During the repair the server acknowledges what is durable now, even if that is less than before, and
+/// answers rounds.
 #[test]
 fn d4_it_acknowledges_what_it_has_now() {
     let mut machine = damaged(5, &[1, 1]);
@@ -111,8 +114,8 @@ fn d4_it_acknowledges_what_it_has_now() {
 
 #[test]
 fn d4_it_ends_when_the_log_is_whole_and_the_leader_has_committed_an_entry_of_its_own() {
-    // Entries 1 and 2 of term 1 are left. The old log reached `until`, and the leader's log reaches `last`. The leader
-    // sends entries of these terms, and the commit index.
+    // Entries 1 and 2 of term 1 are left. The old log reached `until`, and the leader's log reaches `last`.
+    // The leader sends entries of these terms, and the commit index.
     for (until, last, terms, commit, ended) in [
         (5, 5, &[2, 2, 2][..], 5, true),
         (5, 5, &[2, 2, 2], 3, true),
@@ -243,8 +246,8 @@ fn d4_a_snapshot_of_the_leaders_term_shows_that_it_has_committed_something() {
     }
 }
 
-/// A snapshot does not show where the leader's log ends. Later entries may have been committed with an acknowledgement of
-/// this server.
+/// A snapshot does not show where the leader's log ends. Later entries may have been committed with an
+/// acknowledgement of this server.
 #[test]
 fn d4_a_snapshot_that_is_installed_is_not_the_end() {
     let mut machine = damaged(10, &[1, 1]);

@@ -9,8 +9,8 @@ use atomix_raft::Config;
 use crate::harness::words::*;
 use crate::harness::{Cluster, Machine};
 
-/// Returns a leader of term 1. Entry 2 is durable, and its disk has not written entry 3. Servers 2 and 3 sent these
-/// replies, so at least entry 2 is committed.
+/// Returns a leader of term 1. Entry 2 is durable, and its disk has not written entry 3. Servers 2 and 3 sent
+/// these replies, so at least entry 2 is committed.
 fn leader(two: PeerMessage, three: PeerMessage) -> Machine {
     let mut machine = Machine::leader(Config::default(), 3, 0, 0, &[]);
     machine.persist();

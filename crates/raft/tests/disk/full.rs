@@ -67,7 +67,8 @@ fn d5_a_leader_that_finds_nobody_with_room_goes_on_and_so_do_its_own_entries() {
     assert_eq!(cluster.leader(), Some(2), "free space on the old leader does not move leadership back");
 }
 
-/// Between two attempts there is a pause, so that disks with changing free space do not move leadership around.
+/// Between two attempts there is a pause, so that disks with changing free space do not move leadership
+/// around.
 #[test]
 fn d5_full_disks_do_not_pass_leadership_around() {
     let mut machine = Machine::leader(Config::default(), 3, 0, 0, &[]);

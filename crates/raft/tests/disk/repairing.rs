@@ -108,8 +108,8 @@ fn d4_a_damaged_log_is_repaired_by_entries_or_by_a_snapshot() {
     }
 }
 
-/// The leader commits an entry with an acknowledgement whose copy is lost. Every later leader still has the entry: the
-/// server that lost it votes for no candidate until its log is repaired.
+/// The leader commits an entry with an acknowledgement whose copy is lost. Every later leader still has the
+/// entry: the server that lost it votes for no candidate until its log is repaired.
 #[test]
 fn d4_what_was_committed_by_a_copy_that_is_lost_is_not_lost() {
     let mut cluster = Cluster::new(Settings::default());

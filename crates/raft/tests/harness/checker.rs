@@ -1,4 +1,5 @@
-//! The safety properties of Figure 3.2 of the Raft dissertation, checked against the whole history. A violation panics.
+//! The safety properties of Figure 3.2 of the Raft dissertation, checked against the whole history. A
+//! violation panics.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,8 @@ impl Checker {
         Checker { configurations, carried, ..Checker::default() }
     }
 
-    /// Payloads of the commands committed up to `index`, one per line. That is the state of the state machine.
+    /// Payloads of the commands committed up to `index`, one per line. That is the state of the state
+    /// machine.
     pub(super) fn state(&self, index: Index) -> Vec<u8> {
         let commands = self.ledger.range(..=index).filter(|(_, entry)| entry.kind == EntryKind::Session);
         let lines: Vec<&[u8]> = commands.map(|(_, entry)| entry.payload.as_ref()).collect();
@@ -51,8 +53,8 @@ impl Checker {
         }
     }
 
-    /// Checks log matching: entries with the same id have the same content and the same predecessor. Cluster time
-    /// never decreases along a log.
+    /// Checks log matching: entries with the same id have the same content and the same predecessor. Cluster
+    /// time never decreases along a log.
     pub(super) fn wrote(&mut self, server: u64, mut before: Option<EntryId>, entries: &[Entry]) {
         for entry in entries {
             let id = entry.id;
@@ -83,8 +85,8 @@ impl Checker {
         self.carried.get(&last).map_or(&[], Vec::as_slice)
     }
 
-    /// Checks that each new configuration is a valid successor of the one before. That one must be committed, and an
-    /// entry of the leader's term too.
+    /// Checks that each new configuration is a valid successor of the one before. That one must be committed,
+    /// and an entry of the leader's term too.
     pub(super) fn check_new_configurations(&mut self) {
         for id in std::mem::take(&mut self.fresh) {
             let [.., before, _] = *self.carried_by(id) else { continue };
@@ -96,8 +98,8 @@ impl Checker {
         }
     }
 
-    /// Checks that a server uses the configuration of the latest entry that carries one. If its log does not contain
-    /// the committed configuration that it knows, it uses that one.
+    /// Checks that a server uses the configuration of the latest entry that carries one. If its log does not
+    /// contain the committed configuration that it knows, it uses that one.
     pub(super) fn check_configuration_of(&self, raft: &Raft) {
         let (server, carried) = (raft.server(), self.carried_by(raft.last()));
         let Some(latest) = carried.last() else { return };
@@ -113,7 +115,8 @@ impl Checker {
     /// Checks durability and state machine safety. `holds` returns whether the disk of a server has an entry.
     pub(super) fn committed(&mut self, raft: &Raft, entries: &[Entry], holds: impl Fn(u64, EntryId) -> bool) {
         let (server, last) = (raft.server(), entries[entries.len() - 1].id);
-        // The configuration of the last entry decides. The latest one also does, if the one before it is committed.
+        // The configuration of the last entry decides. The latest one also does, if the one before it is
+        // committed.
         let mut governing = Vec::from_iter(self.carried_by(last).last().map(|id| &self.configurations[id]));
         if let [.., before, latest] = self.carried_by(raft.last())
             && self.is_committed(*before)

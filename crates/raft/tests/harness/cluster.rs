@@ -177,8 +177,8 @@ impl Cluster {
         }
     }
 
-    /// Delivers messages and completes writes until nothing is left. The time stands still. Held links, hung disks and
-    /// paused processes wait.
+    /// Delivers messages and completes writes until nothing is left. The time stands still. Held links, hung
+    /// disks and paused processes wait.
     pub(crate) fn settle(&mut self) {
         for _ in 0..10_000 {
             let mut links = self.busy_links();
@@ -212,7 +212,8 @@ impl Cluster {
         self.links.entry((from, to)).or_default()
     }
 
-    /// Delivers the message at `position` of a link. If `keep`, the message stays on the link and arrives again.
+    /// Delivers the message at `position` of a link. If `keep`, the message stays on the link and arrives
+    /// again.
     pub(crate) fn deliver(&mut self, from: u64, to: u64, position: usize, keep: bool) {
         let queue = self.link(from, to);
         if let Some(message) = if keep { queue.get(position).cloned() } else { queue.remove(position) } {

@@ -25,8 +25,8 @@ impl Cluster {
         assert_eq!(self.elect(), Some(id), "it is elected first");
     }
 
-    /// Lets a server win an election with these voters. No other server learns of it, and no message of the new leader
-    /// arrives.
+    /// Lets a server win an election with these voters. No other server learns of it, and no message of the
+    /// new leader arrives.
     pub(crate) fn elect_by(&mut self, id: u64, voters: &[u64]) {
         for _ in 0..3 {
             self.campaign(id);

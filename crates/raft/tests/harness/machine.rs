@@ -53,7 +53,8 @@ impl Machine {
         Machine::recovered(config, own, recovered)
     }
 
-    /// Server `own` with this durable state. It has been up so long that promises of its last process are over.
+    /// Server `own` with this durable state. It has been up so long that promises of its last process are
+    /// over.
     pub(crate) fn recovered(config: Config, own: u64, recovered: Recovered) -> Self {
         let disk = (recovered.hard_state, recovered.entries.clone(), recovered.abstention);
         let configuration = recovered.configuration.clone();

@@ -22,8 +22,9 @@ pub(crate) fn new_member(id: u64, kind: MemberKind) -> NewMember {
     NewMember { incarnation, peer_address, client_address, kind, priority }
 }
 
-/// Parses a change such as `add learner, make 4 voter, remove 1, prefer 2 by 9`. It refers to the configuration that
-/// `raft` uses, or with `at INDEX` to another one. `add learner like 3` gives the new server the address of server 3.
+/// Parses a change such as `add learner, make 4 voter, remove 1, prefer 2 by 9`. It refers to the
+/// configuration that `raft` uses, or with `at INDEX` to another one. `add learner like 3` gives the new
+/// server the address of server 3.
 pub(super) fn parse(raft: &Raft, text: &str) -> Result<Change, String> {
     let current = raft.configuration();
     let mut change = Change { expected: current.index, ..Change::default() };

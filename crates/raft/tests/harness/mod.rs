@@ -1,8 +1,9 @@
 //! Raft state machines under full control of a test.
 //!
-//! A [`Cluster`] is a few Raft state machines with disks in memory. Links hold their messages until the test delivers them, and the clock
-//! stands still until the test advances it. A checker compares each step with the safety properties of Figure 3.2 of the Raft
-//! dissertation, and panics at a violation. A text can control a cluster, with one command per line, and record the outputs:
+//! A [`Cluster`] is a few Raft state machines with disks in memory. Links hold their messages until the test
+//! delivers them, and the clock stands still until the test advances it. A checker compares each step with
+//! the safety properties of Figure 3.2 of the Raft dissertation, and panics at a violation. A text can
+//! control a cluster, with one command per line, and record the outputs:
 //!
 //! ```text
 //! servers 3

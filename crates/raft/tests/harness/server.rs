@@ -85,8 +85,8 @@ impl Server {
         Recovered { hard_state, configuration: configuration.unwrap(), snapshot, entries, abstention }
     }
 
-    /// Damages the log of a stopped server after the index `keep`. The storage then reports up to which index entries
-    /// may be missing. Returns `false` if the log has no later entries.
+    /// Damages the log of a stopped server after the index `keep`. The storage then reports up to which index
+    /// entries may be missing. Returns `false` if the log has no later entries.
     pub(crate) fn damage(&mut self, keep: Index) -> bool {
         assert!(self.raft.is_none(), "the server is up");
         let found = self.recover();
@@ -160,8 +160,8 @@ impl Server {
         }
     }
 
-    /// Whether a copy of the entry counts for a quorum. That is so if the disk has the entry. It is also so if the
-    /// disk has lost it, while the server is repairing its log.
+    /// Whether a copy of the entry counts for a quorum. That is so if the disk has the entry. It is also so
+    /// if the disk has lost it, while the server is repairing its log.
     pub(super) fn stands_for(&self, id: EntryId) -> bool {
         self.holds(id) || self.lost.contains(&id)
     }

@@ -1,7 +1,8 @@
 //! The language of scenario texts.
 //!
-//! A text consists of blocks with an empty line between them. Each block has commands, a line `----`, and the outputs of the servers. Lines
-//! that start with `#` are comments. Servers are named by their number. `all` stands for all running servers.
+//! A text consists of blocks with an empty line between them. Each block has commands, a line `----`, and the
+//! outputs of the servers. Lines that start with `#` are comments. Servers are named by their number. `all`
+//! stands for all running servers.
 //!
 //! | command | effect |
 //! |---|---|
@@ -28,8 +29,8 @@
 //! | `logs`, `status`, `links`, `members` | print the state |
 //! | `expect leader S`, `expect none`, `expect commit S I`, `expect agreed` | fail if the condition is false |
 //!
-//! The clauses of a change are `add KIND`, with `like S` for the address of another; `make S KIND`; `prefer S by N`;
-//! `remove S`; and `at INDEX` for a configuration that is not the one in use.
+//! The clauses of a change are `add KIND`, with `like S` for the address of another; `make S KIND`;
+//! `prefer S by N`; `remove S`; and `at INDEX` for a configuration that is not the one in use.
 
 use std::time::Duration;
 

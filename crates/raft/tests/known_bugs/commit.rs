@@ -6,8 +6,8 @@ use atomix_raft::{Config, Input, Output, Role};
 use crate::harness::Machine;
 use crate::harness::words::*;
 
-/// databendlabs/openraft#1802: acknowledged indexes were not sorted before the median was taken, so entries were committed
-/// without a quorum.
+/// databendlabs/openraft#1802: acknowledged indexes were not sorted before the median was taken, so entries
+/// were committed without a quorum.
 #[test]
 fn a_quorum_is_counted_right_in_whatever_order_its_acknowledgements_come() {
     for case in 0..5_u32.pow(4) {
@@ -64,8 +64,8 @@ fn a_learner_counts_for_nothing() {
     assert!(machine.outputs.contains(&Output::ReadsFailed { reads: vec![7] }));
 }
 
-/// etcd-io/etcd#10063: committed entries were applied page by page. A late page skipped some, or moved the commit index
-/// back.
+/// etcd-io/etcd#10063: committed entries were applied page by page. A late page skipped some, or moved the
+/// commit index back.
 #[test]
 fn what_is_handed_on_has_no_gap_and_no_repetition_however_slowly_it_is_applied() {
     let mut machine = Machine::follower(1, &[]);
@@ -88,8 +88,8 @@ fn what_is_handed_on_has_no_gap_and_no_repetition_however_slowly_it_is_applied()
     assert_eq!(machine.committed(), log(&[1; 20]));
 }
 
-/// microsoft/CCF#5674: an old negative reply reduced what a follower had acknowledged. The leader then stepped down and
-/// rolled back committed entries.
+/// microsoft/CCF#5674: an old negative reply reduced what a follower had acknowledged. The leader then
+/// stepped down and rolled back committed entries.
 #[test]
 fn a_stale_refusal_takes_back_nothing() {
     let mut machine = Machine::leader(Config::default(), 3, 0, 2, &[1, 2, 2]);
@@ -104,8 +104,8 @@ fn a_stale_refusal_takes_back_nothing() {
         assert_eq!(appends(&machine.hear(2, stale)), [], "no entries are sent again");
         assert_eq!((machine.raft.commit_index(), machine.matched(2)), (Index(4), 4));
     }
-    // The same holds if a heartbeat names entry 4. A follower that lost entries reports this in a later round than its
-    // acknowledgement.
+    // The same holds if a heartbeat names entry 4. A follower that lost entries reports this in a later round
+    // than its acknowledgement.
     machine.pass(50);
     machine.hear(2, mismatch(3, 1, id(3, 4), EntryId::ZERO));
     assert_eq!(machine.matched(2), 4);
@@ -115,8 +115,8 @@ fn a_stale_refusal_takes_back_nothing() {
     assert_eq!((machine.raft.role(), machine.terms()), (Role::Follower, vec![1, 2, 2, 3, 3]));
 }
 
-/// databendlabs/openraft#1500: a conflict was already resolved. The second copy of its report was taken for a log that had
-/// lost entries.
+/// databendlabs/openraft#1500: a conflict was already resolved. The second copy of its report was taken for a
+/// log that had lost entries.
 #[test]
 fn a_conflict_that_comes_late_is_no_loss() {
     let mut machine = Machine::leader(Config::default(), 3, 0, 2, &[1, 2, 2]);

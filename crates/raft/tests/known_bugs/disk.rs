@@ -7,8 +7,8 @@ use atomix_raft::{Config, Input, Output};
 use crate::harness::Machine;
 use crate::harness::words::*;
 
-/// canonical/raft#320: the leader sent an entry, and then its own write failed. It gave the same index to another entry in
-/// the same term.
+/// canonical/raft#320: the leader sent an entry, and then its own write failed. It gave the same index to
+/// another entry in the same term.
 ///
 /// Here a failed write is one that never completes. No other write replaces it, and no index is used twice.
 #[test]
@@ -34,8 +34,8 @@ fn an_index_keeps_its_payload_whatever_becomes_of_its_write() {
     assert_eq!((machine.raft.durable_index(), machine.raft.last()), (Index(0), id(1, 6)));
 }
 
-/// databendlabs/openraft#1960: completed writes were reported out of order, and the last report determined what was
-/// durable.
+/// databendlabs/openraft#1960: completed writes were reported out of order, and the last report determined
+/// what was durable.
 #[test]
 fn a_write_that_is_reported_out_of_turn_makes_nothing_durable() {
     let mut machine = Machine::leader(Config::default(), 3, 0, 0, &[]);
@@ -68,7 +68,8 @@ fn nothing_is_acknowledged_in_a_term_that_is_not_durable() {
     assert_eq!(machine.restart().raft.term(), Term(5));
 }
 
-/// etcd-io/etcd#14370: a cluster of one server answered a write before it was durable, and lost it in a power failure.
+/// etcd-io/etcd#14370: a cluster of one server answered a write before it was durable, and lost it in a power
+/// failure.
 #[test]
 fn a_cluster_of_one_answers_for_what_its_disk_has() {
     for synced in 0..=2 {

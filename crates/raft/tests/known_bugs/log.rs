@@ -7,7 +7,8 @@ use atomix_raft::{Config, Input, Output, Raft, Recovered};
 use crate::harness::Machine;
 use crate::harness::words::*;
 
-/// Returns a leader of term 1. Memory has dropped its entries 1 and 2, and storage is reading them for follower 3.
+/// Returns a leader of term 1. Memory has dropped its entries 1 and 2, and storage is reading them for
+/// follower 3.
 fn reading() -> (Machine, Vec<Entry>) {
     let mut machine = Machine::leader(Config { log_memory_bytes: 1, ..Config::default() }, 3, 0, 0, &[]);
     let mut entries = vec![machine.raft.entry(Index(1)).cloned().expect("its own first entry")];
@@ -24,7 +25,8 @@ fn reading() -> (Machine, Vec<Entry>) {
     (machine, entries)
 }
 
-/// databendlabs/openraft#1795: a leader failed to read its own log, and the follower appended what it sent instead.
+/// databendlabs/openraft#1795: a leader failed to read its own log, and the follower appended what it sent
+/// instead.
 #[test]
 fn what_a_leader_reads_wrong_is_never_sent() {
     let foreign = |index| Entry { payload: Default::default(), ..entry(9, index) };
@@ -47,7 +49,8 @@ fn what_a_leader_reads_wrong_is_never_sent() {
     }
 }
 
-/// etcd-io/raft PR 31: an empty AppendEntries named an entry before the follower's snapshot, and the follower crashed.
+/// etcd-io/raft PR 31: an empty AppendEntries named an entry before the follower's snapshot, and the follower
+/// crashed.
 #[test]
 fn an_append_before_the_snapshot_is_answered() {
     let meta = SnapshotMeta {

@@ -6,8 +6,8 @@ use atomix_raft::{Config, Output, Role};
 use crate::harness::Machine;
 use crate::harness::words::*;
 
-/// etcd-io/etcd#20418 and etcd-io/raft#397: a leader was deposed during a pause. After the pause it took old replies for
-/// the answers to a new read.
+/// etcd-io/etcd#20418 and etcd-io/raft#397: a leader was deposed during a pause. After the pause it took old
+/// replies for the answers to a new read.
 #[test]
 fn answers_from_before_a_pause_confirm_no_read_asked_after_it() {
     let mut machine = Machine::leader(Config::default(), 3, 0, 0, &[]);

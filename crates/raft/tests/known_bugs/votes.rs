@@ -25,8 +25,8 @@ fn a_vote_whose_write_never_ends_is_never_answered() {
     assert_eq!(vote(&machine.persist()), Some(true));
 }
 
-/// sofastack/sofa-jraft#1245 and jgroups-extras/jgroups-raft@4c6961f: a vote was granted before it was on disk. After a
-/// restart the server voted twice in one term.
+/// sofastack/sofa-jraft#1245 and jgroups-extras/jgroups-raft@4c6961f: a vote was granted before it was on
+/// disk. After a restart the server voted twice in one term.
 #[test]
 fn a_vote_that_was_answered_outlives_a_restart() {
     let mut machine = Machine::follower(3, &[]);
@@ -72,8 +72,8 @@ fn an_answer_to_a_pre_vote_is_no_vote() {
     assert_eq!(machine.raft.role(), Role::PreCandidate, "a vote does not count as a pre-vote either");
 }
 
-/// canonical/raft PR 281: the reply of a server with an earlier term was dropped because it named that term. So no server
-/// could win.
+/// canonical/raft PR 281: the reply of a server with an earlier term was dropped because it named that term.
+/// So no server could win.
 #[test]
 fn a_pre_vote_counts_for_the_term_that_was_asked_for() {
     let mut behind = Machine::follower(1, &[]);
@@ -86,8 +86,8 @@ fn a_pre_vote_counts_for_the_term_that_was_asked_for() {
     assert_eq!((machine.raft.role(), machine.raft.term()), (Role::Candidate, Term(4)));
 }
 
-/// databendlabs/openraft#1796: of the two remaining servers, one has the later term and the other the longer log. Each
-/// refuses the other's pre-vote. Unless refusals convey the term, this never ends.
+/// databendlabs/openraft#1796: of the two remaining servers, one has the later term and the other the longer
+/// log. Each refuses the other's pre-vote. Unless refusals convey the term, this never ends.
 #[test]
 fn the_longer_log_wins_over_the_later_term() {
     let mut later = Machine::follower(9, &[1]);
@@ -144,8 +144,8 @@ fn deliver(one: &mut Machine, other: &mut Machine, mut outputs: Vec<Output>) {
     }
 }
 
-/// tikv/raft-rs#84: with pre-vote and check-quorum, messages of an earlier term were ignored. A server with a later term
-/// then left the cluster without a leader.
+/// tikv/raft-rs#84: with pre-vote and check-quorum, messages of an earlier term were ignored. A server with a
+/// later term then left the cluster without a leader.
 #[test]
 fn whoever_is_behind_in_term_is_told() {
     let mut machine = Machine::follower(5, &[1]);
@@ -157,8 +157,8 @@ fn whoever_is_behind_in_term_is_told() {
     assert!(matches!(&said[..], [PeerMessage::RequestVoteReply(r)] if r.term == Term(5) && !r.granted));
 }
 
-/// eBay/NuRaft#185: a candidate with an outdated log was elected and rolled back committed entries. Here the old leader
-/// has chosen it, which lifts only the stickiness.
+/// eBay/NuRaft#185: a candidate with an outdated log was elected and rolled back committed entries. Here the
+/// old leader has chosen it, which lifts only the stickiness.
 #[test]
 fn a_stale_candidate_is_refused_whoever_sent_it() {
     for last in [id(1, 9), id(2, 1), EntryId::ZERO] {

@@ -1,5 +1,5 @@
-//! Reads by lease, and the promises behind them. There is one test per part of the rule, and one per bug in other
-//! implementations. `directed::leadership` covers drifting clocks and closed links.
+//! Reads by lease, and the promises behind them. There is one test per part of the rule, and one per bug in
+//! other implementations. `directed::leadership` covers drifting clocks and closed links.
 
 use std::time::Duration;
 
@@ -62,7 +62,8 @@ fn it_lasts_as_long_as_the_drift_allows_from_the_last_round_that_a_quorum_answer
 #[test]
 fn a_new_leader_waits_for_its_first_entry_all_the_same() {
     let mut cluster = led(config());
-    // Heartbeats are answered at once, but entries are not. So server 2 has a lease before it has committed anything.
+    // Heartbeats are answered at once, but entries are not. So server 2 has a lease before it has committed
+    // anything.
     [1, 3].into_iter().for_each(|id| cluster.hang(id, true));
     cluster.propose(1, "command").unwrap();
     cluster.run(20);
@@ -166,7 +167,8 @@ fn a_process_that_comes_up_keeps_what_the_one_before_may_have_promised() {
     assert!(granted(&fresh.hear(2, pre_vote(1))), "a server without a term has promised nothing");
 }
 
-/// The promise that an earlier process may have made ends once. New promises do not extend it, so it delays no transfer.
+/// The promise that an earlier process may have made ends once. New promises do not extend it, so it delays
+/// no transfer.
 #[test]
 fn a_follower_that_restarted_under_leases_takes_over_at_once() {
     let config = Config { promise: Duration::from_millis(200), ..Config::default() };
@@ -188,8 +190,8 @@ fn a_follower_that_restarted_under_leases_takes_over_at_once() {
     }
 }
 
-/// etcd-io/etcd#12704: a heartbeat behind the TimeoutNow renewed the lease, and the successor was elected during that
-/// lease.
+/// etcd-io/etcd#12704: a heartbeat behind the TimeoutNow renewed the lease, and the successor was elected
+/// during that lease.
 #[test]
 fn etcd_12704_a_timeout_now_lifts_promises_through_the_round_it_names() {
     for (named, expected) in [(4, false), (5, true), (6, true)] {
@@ -270,8 +272,8 @@ fn a_lease_counts_from_the_sending_of_a_round() {
     assert_eq!(leader.raft.lease_until(), Some(sent + length));
 }
 
-/// databendlabs/openraft#1747: a transfer did not end the lease. The old leader then answered reads without the new
-/// leader's entries.
+/// databendlabs/openraft#1747: a transfer did not end the lease. The old leader then answered reads without
+/// the new leader's entries.
 #[test]
 fn openraft_1747_a_lease_that_outlives_a_transfer() {
     let mut cluster = led(config());
@@ -300,7 +302,8 @@ fn a_lease_that_was_given_up_resumes_with_a_fresh_round() {
     assert_eq!(by_lease(&cluster), [false]);
     cluster.run(150);
     assert_eq!((cluster.failed_transfers.len(), holds(&cluster, 1)), (1, true));
-    // The TimeoutNow for server 3 arrives now. Server 2 and the leader have made newer promises, which still bind them.
+    // The TimeoutNow for server 3 arrives now. Server 2 and the leader have made newer promises, which still
+    // bind them.
     let before = cluster.raft(1).term();
     cluster.release(1, 3);
     for _ in 0..2_000 {
@@ -311,8 +314,8 @@ fn a_lease_that_was_given_up_resumes_with_a_fresh_round() {
     assert!(cluster.raft(1).term() >= before);
 }
 
-/// Found by the simulator (seed 13514): a heartbeat behind the TimeoutNow made all followers promise again, so the
-/// successor never got a vote.
+/// Found by the simulator (seed 13514): a heartbeat behind the TimeoutNow made all followers promise again,
+/// so the successor never got a vote.
 #[test]
 fn promises_do_not_hold_up_a_hand_over() {
     let mut cluster = Cluster::of_voters(5, &[0, 5, 0, 0, 0], config());
@@ -373,8 +376,8 @@ fn etcd_raft_397_a_leader_that_stood_still_answers_nothing_by_lease() {
     assert!(!by_lease(&cluster).contains(&true), "{:?}", cluster.answered);
 }
 
-/// sofastack/sofa-jraft#26, #34: leases used the wall clock, which was set back. This crate has no wall clock. A time
-/// before an earlier one extends no lease either.
+/// sofastack/sofa-jraft#26, #34: leases used the wall clock, which was set back. This crate has no wall
+/// clock. A time before an earlier one extends no lease either.
 #[test]
 fn sofa_jraft_26_a_clock_that_runs_back_extends_no_lease() {
     let mut leader = one_of_three(1, config(), Term(0));

@@ -1,5 +1,5 @@
-//! Leaders that step down because their disk hangs, and returning servers that could disturb a leader (fault N7). There is
-//! one test per rule, and one per bug in other implementations.
+//! Leaders that step down because their disk hangs, and returning servers that could disturb a leader (fault
+//! N7). There is one test per rule, and one per bug in other implementations.
 
 use atomix_protocol::{HardState, Term};
 use atomix_raft::{Config, Role};
@@ -9,7 +9,8 @@ use crate::harness::Cluster;
 
 // Disks that hang.
 
-/// hashicorp/raft#503, #612, #666 and robustirc#164: a leader whose disk hung kept its followers from electing another.
+/// hashicorp/raft#503, #612, #666 and robustirc#164: a leader whose disk hung kept its followers from
+/// electing another.
 #[test]
 fn hashicorp_raft_503_a_leader_whose_disk_hangs_hands_over() {
     let mut cluster = three();
@@ -123,8 +124,9 @@ fn n7_a_server_that_comes_back_with_a_huge_term_costs_one_election() {
     assert_eq!(term(&cluster, 1), after);
 }
 
-/// tikv/raft-rs#84 and databendlabs/openraft#1796: the server with the longer log had an earlier term, so its pre-votes
-/// were refused. The server with the later term had the shorter log. With pre-vote and check-quorum no server could win.
+/// tikv/raft-rs#84 and databendlabs/openraft#1796: the server with the longer log had an earlier term, so its
+/// pre-votes were refused. The server with the later term had the shorter log. With pre-vote and check-quorum
+/// no server could win.
 #[test]
 fn raft_rs_84_a_peer_with_a_later_term_and_a_shorter_log_is_needed_for_the_quorum() {
     let mut cluster = three();
@@ -137,8 +139,8 @@ fn raft_rs_84_a_peer_with_a_later_term_and_a_shorter_log_is_needed_for_the_quoru
     assert!(term(&cluster, 2) > Term(50));
 }
 
-/// canonical/raft PR 281: two servers requested pre-votes from each other, and each believed that the other was a
-/// candidate already.
+/// canonical/raft PR 281: two servers requested pre-votes from each other, and each believed that the other
+/// was a candidate already.
 #[test]
 fn canonical_raft_281_pre_candidates_do_not_wait_for_each_other() {
     for seed in 0..20 {

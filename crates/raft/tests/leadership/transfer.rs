@@ -1,5 +1,5 @@
-//! Transfers of leadership (§3.10), on request or to a higher priority. There is one test per rule, and one per bug in
-//! other implementations.
+//! Transfers of leadership (§3.10), on request or to a higher priority. There is one test per rule, and one
+//! per bug in other implementations.
 
 use atomix_protocol::change::TransferRefused;
 use atomix_protocol::peer::{AppendEntries, PeerMessage, PreVote, TimeoutNow};
@@ -117,8 +117,8 @@ fn hashicorp_raft_581_writes_during_a_transfer() {
     assert!(matches!(cluster.propose(1, "command"), Err(Refused::NotLeader { leader: Some(ServerId(3)) })));
 }
 
-/// databendlabs/openraft#1747: the successor never took over, and the transfer never ended. Reads continued, so no other
-/// server was elected, and no write succeeded.
+/// databendlabs/openraft#1747: the successor never took over, and the transfer never ended. Reads continued,
+/// so no other server was elected, and no write succeeded.
 #[test]
 fn openraft_1747_a_transfer_that_never_ends() {
     let mut cluster = three();
@@ -143,8 +143,8 @@ fn openraft_1747_a_transfer_that_never_ends() {
     assert_eq!(cluster.leader(), Some(2));
 }
 
-/// databendlabs/openraft#1805: the leader had made its successor a voter. The successor did not know that yet when the
-/// TimeoutNow arrived, and crashed while counting its votes.
+/// databendlabs/openraft#1805: the leader had made its successor a voter. The successor did not know that yet
+/// when the TimeoutNow arrived, and crashed while counting its votes.
 #[test]
 fn openraft_1805_a_target_that_does_not_know_that_it_votes() {
     let mut learner = single(MemberKind::Learner);
@@ -202,8 +202,8 @@ fn canonical_raft_203_a_transfer_needs_no_pre_vote() {
     assert_eq!((asked.count(), cluster.leader()), (0, Some(2)));
 }
 
-/// hashicorp/raft#605: servers refused to vote for a leader that had stepped down, because they still considered it the
-/// leader.
+/// hashicorp/raft#605: servers refused to vote for a leader that had stepped down, because they still
+/// considered it the leader.
 #[test]
 fn hashicorp_raft_605_the_leader_itself_is_refused_its_pre_vote() {
     let mut machine = single(MemberKind::Voter);
@@ -218,8 +218,8 @@ fn hashicorp_raft_605_the_leader_itself_is_refused_its_pre_vote() {
     assert!(!reply(machine.hear(1, ask(3))), "the request is older than its leadership");
 }
 
-/// tikv/tikv#9239: a new leader after a transfer answered a read from an old commit index, although its predecessor had
-/// answered later reads.
+/// tikv/tikv#9239: a new leader after a transfer answered a read from an old commit index, although its
+/// predecessor had answered later reads.
 #[test]
 fn tikv_9239_a_read_right_after_a_transfer() {
     let mut cluster = three();

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use super::*;
 use crate::harness::members::member;
 
-/// A server that was away does not know the current leader and voters. It still accepts their entries, and votes for them
-/// (§4.1).
+/// A server that was away does not know the current leader and voters. It still accepts their entries, and
+/// votes for them (§4.1).
 #[test]
 fn a_server_behind_two_configurations_follows_and_votes_for_those_it_does_not_know() {
     let mut cluster = led_by_1(3, 2);
@@ -35,8 +35,8 @@ fn a_server_behind_two_configurations_follows_and_votes_for_those_it_does_not_kn
     assert!(cluster.agreed().is_some());
 }
 
-/// A joining server has an empty log, but knows the configuration that added it. The configurations that it reads on the
-/// way are older.
+/// A joining server has an empty log, but knows the configuration that added it. The configurations that it
+/// reads on the way are older.
 #[test]
 fn a_joiner_does_not_go_by_the_configurations_that_it_replays() {
     let config = Config { append_bytes: 1, appends_in_flight: 1, ..Config::default() };
@@ -93,8 +93,8 @@ fn a_snapshot_brings_the_configuration_along() {
     cluster.propose(1, "x").unwrap();
     cluster.run(100);
     cluster.snapshot(1);
-    // Server 6 joins through a snapshot that is newer than its configuration. Server 3 was removed, and no server informs
-    // it.
+    // Server 6 joins through a snapshot that is newer than its configuration. Server 3 was removed, and no
+    // server informs it.
     cluster.join(6, 1);
     cluster.run(700);
     assert_eq!(cluster.raft(6).stats().snapshot_installed, 1);
@@ -126,7 +126,8 @@ fn entries(from: u64, through: u64, configurations: &[(u64, &[u64])]) -> Vec<Ent
     (from..=through).map(entry).collect()
 }
 
-/// Which configuration is in use after a restart? The disk holds one configuration, a snapshot with another, and entries.
+/// Which configuration is in use after a restart? The disk holds one configuration, a snapshot with another,
+/// and entries.
 #[test]
 fn what_is_recovered_is_the_latest_that_may_count() {
     let snapshot = |last: u64, index: u64, voters: &[u64]| SnapshotMeta {
@@ -161,8 +162,8 @@ fn what_is_recovered_is_the_latest_that_may_count() {
     }
 }
 
-/// A server can start although its latest configuration excludes it. Until it knows that this configuration is committed,
-/// it sends pre-votes, since other servers may need it as leader (§4.2.2).
+/// A server can start although its latest configuration excludes it. Until it knows that this configuration
+/// is committed, it sends pre-votes, since other servers may need it as leader (§4.2.2).
 #[test]
 fn a_server_that_has_left_starts_again_and_only_asks() {
     let recovered = Recovered {

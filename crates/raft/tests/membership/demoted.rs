@@ -1,7 +1,8 @@
-//! Voters that lose their vote and learn of it late: through a snapshot, after a restart, or with uncommitted entries in
-//! their log.
+//! Voters that lose their vote and learn of it late: through a snapshot, after a restart, or with uncommitted
+//! entries in their log.
 //!
-//! A reserve member gets no entries that would correct its log. It must not campaign forever beside a working cluster.
+//! A reserve member gets no entries that would correct its log. It must not campaign forever beside a working
+//! cluster.
 
 use MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::peer::{AppendEntries, Configure, PeerMessage};
@@ -39,7 +40,8 @@ fn a_voter_no_more_does_not_campaign_after_a_restart() {
     }
 }
 
-/// The same, if the leader dies before another entry is written. Without the rule, server 3 would even win the election.
+/// The same, if the leader dies before another entry is written. Without the rule, server 3 would even win
+/// the election.
 #[test]
 fn a_reserve_is_not_elected_after_a_restart() {
     let mut cluster = led_by_1(4, 0);
@@ -60,8 +62,8 @@ fn a_reserve_is_not_elected_after_a_restart() {
     }
 }
 
-/// The leader, server 3, is cut off with uncommitted entries, and becomes a reserve member meanwhile. The new leader
-/// informs it.
+/// The leader, server 3, is cut off with uncommitted entries, and becomes a reserve member meanwhile. The new
+/// leader informs it.
 fn reserve_with_a_tail(snapshot: bool, tail_with_change: bool) -> Cluster {
     let mut cluster = led_by_1(3, 0);
     cluster.transfer(1, Some(3)).unwrap();
@@ -111,7 +113,8 @@ fn a_reserve_forgets_a_change_that_never_was_committed() {
     assert_eq!((kind(&cluster, 3), cluster.raft(3).role()), (Some(Reserve), Role::Follower));
 }
 
-/// A deposed leader that does not know of its successor sends its entries to a server that has become a reserve member.
+/// A deposed leader that does not know of its successor sends its entries to a server that has become a
+/// reserve member.
 #[test]
 fn a_reserve_that_is_told_again_forgets_a_change_that_came_with_an_old_leaders_tail() {
     let now = LocalTime::from_millis(1_000);

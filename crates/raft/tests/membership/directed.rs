@@ -4,8 +4,8 @@ use atomix_protocol::change::ChangeRefused;
 
 use super::*;
 
-/// Two of three voters are replaced, and are cut off before they learn of it. The remaining servers are a majority of
-/// all five, but not of the old three (microsoft/CCF#3948, fault M2).
+/// Two of three voters are replaced, and are cut off before they learn of it. The remaining servers are a
+/// majority of all five, but not of the old three (microsoft/CCF#3948, fault M2).
 #[test]
 fn majority_of_both_sides_together() {
     let mut cluster = led_by_1(3, 2);
@@ -23,8 +23,8 @@ fn majority_of_both_sides_together() {
     assert_eq!(voters(in_use(&cluster, 4)), [1, 4, 5], "the change never ended");
 }
 
-/// A new leader is asked for a change before it has committed an entry of its term. It can't know yet which changes
-/// earlier leaders have begun (Ongaro 2015, §4.1).
+/// A new leader is asked for a change before it has committed an entry of its term. It can't know yet which
+/// changes earlier leaders have begun (Ongaro 2015, §4.1).
 #[test]
 fn change_before_the_own_entry() {
     let mut cluster = led_by_1(3, 1);
@@ -47,8 +47,8 @@ fn change_before_the_own_entry() {
     assert!(taken.is_ok(), "the change was refused for good");
 }
 
-/// A follower is disconnected while the configuration changes and the log is compacted. The snapshot must bring the
-/// new configuration (databendlabs/openraft#1808).
+/// A follower is disconnected while the configuration changes and the log is compacted. The snapshot must
+/// bring the new configuration (databendlabs/openraft#1808).
 #[test]
 fn configuration_in_a_snapshot() {
     let config = Config { log_memory_bytes: 1, log_tail_bytes: 0, ..Config::default() };
@@ -69,8 +69,8 @@ fn configuration_in_a_snapshot() {
     assert!(*used == *cluster.raft(1).configuration(), "the configuration is another");
 }
 
-/// All learners have an entry, and no voter but the leader has it. The entry must not be committed (atomix/copycat PR
-/// 155).
+/// All learners have an entry, and no voter but the leader has it. The entry must not be committed
+/// (atomix/copycat PR 155).
 #[test]
 fn learners_alone() {
     let mut cluster = led_by_1(3, 2);

@@ -1,4 +1,5 @@
-//! Joint consensus: until a change is complete, decisions need a quorum of the old and one of the new voters (§4.3).
+//! Joint consensus: until a change is complete, decisions need a quorum of the old and one of the new voters
+//! (§4.3).
 
 use MemberKind::{Learner, Leaving, Voter};
 use atomix_protocol::change::Tolerance;
@@ -66,8 +67,8 @@ fn a_change_is_told_once_and_in_order() {
 
 /// The latest configuration in the log is in use, committed or not (§4.1).
 ///
-/// Without server 3 among the voters, servers 1 and 2 must both agree. In the joint configuration server 2 alone is not
-/// enough either.
+/// Without server 3 among the voters, servers 1 and 2 must both agree. In the joint configuration server 2
+/// alone is not enough either.
 #[test]
 fn the_latest_configuration_counts_at_once() {
     let mut cluster = led_by_1(3, 0);
@@ -88,8 +89,8 @@ fn the_next_leader_completes_a_change() {
         let mut cluster = led_by_1(3, 1);
         let change = make(&cluster, 1, &[(4, Voter)]);
         let begun = cluster.change(1, &change).unwrap();
-        // All servers hold the joint configuration, and the leader may know that it is committed. The final one reaches no
-        // other server.
+        // All servers hold the joint configuration, and the leader may know that it is committed. The final
+        // one reaches no other server.
         (2..=4).for_each(|id| cluster.deliver_link(1, id));
         cluster.all().into_iter().for_each(|id| cluster.persist(id));
         if committed_first {

@@ -1,5 +1,5 @@
-//! Removed servers: they learn of their removal and then disturb no election. This also holds for a removed leader
-//! (§4.2.2, §4.2.3).
+//! Removed servers: they learn of their removal and then disturb no election. This also holds for a removed
+//! leader (§4.2.2, §4.2.3).
 
 use MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::peer::{PeerMessage, PreVote, RequestVote};
@@ -118,8 +118,8 @@ fn a_removed_server_disturbs_nobody_and_its_id_never_comes_back() {
     assert_eq!(kinds(in_use(&cluster, 1)), [(1, Voter), (2, Voter), (3, Voter), (6, Reserve)]);
 }
 
-/// Servers accept messages of a new id that they do not know yet. They ignore a removed server if they know of its
-/// removal.
+/// Servers accept messages of a new id that they do not know yet. They ignore a removed server if they know
+/// of its removal.
 #[test]
 fn strangers_are_heard_and_removed_servers_are_not() {
     let mut cluster = led_by_1(3, 1);
@@ -141,8 +141,8 @@ fn strangers_are_heard_and_removed_servers_are_not() {
     assert_eq!(ask(&mut cluster, 5), later, "5 may have joined since");
 }
 
-/// The last entries of a removed leader may be only on its own disk. Other candidates may need its vote, which it gives to
-/// no shorter log. Then it must campaign itself (§4.2.2).
+/// The last entries of a removed leader may be only on its own disk. Other candidates may need its vote,
+/// which it gives to no shorter log. Then it must campaign itself (§4.2.2).
 #[test]
 fn a_server_that_leaves_campaigns_while_that_is_not_committed() {
     let mut cluster = led_by_1(2, 0);

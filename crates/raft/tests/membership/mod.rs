@@ -1,5 +1,5 @@
-//! Changes of the configuration (§4), one test per rule and per refusal. After every step the cluster checks the
-//! properties of Figure 3.2, and that each configuration is a valid successor of the one before.
+//! Changes of the configuration (§4), one test per rule and per refusal. After every step the cluster checks
+//! the properties of Figure 3.2, and that each configuration is a valid successor of the one before.
 
 mod catching_up;
 mod demoted;

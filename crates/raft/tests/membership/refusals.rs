@@ -213,8 +213,8 @@ fn who_does_not_answer_is_not_promoted() {
     refuses(&mut cluster, 1, &change, ChangeRefused::NotCaughtUp { server: server(4), behind: 0 });
 }
 
-/// Found by the simulator (full, seed 7001626). After a pause, a leader processed an old reply of a learner and made it a
-/// voter. The learner had lost its log since, so it could not vote.
+/// Found by the simulator (full, seed 7001626). After a pause, a leader processed an old reply of a learner
+/// and made it a voter. The learner had lost its log since, so it could not vote.
 #[test]
 fn not_on_the_strength_of_an_answer_that_is_late() {
     let mut cluster = led_by_1(1, 1);

@@ -1,5 +1,5 @@
-//! Transfers of snapshots, and the log that is kept or compacted before them (§5). Transfers are interrupted at any chunk,
-//! resumed, and overtaken by entries.
+//! Transfers of snapshots, and the log that is kept or compacted before them (§5). Transfers are interrupted
+//! at any chunk, resumed, and overtaken by entries.
 //!
 //! Servers 1 and 2 are up to date, and server 3 has been away.
 
@@ -62,8 +62,8 @@ fn recent(cluster: &mut Cluster) -> Vec<String> {
     log[log.len().saturating_sub(20)..].to_vec()
 }
 
-/// Returns a cluster in which server 3 was away until both other servers took a snapshot at the same index. Server 3 is up
-/// again, and has received nothing yet.
+/// Returns a cluster in which server 3 was away until both other servers took a snapshot at the same index.
+/// Server 3 is up again, and has received nothing yet.
 fn away(config: Config) -> Cluster {
     let mut cluster = Cluster::new(Settings { config, ..Settings::default() });
     elect(&mut cluster, LEADER);
@@ -414,7 +414,8 @@ fn fault_n11_a_full_pipeline_under_which_the_log_is_compacted_ends_in_a_snapshot
     finish(&mut cluster, LEADER);
 }
 
-/// A heartbeat names a `prev` that the follower has compacted. The follower agrees, since that entry is committed.
+/// A heartbeat names a `prev` that the follower has compacted. The follower agrees, since that entry is
+/// committed.
 #[test]
 fn fault_n11_an_empty_append_behind_a_compaction_is_agreed_with() {
     let mut cluster = Cluster::new(Settings { config: small(), ..Settings::default() });
@@ -512,8 +513,8 @@ fn fault_p6_an_own_snapshot_published_during_an_install_is_of_its_own_index() {
     assert!(cluster.raft(AWAY).snapshot_index() > own.last.index);
 }
 
-/// A server may apply entries before its own disk has them, since other copies commit them. So its snapshot may be durable
-/// before the term of the snapshot's last entry.
+/// A server may apply entries before its own disk has them, since other copies commit them. So its snapshot
+/// may be durable before the term of the snapshot's last entry.
 #[test]
 fn a_term_that_only_the_snapshot_shows_is_made_durable_before_anything_is_said_in_it() {
     let mut cluster = away(small());

@@ -1,4 +1,5 @@
-//! A single server with a slow disk receives a snapshot: what it replies, to which leader, and what it ignores.
+//! A single server with a slow disk receives a snapshot: what it replies, to which leader, and what it
+//! ignores.
 
 use atomix_protocol::peer::{InstallOutcome, InstallSnapshot, PeerMessage, SnapshotMeta};
 use atomix_protocol::{ClusterTime, Configuration, EntryId, Round, Term};
@@ -54,7 +55,8 @@ fn r6_answers_name_what_is_written() {
     assert_eq!(hear(&mut machine, 2, chunk(3, 0)), [InstallOutcome::Next(4)]);
 }
 
-/// Another leader sends the same snapshot while chunks are still being written. The replies go to the new leader.
+/// Another leader sends the same snapshot while chunks are still being written. The replies go to the new
+/// leader.
 #[test]
 fn r6_whoever_sends_the_very_same_next_is_answered() {
     let mut machine = Machine::follower(3, &[]);
@@ -68,8 +70,8 @@ fn r6_whoever_sends_the_very_same_next_is_answered() {
     assert_eq!(machine.raft.stats().install_taken_over, 1);
 }
 
-/// The leader fails while the snapshot is verified. The next leader sends a chunk of it, which shows that it is still
-/// needed.
+/// The leader fails while the snapshot is verified. The next leader sends a chunk of it, which shows that it
+/// is still needed.
 #[test]
 fn r6_a_whole_that_is_verified_under_the_next_leader_is_put_in_place() {
     for sends in [false, true] {

@@ -14,8 +14,8 @@ use crate::harness::words::{configuration, durable, entry, id, mismatch, vote_gr
 const MINUTE: u64 = 20 * 60;
 const FOLLOWER: u64 = 3;
 
-/// A leader with a snapshot of thirty bytes through entry 5, entry 6 of an earlier term, and its own entry 7. Server 2 is
-/// up to date, and server 3 needs the snapshot.
+/// A leader with a snapshot of thirty bytes through entry 5, entry 6 of an earlier term, and its own entry 7.
+/// Server 2 is up to date, and server 3 needs the snapshot.
 struct Sender {
     leader: Machine,
     meta: SnapshotMeta,

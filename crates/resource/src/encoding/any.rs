@@ -8,8 +8,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
 /// Any key or value, as its bytes describe it.
 ///
-/// It can be written back without a change. With [`serde_json`](https://docs.rs/serde_json) it prints as JSON, if the keys
-/// of its maps are text, numbers or bools.
+/// It can be written back without a change. With [`serde_json`](https://docs.rs/serde_json) it prints as
+/// JSON, if the keys of its maps are text, numbers or bools.
 ///
 /// ```
 /// use atomix_resource::encoding::{Any, decode_value, encode_value};
@@ -47,8 +47,8 @@ pub enum Any {
     Map(Vec<(Any, Any)>),
 }
 
-/// The name of a newtype struct whose content is written and read exactly as it is. The entries of a map keep their order,
-/// also in a key, because it can be a struct. Bytes are not read as a list.
+/// The name of a newtype struct whose content is written and read exactly as it is. The entries of a map keep
+/// their order, also in a key, because it can be a struct. Bytes are not read as a list.
 pub(super) const AS_WRITTEN: &str = "atomix::as_written";
 
 /// The entries of a map.
@@ -187,9 +187,9 @@ impl<'de> Visitor<'de> for AnyVisitor {
 /// Levels of keys inside keys that are quoted. Each doubles the backslashes of all that it contains.
 const QUOTED_KEYS: u8 = 3;
 
-/// JSON. What JSON lacks is written as text or `null`: keys that are no text as their JSON, numbers that are not finite as
-/// `null`, bytes as a list of numbers. Inside three levels of such keys, further ones have no quotes. So the text grows only with
-/// the length of the value.
+/// JSON. What JSON lacks is written as text or `null`: keys that are no text as their JSON, numbers that are
+/// not finite as `null`, bytes as a list of numbers. Inside three levels of such keys, further ones have no
+/// quotes. So the text grows only with the length of the value.
 impl fmt::Display for Any {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write_json(f, QUOTED_KEYS)

@@ -8,7 +8,8 @@ use super::compact::{self, Bounds};
 use super::error::EncodingError;
 use super::{decode_value, deserializer, encode_state, encode_value, serializer, token, value};
 
-/// Most levels of lists and maps in what a client sends. A reply that contains it stays below the limit of values.
+/// Most levels of lists and maps in what a client sends. A reply that contains it stays below the limit of
+/// values.
 const CLIENT_DEPTH: u32 = token::DEPTH / 2;
 
 /// How a kind of resource encodes its operations, replies, events, configuration and snapshots.
@@ -17,17 +18,18 @@ const CLIENT_DEPTH: u32 = token::DEPTH / 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Encoding {
-    /// [Postcard](https://docs.rs/postcard): short and fast. The bytes hold neither names nor types, so no type can change. What a
-    /// client sends or reads can be [`NESTING`](crate::limits::NESTING) levels deep.
+    /// [Postcard](https://docs.rs/postcard): short and fast. The bytes hold neither names nor types, so no
+    /// type can change. What a client sends or reads can be [`NESTING`](crate::limits::NESTING) levels deep.
     Postcard,
-    /// The form of [`encode_value`]. The bytes hold names and types, so serde's attributes work as they do for JSON. A
-    /// snapshot needs memory for a copy of the state while it is written. Lists and maps can be 128 levels deep in replies and
-    /// events, and 64 in what a client sends.
+    /// The form of [`encode_value`]. The bytes hold names and types, so serde's attributes work as they do
+    /// for JSON. A snapshot needs memory for a copy of the state while it is written. Lists and maps can be
+    /// 128 levels deep in replies and events, and 64 in what a client sends.
     SelfDescribing,
 }
 
 impl Encoding {
-    /// Encodes a reply or an event. With `has_any_depth`, the client refuses one that is too deep, and not the server.
+    /// Encodes a reply or an event. With `has_any_depth`, the client refuses one that is too deep, and not
+    /// the server.
     pub(crate) fn encode<T: Serialize>(self, value: &T, has_any_depth: bool) -> Result<Bytes, EncodingError> {
         match self {
             Encoding::Postcard => postcard::to_allocvec(value)
@@ -75,7 +77,8 @@ impl Encoding {
     }
 }
 
-/// Returns whether postcard from a client exceeds a limit, so that a leader must not log it. Other malformed bytes do no harm.
+/// Returns whether postcard from a client exceeds a limit, so that a leader must not log it. Other malformed
+/// bytes do no harm.
 pub(crate) fn exceeds_limits<T: DeserializeOwned>(bytes: &[u8]) -> bool {
     compact::decode::<T>(bytes, Bounds::REQUEST).is_err_and(|error| error.is_beyond_limit())
 }

@@ -1,4 +1,5 @@
-//! The deserializer of both byte forms. Serde's rules hold: fields and variants are found by name, in any order.
+//! The deserializer of both byte forms. Serde's rules hold: fields and variants are found by name, in any
+//! order.
 
 use std::borrow::Cow;
 use std::marker::PhantomData;
@@ -15,8 +16,9 @@ use super::error::{EncodingError, Result};
 use super::token::{Input, Integer, Read, Token};
 use crate::stack::{self, MOST_ROOM, Room};
 
-/// Most options and newtypes around one token. A type such as `struct Chain(Option<Box<Chain>>)` would otherwise wrap a token that is
-/// not `None` without end. The bytes can hold 255 options, each with some newtypes.
+/// Most options and newtypes around one token. A type such as `struct Chain(Option<Box<Chain>>)` would
+/// otherwise wrap a token that is not `None` without end. The bytes can hold 255 options, each with some
+/// newtypes.
 const WRAPPERS: u16 = 4_096;
 
 /// Decodes a value from exactly these bytes. Lists and maps may be `limit` levels deep.
@@ -261,7 +263,8 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
     fn deserialize_f32<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value> {
         match self.parsed(float)? {
             Token::Integer(value) => visitor.visit_f32(self.float_of(value, 24)? as f32),
-            // A float that was written with more digits is rounded. One that is out of range would become infinite.
+            // A float that was written with more digits is rounded. One that is out of range would become
+            // infinite.
             Token::F64(value) if value.is_finite() && (value as f32).is_infinite() => {
                 Err(EncodingError::new(format!("the number {value:e} is beyond the range of an f32")))
             }
@@ -386,8 +389,8 @@ fn float(text: &str) -> Option<Token<'static>> {
     text.parse().ok().map(Token::F64)
 }
 
-/// An integer as a float whose fraction has so many bits. It is refused if the float can't hold it: an identifier would
-/// silently become its neighbour.
+/// An integer as a float whose fraction has so many bits. It is refused if the float can't hold it: an
+/// identifier would silently become its neighbour.
 fn exact(value: Integer, bits: u32) -> Result<f64> {
     let (magnitude, float) = match value {
         Integer::Positive(value) => (value, value as f64),

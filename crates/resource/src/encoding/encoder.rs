@@ -93,7 +93,8 @@ impl Encoder {
         Ok(bytes)
     }
 
-    /// Encodes a value as [postcard](https://docs.rs/postcard). [`decode_postcard`](super::decode_postcard) reads it.
+    /// Encodes a value as [postcard](https://docs.rs/postcard). [`decode_postcard`](super::decode_postcard)
+    /// reads it.
     ///
     /// # Errors
     /// If the value is too large or too deep, or its type refuses.

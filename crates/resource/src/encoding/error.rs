@@ -36,13 +36,15 @@ impl EncodingError {
         Self::caused(Cause::Content, reason.into())
     }
 
-    /// Sets the effect of the call that met this error. The default is *not done*. A write whose reply does not decode is *done*.
+    /// Sets the effect of the call that met this error. The default is *not done*. A write whose reply does
+    /// not decode is *done*.
     #[must_use]
     pub fn with_effect(self, effect: Effect) -> Self {
         EncodingError { effect, ..self }
     }
 
-    /// If an [`Encoder`](super::Encoder) has stopped at its limit, returns how many bytes the value has at least.
+    /// If an [`Encoder`](super::Encoder) has stopped at its limit, returns how many bytes the value has at
+    /// least.
     #[must_use]
     pub fn exceeding_length(&self) -> Option<usize> {
         match self.cause {
@@ -96,7 +98,8 @@ impl fmt::Debug for EncodingError {
 }
 
 impl ser::Error for EncodingError {
-    /// The reason can become part of a stopped resource's state. So its beginning stays as it is, on servers of all versions.
+    /// The reason can become part of a stopped resource's state. So its beginning stays as it is, on servers
+    /// of all versions.
     fn custom<T: Display>(reason: T) -> Self {
         let reason: String = reason.to_string().chars().take(REASON).collect();
         EncodingError { reason: reason.into(), cause: Cause::Content, effect: Effect::NotDone }

@@ -1,11 +1,11 @@
 //! The byte form of keys: the bytes of two keys of one type compare as the keys do.
 //!
-//! The first byte names the type. Numbers are big-endian, so that a greater one has greater bytes; those below zero are
-//! inverted. Text, lists and maps end with a zero byte, so that a beginning sorts before what continues it. A zero byte
-//! in text is written as `00 ff`.
+//! The first byte names the type. Numbers are big-endian, so that a greater one has greater bytes; those
+//! below zero are inverted. Text, lists and maps end with a zero byte, so that a beginning sorts before what
+//! continues it. A zero byte in text is written as `00 ff`.
 //!
-//! Numbers of one value have the same bytes in all types: `5u8` and `5i64`, `0.0` and `-0.0`. Bytes are a list
-//! of numbers, so `[1, 2]`, `vec![1u8, 2]` and the JSON `[1,2]` are one key.
+//! Numbers of one value have the same bytes in all types: `5u8` and `5i64`, `0.0` and `-0.0`. Bytes are a
+//! list of numbers, so `[1, 2]`, `vec![1u8, 2]` and the JSON `[1,2]` are one key.
 
 use std::borrow::Cow;
 
@@ -16,8 +16,8 @@ use super::token::{END, Group, Input, Integer, Read, Token, Write, text};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Key;
 
-/// First bytes. Those of integers are around [`ZERO`](code::ZERO): it is 2 above it for a positive one of 2 bytes, 2 below
-/// it for a negative one.
+/// First bytes. Those of integers are around [`ZERO`](code::ZERO): it is 2 above it for a positive one of 2
+/// bytes, 2 below it for a negative one.
 mod code {
     pub(super) const NULL: u8 = 0x01;
     pub(super) const NULL_INSIDE_SOME: u8 = 0x02;

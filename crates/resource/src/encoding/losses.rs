@@ -20,7 +20,8 @@ fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     deserializer::decode::<Value, T>(bytes, u32::MAX)
 }
 
-/// Decodes a value that holds everything that the bytes hold. Fields that have a default may be missing in the bytes.
+/// Decodes a value that holds everything that the bytes hold. Fields that have a default may be missing in
+/// the bytes.
 ///
 /// # Errors
 /// If the bytes hold no `T`, or if a part of them would get lost. The reason names that part.
@@ -73,7 +74,8 @@ fn joined(first: impl fmt::Display, rest: &str) -> String {
     if rest.is_empty() { first.to_string() } else { format!("{first}.{rest}") }
 }
 
-/// Whether two values are equal. Unlike `==`, it finds NaN equal to itself, and a float equal to the same one with more bits.
+/// Whether two values are equal. Unlike `==`, it finds NaN equal to itself, and a float equal to the same one
+/// with more bits.
 fn same(a: &Any, b: &Any) -> bool {
     let float = |any: &Any| match any {
         Any::F32(value) => Some(f64::from(*value)),

@@ -1,4 +1,5 @@
-//! The encoding of users' keys and values. The bytes hold names and types, so that a program can change its types.
+//! The encoding of users' keys and values. The bytes hold names and types, so that a program can change its
+//! types.
 //!
 //! Handles and tools encode and decode. For servers, keys and values are opaque bytes.
 //!
@@ -7,13 +8,14 @@
 //! needs `#[serde(default)]` or the type `Option`. An integer can get another type. A value that does not fit
 //! into the new type is an error with the reason. It is never read as something else.
 //!
-//! **Two forms.** Values are [MessagePack](https://github.com/msgpack/msgpack/blob/master/spec.md). Keys have a form of
-//! their own: equal keys have equal bytes, and the bytes sort as the keys do. Of structs, the fields count in the order in
-//! which the program declares them. Variants sort by name, those without content first. A struct with another field, or
-//! with its fields in another order, is another key.
+//! **Two forms.** Values are [MessagePack](https://github.com/msgpack/msgpack/blob/master/spec.md). Keys have
+//! a form of their own: equal keys have equal bytes, and the bytes sort as the keys do. Of structs, the
+//! fields count in the order in which the program declares them. Variants sort by name, those without content
+//! first. A struct with another field, or with its fields in another order, is another key.
 //!
-//! **What is refused.** A value that its type could not read back as it was written ([`encode_readable_value`]), such as a 128-bit
-//! integer in an untagged enum. More than 128 levels of lists and maps. NaN in a key, because it is not equal to itself.
+//! **What is refused.** A value that its type could not read back as it was written
+//! ([`encode_readable_value`]), such as a 128-bit integer in an untagged enum. More than 128 levels of lists
+//! and maps. NaN in a key, because it is not equal to itself.
 //!
 //! ```
 //! use atomix_resource::encoding::{decode_value, encode_value};
@@ -67,8 +69,8 @@ pub fn encode_value<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, EncodingE
 
 /// Encodes a value that programs will read as a `T`.
 ///
-/// The value is decoded again before this returns. So what a `T` can't hold is refused when it is written, not when it is
-/// needed.
+/// The value is decoded again before this returns. So what a `T` can't hold is refused when it is written,
+/// not when it is needed.
 ///
 /// Some attributes make a type give up a part of its values, and this is not noticed: a field that is
 /// skipped, or has different names for writing and reading; a lossy `with`; an untagged variant that an
@@ -121,10 +123,12 @@ pub fn decode_key<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError>
     deserializer::decode::<key::Key, T>(bytes, token::DEPTH)
 }
 
-/// Decodes [postcard](https://docs.rs/postcard) that another program may have written. All bytes must be used.
+/// Decodes [postcard](https://docs.rs/postcard) that another program may have written. All bytes must be
+/// used.
 ///
 /// # Errors
-/// If the bytes hold no `T`, or exceed [`NESTING`](crate::limits::NESTING) or [`EMPTY_ITEMS`](crate::limits::EMPTY_ITEMS).
+/// If the bytes hold no `T`, or exceed [`NESTING`](crate::limits::NESTING) or
+/// [`EMPTY_ITEMS`](crate::limits::EMPTY_ITEMS).
 pub fn decode_postcard<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     compact::decode(bytes, compact::Bounds::REPLY)
 }

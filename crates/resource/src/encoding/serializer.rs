@@ -154,7 +154,8 @@ fn sort(out: &mut Vec<u8>, starts: &[usize]) {
     }
 }
 
-/// The name of a type without its path, parameters and references: `HashSet` for `&std::collections::HashSet<u8>`.
+/// The name of a type without its path, parameters and references: `HashSet` for
+/// `&std::collections::HashSet<u8>`.
 ///
 /// The standard library's hash sets and hash maps are recognised by this name, because serde treats a hash
 /// set like a list. Tests with golden bytes would notice a Rust version that names them differently.

@@ -1,4 +1,5 @@
-//! Tokens: what the serializer writes and the deserializer reads. The two byte forms differ only in the bytes of a token.
+//! Tokens: what the serializer writes and the deserializer reads. The two byte forms differ only in the bytes
+//! of a token.
 
 use std::borrow::Cow;
 

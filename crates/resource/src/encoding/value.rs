@@ -1,7 +1,7 @@
 //! The byte form of values: MessagePack, each number and length in its shortest form.
 //!
-//! It has three extension types. 1 is `None` or `()` inside `Some`; its byte counts the `Some`. 2 is a positive integer
-//! above 64 bits, 3 a negative one; both have 16 bytes.
+//! It has three extension types. 1 is `None` or `()` inside `Some`; its byte counts the `Some`. 2 is a
+//! positive integer above 64 bits, 3 a negative one; both have 16 bytes.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,5 @@
-//! The servers' side of fenced commands: the registry asks the lock, and applies the command in the same log entry.
+//! The servers' side of fenced commands: the registry asks the lock, and applies the command in the same log
+//! entry.
 
 use atomix_protocol::envelope::{Envelope, Operation, OperationStatus};
 use atomix_protocol::{Index, ResourceId, SessionId};
@@ -13,13 +14,14 @@ use crate::registry::Registry;
 use crate::state::State;
 use crate::stopped::{guarded, is_guarded};
 
-/// What the registry keeps to check tokens. It stays empty until the first announcement, at which an earlier server stops. Until then
-/// such a server has the same state, and can read the snapshots.
+/// What the registry keeps to check tokens. It stays empty until the first announcement, at which an earlier
+/// server stops. Until then such a server has the same state, and can read the snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tokens {
     /// Whether a client has announced commands that ask locks.
     is_announced: bool,
-    /// The latest token of each resource that has granted one. The lock itself forgets a token when its holder gives it back.
+    /// The latest token of each resource that has granted one. The lock itself forgets a token when its
+    /// holder gives it back.
     #[serde(with = "crate::ordered")]
     latest: OrdMap<ResourceId, Index>,
 }
@@ -41,7 +43,8 @@ pub(crate) struct Checked {
 impl State {
     /// Records that a resource has granted the index of this entry as a token.
     pub(crate) fn record_token(&mut self, cx: &EntryContext<'_>, resource: ResourceId) {
-        // The announcement can't ask such a resource for its tokens. No program of an earlier version has one, so none can differ.
+        // The announcement can't ask such a resource for its tokens. No program of an earlier version has
+        // one, so none can differ.
         let forgets_tokens = || {
             let slot = self.resources.get(&resource).filter(|slot| is_guarded(slot.kind));
             slot.is_some_and(|slot| guarded(|| slot.machine.held_tokens()).is_ok_and(|held| held.is_none()))
@@ -62,7 +65,8 @@ impl State {
         }
     }
 
-    /// Asks a lock about a token. `None` if it is a program's own resource that does not tell what it has granted.
+    /// Asks a lock about a token. `None` if it is a program's own resource that does not tell what it has
+    /// granted.
     fn ask_lock(&self, FencingToken { lock, token }: FencingToken) -> Option<Result<(), FenceRefusal>> {
         let Some(slot) = self.resources.get(&lock) else { return Some(Err(FenceRefusal::NoSuchLock)) };
         if let Some(answer) = slot.machine.judge_token(token) {
@@ -92,7 +96,8 @@ impl State {
 }
 
 impl Registry {
-    /// Applies an announcement, or a command that asks a lock. `None` if it is another command, or if locks are not asked yet.
+    /// Applies an announcement, or a command that asks a lock. `None` if it is another command, or if locks
+    /// are not asked yet.
     pub(crate) fn apply_fenced(
         &mut self,
         cx: &mut EntryContext<'_>,
@@ -115,7 +120,8 @@ impl Registry {
                 let resource = self.state.instance_of(session, operation.instance)?;
                 let token = wire::token_in(self.state.resources.get(&resource)?.machine.encoding(), body)?;
                 let checked = Checked { token, answer: self.state.ask_lock(token)? };
-                // The resource's `Fences` get the answer, because they must record the token for clients of earlier versions.
+                // The resource's `Fences` get the answer, because they must record the token for clients of
+                // earlier versions.
                 Some(self.command(cx, session, *operation, body, Some(checked)).into_bytes())
             }
             _ => None,

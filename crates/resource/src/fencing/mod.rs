@@ -3,8 +3,8 @@
 //! If the holder of a lock is paused, its session can expire, and the lock passes to another session. When
 //! the old holder resumes, it may not know this yet. Its writes must then be refused.
 //!
-//! So the guard of a lock has a fencing token ([`Fencing`]), and fenced commands carry it. The servers ask the lock about the token, and
-//! apply the command in the same log entry:
+//! So the guard of a lock has a fencing token ([`Fencing`]), and fenced commands carry it. The servers ask
+//! the lock about the token, and apply the command in the same log entry:
 //!
 //! | token | result |
 //! |---|---|
@@ -15,13 +15,15 @@
 //!
 //! Reads need no token: once the next holder can read, no write of an earlier holder passes any more.
 //!
-//! **Guarding a resource of your own.** [`Handle::fenced`](crate::Handle::fenced) works for every kind, and handles that
-//! [`#[resource]`](crate::resource) writes have it as [`FencedHandle::fenced`]. It needs servers of this version.
+//! **Guarding a resource of your own.** [`Handle::fenced`](crate::Handle::fenced) works for every kind, and
+//! handles that [`#[resource]`](crate::resource) writes have it as [`FencedHandle::fenced`]. It needs servers
+//! of this version.
 //!
-//! **Earlier versions.** Earlier servers and clients know only [`Fenced`] operations. For these, the guarded resource stores the greatest
-//! token that it has seen of each lock ([`Fences`]), and refuses smaller ones.
-//! [`Handle::command_fenced`](crate::Handle::command_fenced) works with servers of both versions, and excludes clients of both. It asks
-//! the lock as soon as all servers can. Maps, sets, multimaps and values use it. A kind lists such operations like this:
+//! **Earlier versions.** Earlier servers and clients know only [`Fenced`] operations. For these, the guarded
+//! resource stores the greatest token that it has seen of each lock ([`Fences`]), and refuses smaller ones.
+//! [`Handle::command_fenced`](crate::Handle::command_fenced) works with servers of both versions, and
+//! excludes clients of both. It asks the lock as soon as all servers can. Maps, sets, multimaps and values
+//! use it. A kind lists such operations like this:
 //!
 //! ```
 //! use atomix_resource::{Operation, operations};
@@ -97,8 +99,8 @@ pub trait Fenceable: Operation {
 
 /// An operation that is carried out only if its fencing token is not out of date.
 ///
-/// Submit it with [`Handle::command_fenced`](crate::Handle::command_fenced). As a plain command it does not ask the lock, and is refused
-/// only after a later holder has used its token at the same resource.
+/// Submit it with [`Handle::command_fenced`](crate::Handle::command_fenced). As a plain command it does not
+/// ask the lock, and is refused only after a later holder has used its token at the same resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fenced<O> {
     /// Token of the lock that guards the resource.
@@ -146,7 +148,8 @@ pub enum FenceRefusal {
     /// Too many locks guard this resource.
     #[error("too many locks guard this resource")]
     TooManyLocks,
-    /// The lock is a program's own resource that does not tell its tokens, and the command has no [`Fenced`] form.
+    /// The lock is a program's own resource that does not tell its tokens, and the command has no [`Fenced`]
+    /// form.
     #[error(
         "the lock does not tell which tokens it has granted: its code must get them from `Context::grant_token`"
     )]
@@ -165,7 +168,8 @@ pub struct Fences {
 impl Fences {
     /// Accepts a token, and from then on refuses all smaller ones of the same lock.
     ///
-    /// If the command came from [`Handle::command_fenced`](crate::Handle::command_fenced) and the lock was asked, its answer decides.
+    /// If the command came from [`Handle::command_fenced`](crate::Handle::command_fenced) and the lock was
+    /// asked, its answer decides.
     ///
     /// # Errors
     /// See [`FenceRefusal`].
@@ -193,8 +197,8 @@ impl Fences {
         Ok(())
     }
 
-    /// Records a token that the lock has confirmed. A greater one may be here: from another present holder, or from a command that did not
-    /// ask the lock.
+    /// Records a token that the lock has confirmed. A greater one may be here: from another present holder,
+    /// or from a command that did not ask the lock.
     fn record(
         &mut self,
         cx: &Context<'_>,

@@ -41,8 +41,8 @@ enum Progress {
 }
 
 impl Announcement {
-    /// Submits the announcement, unless it was accepted or is under way. Call this before each fenced command. The command need not wait
-    /// for the reply, because it follows the announcement in the log.
+    /// Submits the announcement, unless it was accepted or is under way. Call this before each fenced
+    /// command. The command need not wait for the reply, because it follows the announcement in the log.
     pub(crate) fn submit(&self, session: &dyn Session, path: &str) {
         let mut progress = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Progress::Sent(reply) = &mut *progress {

@@ -1,13 +1,14 @@
 //! The two forms of a command that asks the lock.
 //!
-//! **Marked.** A [`Fenced`](super::Fenced) operation whose instance is written with one byte more than it needs. Postcard accepts such a
-//! number, so earlier servers apply the command as the released operation. Later servers ask the lock first. Thus the client sends
-//! one command to servers of either version, and its commands keep their order during an upgrade.
+//! **Marked.** A [`Fenced`](super::Fenced) operation whose instance is written with one byte more than it
+//! needs. Postcard accepts such a number, so earlier servers apply the command as the released operation.
+//! Later servers ask the lock first. Thus the client sends one command to servers of either version, and its
+//! commands keep their order during an upgrade.
 //!
 //! **Wrapped.** Any command inside the operation [`WRAPPER`]. Earlier servers refuse it.
 //!
-//! Both forms ask the lock only after an [`announcement`] is in the log. A server that lacks [`LEVEL`] stops at that entry (M2). Without
-//! it, such a server would apply a marked command that the others refuse.
+//! Both forms ask the lock only after an [`announcement`] is in the log. A server that lacks [`LEVEL`] stops
+//! at that entry (M2). Without it, such a server would apply a marked command that the others refuse.
 
 use atomix_protocol::codec;
 use atomix_protocol::envelope::{self, Envelope, OpenResource, OperationStatus, Sharing};
@@ -22,12 +23,14 @@ use crate::encoding::compact::Bounds;
 pub(crate) const LEVEL: &str = "(fencing)";
 /// Number of the operation that wraps a command. The operations of a kind begin at 1.
 pub(super) const WRAPPER: u16 = 0;
-/// First byte of the reply to a wrapped command that was refused. Lower values belong to [`OperationStatus`] and to other refusals.
+/// First byte of the reply to a wrapped command that was refused. Lower values belong to [`OperationStatus`]
+/// and to other refusals.
 const REFUSED: u8 = 32;
 /// The bit of a varint's byte that says that another byte follows.
 const MORE: u8 = 0x80;
 
-/// Returns the last byte's position of the instance in an encoded operation. The instance follows the envelope's tag.
+/// Returns the last byte's position of the instance in an encoded operation. The instance follows the
+/// envelope's tag.
 fn end_of_instance(command: &[u8]) -> Option<usize> {
     (1..command.len()).find(|at| command[*at] & MORE == 0)
 }
@@ -74,7 +77,8 @@ pub(super) fn unwrap(body: &Bytes) -> Option<(FencingToken, u16, Bytes)> {
     codec::take_from_bytes(body).ok().map(|((token, number), body)| (token, number, body))
 }
 
-/// Returns the number and body that the resource will decode: those of the wrapped command, or the given ones.
+/// Returns the number and body that the resource will decode: those of the wrapped command, or the given
+/// ones.
 pub(crate) fn innermost(number: u16, body: Bytes) -> (u16, Bytes) {
     let wrapped = if number == WRAPPER { unwrap(&body) } else { None };
     wrapped.map_or((number, body), |(_, number, body)| (number, body))
@@ -90,8 +94,9 @@ pub(crate) fn refusal_in(reply: &[u8]) -> Option<FenceRefusal> {
     codec::from_bytes(reply.strip_prefix(&[REFUSED])?).ok()
 }
 
-/// Encodes the announcement that a client will send commands that ask locks. It opens [`LEVEL`] as if that were a kind, so the leader
-/// refuses it until all servers have that level. `path` is any path that the client has open.
+/// Encodes the announcement that a client will send commands that ask locks. It opens [`LEVEL`] as if that
+/// were a kind, so the leader refuses it until all servers have that level. `path` is any path that the
+/// client has open.
 pub(super) fn announcement(path: &str) -> Bytes {
     let (path, kind) = (path.into(), LEVEL.into());
     Envelope::Open(OpenResource { path, kind, configuration: Bytes::new(), sharing: Sharing::Shared })

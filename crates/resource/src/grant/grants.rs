@@ -17,7 +17,8 @@ use crate::resource::Deletion;
 /// How many requests are granted, and grants of an ended session removed, with one entry of the log.
 const PER_ENTRY: usize = 1_024;
 
-/// Writes the methods of [`Resource`](crate::Resource) that a state with [`Grants`] must have. `$grants` is its field.
+/// Writes the methods of [`Resource`](crate::Resource) that a state with [`Grants`] must have. `$grants` is
+/// its field.
 #[macro_export]
 macro_rules! serve_grants {
     ($grants:tt) => {
@@ -45,8 +46,8 @@ macro_rules! serve_grants {
 
 /// What a resource has granted, and the requests that wait: first come, first served.
 ///
-/// A request at the head of the queue that does not fit holds back smaller ones behind it, so that no request starves. `E` is
-/// the event of the resource.
+/// A request at the head of the queue that does not fit holds back smaller ones behind it, so that no request
+/// starves. `E` is the event of the resource.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(bound = "C: Capacity")]
 pub struct Grants<C: Capacity, E = GrantEvent<()>> {
@@ -103,8 +104,8 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         Verdict::Waiting
     }
 
-    /// Ends a grant, or the wait for one. Returns whether there was one. The next requests get theirs in the same entry.
-    /// A second call changes nothing.
+    /// Ends a grant, or the wait for one. Returns whether there was one. The next requests get theirs in the
+    /// same entry. A second call changes nothing.
     pub fn leave(&mut self, cx: &mut Context<'_>, request: Caller) -> bool {
         let left = self.take_back(request) || self.queue.leave(cx, request).is_some();
         if left {
@@ -123,7 +124,8 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         }
         let waits = self.queue.end_session(cx, session);
         let slice = if ended.len() < PER_ENTRY { waits } else { Slice::More };
-        // `serve` removes all requests of the session that are first in the queue. That is too much for one slice.
+        // `serve` removes all requests of the session that are first in the queue. That is too much for one
+        // slice.
         if !ended.is_empty() || slice == Slice::Done {
             self.serve(cx);
         }
@@ -140,8 +142,9 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         self.serve(cx);
     }
 
-    /// Call it from [`Resource::deletion_asked`](crate::Resource::deletion_asked). What is held can only be deleted by force:
-    /// then all grants are revoked, and the resource goes when its holders have given them back.
+    /// Call it from [`Resource::deletion_asked`](crate::Resource::deletion_asked). What is held can only be
+    /// deleted by force: then all grants are revoked, and the resource goes when its holders have given them
+    /// back.
     pub fn deletion_asked(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion {
         if self.held.is_empty() {
             self.refuse_all(cx, Refusal::Deleted);
@@ -171,8 +174,9 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         changed
     }
 
-    /// As [`Grants::change`], for a capacity that may shrink. First refuses the waiting requests that can never fit any more, with
-    /// [`Refusal::TooMany`], because they would hold back all later ones. Grants stay.
+    /// As [`Grants::change`], for a capacity that may shrink. First refuses the waiting requests that can
+    /// never fit any more, with [`Refusal::TooMany`], because they would hold back all later ones. Grants
+    /// stay.
     ///
     /// ```
     /// use atomix_resource::Context;
@@ -203,8 +207,8 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         &self.capacity
     }
 
-    /// Ends all present grants. Others get what they hold only after their clients have given them back, or have lost their
-    /// sessions.
+    /// Ends all present grants. Others get what they hold only after their clients have given them back, or
+    /// have lost their sessions.
     pub fn revoke(&mut self, cx: &mut Context<'_>) {
         self.revoked = cx.index();
         cx.publish(self.held.keys().copied(), &E::from(GrantEvent::Revoked { through: self.revoked }));
@@ -216,7 +220,8 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         held.filter(|(_, index, _)| *index > self.revoked)
     }
 
-    /// The fencing tokens of all grants. A revoked grant counts until it is given back, because no later holder exists before.
+    /// The fencing tokens of all grants. A revoked grant counts until it is given back, because no later
+    /// holder exists before.
     pub fn tokens(&self) -> impl Iterator<Item = Index> + '_ {
         self.held.values().map(|(token, _)| *token)
     }

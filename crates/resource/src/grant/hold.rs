@@ -22,11 +22,11 @@ use crate::joinable::Joinable;
 
 /// A grant that this process holds. Dropping it gives the grant back, also outside a runtime.
 ///
-/// Guards such as that of a lock are built on it. A grant is lost for good: once [`Hold::valid_for`] has returned zero, or
-/// [`Hold::lost`] has resolved, both stay so, even if the session recovers.
+/// Guards such as that of a lock are built on it. A grant is lost for good: once [`Hold::valid_for`] has
+/// returned zero, or [`Hold::lost`] has resolved, both stay so, even if the session recovers.
 ///
-/// A revoked grant is lost at once. The server grants nothing to others until the hold is dropped or the session has ended, so
-/// the program has the time to stop.
+/// A revoked grant is lost at once. The server grants nothing to others until the hold is dropped or the
+/// session has ended, so the program has the time to stop.
 #[must_use = "dropping it gives the grant back"]
 pub struct Hold {
     grant: Arc<Grant>,
@@ -52,7 +52,8 @@ struct Grant {
     guard: Mutex<Option<Guard>>,
 }
 
-/// A grant was lost. The work that relied on it has been dropped, so it is *unknown* how much of the work was done.
+/// A grant was lost. The work that relied on it has been dropped, so it is *unknown* how much of the work was
+/// done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("what was held is lost")]
 pub struct Lost;
@@ -121,7 +122,8 @@ impl Hold {
         WeakHold(Arc::downgrade(&self.grant))
     }
 
-    /// Resolves when the grant is lost: its session has ended, it was revoked, or [`Hold::valid_for`] has reached zero.
+    /// Resolves when the grant is lost: its session has ended, it was revoked, or [`Hold::valid_for`] has
+    /// reached zero.
     pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
         Joinable::new(self.loss())
     }
@@ -162,10 +164,12 @@ impl Hold {
         first(lost, async { Ok(work.await) }).await
     }
 
-    /// Gives the grant back. Returns when the cluster has it. From this call on, the grant is no longer valid.
+    /// Gives the grant back. Returns when the cluster has it. From this call on, the grant is no longer
+    /// valid.
     ///
     /// # Errors
-    /// *Not done* or *unknown*. The grant is given back as soon as the cluster takes it, or when the session ends.
+    /// *Not done* or *unknown*. The grant is given back as soon as the cluster takes it, or when the session
+    /// ends.
     pub fn release(self) -> impl Future<Output = Result<(), ResourceError>> + Send + use<> {
         self.grant.end();
         let release = self.grant.requests.leave(self.grant.request);
@@ -195,7 +199,8 @@ impl Grant {
     }
 
     fn is_revoked(&self) -> bool {
-        // The event sink changes `revoked` with the session's lock held. So the session is not called while it is borrowed.
+        // The event sink changes `revoked` with the session's lock held. So the session is not called while
+        // it is borrowed.
         *self.revoked.borrow() >= self.index
     }
 
@@ -210,7 +215,8 @@ impl Grant {
     }
 }
 
-/// A reference to a [`Hold`] that does not keep it. Its methods do nothing after the hold was dropped, or while the grant is valid.
+/// A reference to a [`Hold`] that does not keep it. Its methods do nothing after the hold was dropped, or
+/// while the grant is valid.
 #[derive(Clone, Debug)]
 pub struct WeakHold(Weak<Grant>);
 
@@ -223,7 +229,8 @@ impl WeakHold {
 
     /// Gives the grant back if its validity has run out, while its session may go on.
     ///
-    /// A revoked grant stays, so that its holder has the time to stop. The hold still keeps the client from opening its next session.
+    /// A revoked grant stays, so that its holder has the time to stop. The hold still keeps the client from
+    /// opening its next session.
     pub fn give_back_if_lapsed(&self) {
         if let Some(grant) = self.lost().filter(|grant| !grant.is_revoked()) {
             grant.give_back();

@@ -9,8 +9,8 @@
 //! | [`Hold`] | a grant that this process holds: how long it is valid, how its loss is noticed, how it is given back |
 //! | [`WeakHold`] | a reference to a hold, through which a later request ends a lost grant |
 //!
-//! A call that requests something leaves nothing behind when it is dropped. If its grant is already on the way, the grant is
-//! given back.
+//! A call that requests something leaves nothing behind when it is dropped. If its grant is already on the
+//! way, the grant is given back.
 
 mod capacity;
 mod grants;

@@ -1,4 +1,5 @@
-//! Requests as their callers hold them: [`Pending`] until the grant, and [`Queued`] once the resource has the request.
+//! Requests as their callers hold them: [`Pending`] until the grant, and [`Queued`] once the resource has the
+//! request.
 
 use std::fmt;
 use std::future::ready;

@@ -17,8 +17,8 @@ pub enum Wait {
 
 /// The reply to a request. After `Waiting`, an event brings the final verdict.
 ///
-/// A grant is named by the command that requested it. Its fencing token is the index of the entry that granted it, which
-/// comes with every reply and event.
+/// A grant is named by the command that requested it. Its fencing token is the index of the entry that
+/// granted it, which comes with every reply and event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict<G> {
     /// The request has its grant, with the data `G` of the resource.
@@ -62,7 +62,8 @@ pub enum Refusal {
     /// Another party of the round has left.
     #[error("another party has left")]
     Broken,
-    /// The resource has taken back the grant of this request. See [`Granting::REVOKES_SINGLE_GRANTS`](super::Granting).
+    /// The resource has taken back the grant of this request. See
+    /// [`Granting::REVOKES_SINGLE_GRANTS`](super::Granting).
     #[error("the grant was taken back")]
     Revoked,
 }

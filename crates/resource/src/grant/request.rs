@@ -17,7 +17,8 @@ use super::revocable::Revocable;
 use super::waiting::Decided;
 use crate::error::ResourceError;
 
-/// A request without a verdict. Dropping it ends the request on the server too, which gives back a grant that is on the way.
+/// A request without a verdict. Dropping it ends the request on the server too, which gives back a grant that
+/// is on the way.
 pub(super) struct Request<G> {
     pub(super) requests: Arc<dyn AnyRequests>,
     /// `None`: there is nothing to end on the server.
@@ -31,7 +32,8 @@ pub(super) struct Request<G> {
 }
 
 impl<G> Request<G> {
-    /// Waits for the reply, or for the event that follows it. After a lost connection, the event can arrive before the reply.
+    /// Waits for the reply, or for the event that follows it. After a lost connection, the event can arrive
+    /// before the reply.
     async fn decision(
         &mut self,
         reply: impl Future<Output = Reply<G>>,
@@ -124,7 +126,8 @@ impl<G> Drop for Request<G> {
 
 /// Waits until a grant of this session has a known validity. Returns false if the session ends before.
 ///
-/// There is none right after the session was opened or was out of contact, or after the servers' data was restored.
+/// There is none right after the session was opened or was out of contact, or after the servers' data was
+/// restored.
 async fn is_valid(session: &dyn Session) -> bool {
     let settled_at = session.settled_at();
     if settled_at > session.now() {

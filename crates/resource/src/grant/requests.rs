@@ -30,8 +30,8 @@ pub trait Granting: Resource + Apply<Self::Leave> {
     /// The command that ends a grant, or the wait for one. It names the request.
     type Leave: Operation<Reply: Send> + From<Sequence>;
 
-    /// Whether the resource revokes grants one by one, with the second verdict [`Refusal::Revoked`] on their requests. It then does not
-    /// use [`GrantEvent::Revoked`].
+    /// Whether the resource revokes grants one by one, with the second verdict [`Refusal::Revoked`] on their
+    /// requests. It then does not use [`GrantEvent::Revoked`].
     const REVOKES_SINGLE_GRANTS: bool = false;
 
     /// Returns the command that ends a request whose grant the program has not seen.
@@ -90,7 +90,8 @@ impl<S: Granting> InSession<S> {
                 }
             }
             Ok(Some(GrantEvent::Revoked { through })) => told.revoke(through),
-            // A program's own verdict may have been too large for a frame. The requests would then wait for ever.
+            // A program's own verdict may have been too large for a frame. The requests would then wait for
+            // ever.
             Err(ResourceError::Lagged) if is_guarded(S::KIND) => {
                 told.fail(
                     &ResourceError::Unknown("an event is missing, which may have been a large grant".into())
@@ -119,8 +120,9 @@ impl<S: Granting> Requests<S> {
         &self.handle
     }
 
-    /// Returns whether a request that has ended without a grant can be made again, in a later session of the client. Waits for that
-    /// session. An unknown request was withdrawn. After a refusal that passes by itself, such as a full disk, it only pauses.
+    /// Returns whether a request that has ended without a grant can be made again, in a later session of the
+    /// client. Waits for that session. An unknown request was withdrawn. After a refusal that passes by
+    /// itself, such as a full disk, it only pauses.
     pub async fn recover_from(&self, denied: &Denied) -> bool {
         use NotDone::{Busy, Full, Recovering, SessionEnded, TimedOut, TooFast, TooManyBytes};
         let Denied::Resource(error) = denied else { return false };
@@ -148,7 +150,8 @@ impl<S: Granting> Requests<S> {
         self.request_from(Location::caller(), command, deadline)
     }
 
-    /// As [`Requests::request`], for a request that the library makes later on behalf of the program's call at `location`.
+    /// As [`Requests::request`], for a request that the library makes later on behalf of the program's call
+    /// at `location`.
     ///
     /// # Errors
     /// [`Denied`].
@@ -169,7 +172,8 @@ impl<S: Granting> Requests<S> {
         Pending(Box::pin(self.across_sessions(command, deadline, Repeated::Always, attempt)))
     }
 
-    /// Immediately makes an attempt. If calls wait for a recovery, makes it again in the next session, as far as `repeated` allows.
+    /// Immediately makes an attempt. If calls wait for a recovery, makes it again in the next session, as far
+    /// as `repeated` allows.
     fn across_sessions<O, T, F, A>(
         self: &Arc<Self>,
         command: &O,
@@ -234,8 +238,8 @@ impl<S: Granting> Requests<S> {
         self.passage(command, deadline, Repeated::AsWrite)
     }
 
-    /// As [`Requests::pass`], for a command that only waits, such as for a latch. If calls wait for a recovery, this wait goes on in the
-    /// next session.
+    /// As [`Requests::pass`], for a command that only waits, such as for a latch. If calls wait for a
+    /// recovery, this wait goes on in the next session.
     ///
     /// # Errors
     /// [`Denied`].
@@ -286,7 +290,8 @@ impl<S: Granting> Requests<S> {
         self.enqueue_from(Location::caller(), command)
     }
 
-    /// As [`Requests::enqueue`], for a request that the library makes later on behalf of the program's call at `location`.
+    /// As [`Requests::enqueue`], for a request that the library makes later on behalf of the program's call
+    /// at `location`.
     ///
     /// # Errors
     /// [`Denied`].

@@ -10,8 +10,8 @@ use tokio::sync::watch;
 #[derive(Default)]
 pub(super) struct Revocations(Mutex<BTreeMap<Sequence, watch::Sender<Index>>>);
 
-/// The entry of one request in its [`Revocations`]. It lasts from the submission until the grant is dropped, because a revocation
-/// can arrive before the program has seen the grant.
+/// The entry of one request in its [`Revocations`]. It lasts from the submission until the grant is dropped,
+/// because a revocation can arrive before the program has seen the grant.
 pub(super) struct Revocable {
     table: Arc<Revocations>,
     request: Sequence,

@@ -13,8 +13,8 @@ pub(super) type Decided<G> = Result<(Index, G), Denied>;
 
 /// Requests that wait for an event, and what was revoked.
 ///
-/// The event sink and [`Waiting::join`] run with the session's lock held. So nothing in here calls the session, and the lock in
-/// here is held only for one access to the table.
+/// The event sink and [`Waiting::join`] run with the session's lock held. So nothing in here calls the
+/// session, and the lock in here is held only for one access to the table.
 pub(super) struct Waiting<G> {
     requests: Mutex<BTreeMap<Sequence, oneshot::Sender<Decided<G>>>>,
     /// All grants up to this index are revoked.

@@ -73,8 +73,8 @@ pub fn open<H: ResourceHandle>(
 
 /// An open resource with the state `R`. Clones share the instance.
 ///
-/// If the client recovers, the handle goes on in each later session. Then the sinks of [`Handle::events`] have ended. A handle that keeps
-/// more than single calls attaches that with [`Renewed`](crate::Renewed).
+/// If the client recovers, the handle goes on in each later session. Then the sinks of [`Handle::events`]
+/// have ended. A handle that keeps more than single calls attaches that with [`Renewed`](crate::Renewed).
 pub struct Handle<R> {
     opened: Opened,
     /// The client, if it recovers. With it, errors distinguish whether a retry can help.
@@ -132,15 +132,16 @@ impl<R: Resource> Handle<R> {
         Handle { client: None, ..self.present() }
     }
 
-    /// Returns this handle for commands that the library sends by itself, such as a release or the report that a task is done. They
-    /// wait for room, however many calls of the program wait.
+    /// Returns this handle for commands that the library sends by itself, such as a release or the report
+    /// that a task is done. They wait for room, however many calls of the program wait.
     #[must_use]
     pub fn reserved(&self) -> Self {
         Handle { is_reserved: true, ..self.clone() }
     }
 
-    /// Returns the value that all [shared](Sharing::Shared) handles of this resource have in this client, so that they agree. The first
-    /// caller's `create` makes it. `handle_of` returns the handle that the value keeps. Neither may call this method.
+    /// Returns the value that all [shared](Sharing::Shared) handles of this resource have in this client, so
+    /// that they agree. The first caller's `create` makes it. `handle_of` returns the handle that the value
+    /// keeps. Neither may call this method.
     ///
     /// A handle with an instance of its own gets a value of its own.
     pub fn shared<T: Send + Sync + 'static>(
@@ -157,7 +158,8 @@ impl<R: Resource> Handle<R> {
         }
     }
 
-    /// Returns this handle with commands that carry the token of a lock's guard. Once the lock has a later holder, they fail with
+    /// Returns this handle with commands that carry the token of a lock's guard. Once the lock has a later
+    /// holder, they fail with
     /// [`ResourceError::Fenced`]: see [`fencing`](crate::fencing). Queries are not affected.
     /// The returned handle ends with the present session.
     ///
@@ -167,8 +169,8 @@ impl<R: Resource> Handle<R> {
         Handle { fence: Some(guard.fencing_token()), ..self.for_fencing() }
     }
 
-    /// Returns a [pinned](Handle::pinned) handle for fenced commands. Asks the servers to record the tokens of locks from now on, so that
-    /// they know a token after its holder has given it back.
+    /// Returns a [pinned](Handle::pinned) handle for fenced commands. Asks the servers to record the tokens
+    /// of locks from now on, so that they know a token after its holder has given it back.
     #[must_use]
     pub fn for_fencing(&self) -> Self {
         let pinned = self.pinned();
@@ -194,7 +196,8 @@ impl<R: Resource> Handle<R> {
         }
     }
 
-    /// Waits until the resource is open in a session that goes on. Returns `false` if no later session will follow.
+    /// Waits until the resource is open in a session that goes on. Returns `false` if no later session will
+    /// follow.
     pub async fn recovered(&self) -> bool {
         let is_open = || !self.opened.place().session.state().is_final();
         match (&self.client, &self.opened) {
@@ -203,22 +206,23 @@ impl<R: Resource> Handle<R> {
         }
     }
 
-    /// The program holds something that this resource has granted in the present session. The client opens no later session before the
-    /// returned value is dropped.
+    /// The program holds something that this resource has granted in the present session. The client opens no
+    /// later session before the returned value is dropped.
     #[must_use]
     #[track_caller]
     pub fn hold_back_recovery(&self) -> Option<Guard> {
         self.hold_back_recovery_from(Location::caller())
     }
 
-    /// As [`Handle::hold_back_recovery`]. Logs and errors name the guard by the resource's path and by `location`.
+    /// As [`Handle::hold_back_recovery`]. Logs and errors name the guard by the resource's path and by
+    /// `location`.
     #[must_use]
     pub fn hold_back_recovery_from(&self, location: &'static Location<'static>) -> Option<Guard> {
         self.client.as_ref().map(|client| client.guard_from(GuardOrigin::new(self.path.clone(), location)))
     }
 
-    /// A resource that was removed while it was unused may have been created by another client, with another configuration. Then `is_same`
-    /// decides whether this handle can use it.
+    /// A resource that was removed while it was unused may have been created by another client, with another
+    /// configuration. Then `is_same` decides whether this handle can use it.
     #[doc(hidden)]
     pub fn check_again(&self, is_same: impl Fn(Self) -> Checking + Send + Sync + 'static) {
         if let Opened::Again(reopened) = &self.opened {
@@ -274,7 +278,8 @@ impl<R: Resource> Handle<R> {
 
     /// Submits the fenced form of a command immediately. It is refused once the lock has a later holder.
     ///
-    /// While a server has an earlier version, it is refused only after a later holder has used its token at this resource.
+    /// While a server has an earlier version, it is refused only after a later holder has used its token at
+    /// this resource.
     pub fn command_fenced<O: Fenceable>(
         &self,
         guard: &impl Fencing,
@@ -417,7 +422,8 @@ impl<R: Resource> Handle<R> {
         &self.path
     }
 
-    /// Returns the encoder for keys and values in this handle's operations. It stops at the client's limit for a command.
+    /// Returns the encoder for keys and values in this handle's operations. It stops at the client's limit
+    /// for a command.
     #[must_use]
     pub fn encoder(&self) -> Encoder {
         self.encoder

@@ -18,11 +18,11 @@ use crate::place::{Missing, Opened, Place};
 use crate::resource::{Resource, encoding_of};
 
 impl<R: Resource> Handle<R> {
-    /// Immediately calls `attempt` with the [present](Handle::present) handle. Use it for a call that ties something to a session,
-    /// such as a watch.
+    /// Immediately calls `attempt` with the [present](Handle::present) handle. Use it for a call that ties
+    /// something to a session, such as a watch.
     ///
-    /// If the program has asked that calls wait for the next session, an attempt is repeated there that was *not done* because its
-    /// session had ended.
+    /// If the program has asked that calls wait for the next session, an attempt is repeated there that was
+    /// *not done* because its session had ended.
     ///
     /// # Errors
     /// Those of the last attempt.
@@ -47,8 +47,9 @@ impl<R: Resource> Handle<R> {
         }
     }
 
-    /// Immediately calls `attach` with the present handle. If calls wait for a recovery that is under way, it is called in the next
-    /// session instead, before the later calls of the program. If no session opens in time, `attach` is dropped.
+    /// Immediately calls `attach` with the present handle. If calls wait for a recovery that is under way, it
+    /// is called in the next session instead, before the later calls of the program. If no session opens in
+    /// time, `attach` is dropped.
     pub(crate) fn attach_in_open_session(
         &self,
         attach: impl FnOnce(Self) -> Subscription + Send + 'static,
@@ -74,8 +75,9 @@ impl<R: Resource> Handle<R> {
         Subscription::new(move || drop((waiting, subscription)))
     }
 
-    /// Returns this handle for a write that goes through [`Handle::in_open_session`]. If the client holds a guard, the guard may
-    /// protect the write. Then the returned handle ends with the present session, so that no later one repeats the write.
+    /// Returns this handle for a write that goes through [`Handle::in_open_session`]. If the client holds a
+    /// guard, the guard may protect the write. Then the returned handle ends with the present session, so
+    /// that no later one repeats the write.
     #[must_use]
     pub fn for_write(&self) -> Self {
         if self.is_guarded() { self.present() } else { self.clone() }
@@ -112,7 +114,8 @@ impl<R: Resource> Handle<R> {
         self.await_reply::<O>(completion, place)
     }
 
-    /// As [`Handle::call`], and again in the next session if the present one has ended without doing the operation.
+    /// As [`Handle::call`], and again in the next session if the present one has ended without doing the
+    /// operation.
     pub(super) fn patient_call<O: Operation>(
         &self,
         operation: &O,

@@ -135,7 +135,8 @@ impl<K: Ord + Clone> Deadlines<K> {
         due.map(|(_, key)| key)
     }
 
-    /// Returns the time from `now` until the deadline of a key: zero if it has passed, and `None` if the key has none.
+    /// Returns the time from `now` until the deadline of a key: zero if it has passed, and `None` if the key
+    /// has none.
     #[must_use]
     pub fn remaining(&self, key: &K, now: ClusterTime) -> Option<Duration> {
         self.deadlines.get(key).map(|deadline| Duration::from_millis(deadline.0.saturating_sub(now.0)))

@@ -33,7 +33,8 @@ pub struct WaitQueue<T: Clone> {
     /// Waiting commands in the order in which they are served.
     #[serde(with = "crate::ordered")]
     queue: OrdMap<Index, (Caller, T)>,
-    /// Place in the queue of each command, and the timer of its time limit. Invariant: one to one with `queue`.
+    /// Place in the queue of each command, and the timer of its time limit. Invariant: one to one with
+    /// `queue`.
     #[serde(with = "crate::ordered")]
     places: OrdMap<Caller, (Index, Option<TimerId>)>,
     /// Commands with a time limit. Invariant: one to one with the timers in `places`.
@@ -84,8 +85,8 @@ impl<T: Clone> WaitQueue<T> {
         true
     }
 
-    /// First command, and what it wants. Commands of sessions that have ended are removed, because nothing may be granted to
-    /// them any more.
+    /// First command, and what it wants. Commands of sessions that have ended are removed, because nothing
+    /// may be granted to them any more.
     pub fn first(&mut self, cx: &mut Context<'_>) -> Option<(Caller, &T)> {
         while let Some(command) = self.queue.get_min().map(|(_, (command, _))| *command) {
             if !cx.has_ended(command.session) {

@@ -17,7 +17,8 @@ const SHORTEST_TOKEN: usize = 16;
 
 /// Reads and changes the rules and tokens of a cluster. See [the module](crate::permissions).
 ///
-/// Once there are rules, the client needs the right `manage` at `/`. After *unknown*, it is harmless to repeat a call.
+/// Once there are rules, the client needs the right `manage` at `/`. After *unknown*, it is harmless to
+/// repeat a call.
 #[derive(Clone, Debug)]
 pub struct DistributedPermissions {
     handle: Handle<Permissions>,
@@ -27,14 +28,16 @@ impl DistributedPermissions {
     /// Opens the permissions.
     ///
     /// # Errors
-    /// [`ResourceError::UnknownKind`] while a server has a version without permissions; *not done*; *unknown*.
+    /// [`ResourceError::UnknownKind`] while a server has a version without permissions; *not done*;
+    /// *unknown*.
     pub fn open(
         session: &Arc<dyn Session>,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
         open(session, PATH, &(), Sharing::Shared)
     }
 
-    /// Gives a client rights at a prefix. Returns whether one of them is new. The first rule must give `manage` at `/`.
+    /// Gives a client rights at a prefix. Returns whether one of them is new. The first rule must give
+    /// `manage` at `/`.
     ///
     /// # Errors
     /// A [`PermissionRefusal`]; *not done*; *unknown*.
@@ -47,7 +50,8 @@ impl DistributedPermissions {
         self.add_all(rules(client, rights, prefix))
     }
 
-    /// Adds rules of several clients at once. Use it for the first rules of a cluster whose clients must go on.
+    /// Adds rules of several clients at once. Use it for the first rules of a cluster whose clients must go
+    /// on.
     ///
     /// # Errors
     /// As [`DistributedPermissions::add`].
@@ -83,7 +87,8 @@ impl DistributedPermissions {
         self.handle.command(&Clear {}).reply()
     }
 
-    /// Lets the cluster know a client by a token, which must be random. Returns the id of the token. A client can have several.
+    /// Lets the cluster know a client by a token, which must be random. Returns the id of the token. A client
+    /// can have several.
     ///
     /// # Errors
     /// A [`PermissionRefusal`]; *not done*; *unknown*.

@@ -1,7 +1,8 @@
 //! The rules and tokens of a cluster: which client may do what below which path.
 //!
-//! Without rules, every client may do everything. With the first rule, servers refuse all that no rule allows. A change counts for all
-//! commands and linearizable reads that begin after it has completed. Followers learn of it as they learn of any write.
+//! Without rules, every client may do everything. With the first rule, servers refuse all that no rule
+//! allows. A change counts for all commands and linearizable reads that begin after it has completed.
+//! Followers learn of it as they learn of any write.
 //!
 //! ```
 //! use atomix_resource::permissions::{DistributedPermissions, Permissions, Right, Rule};

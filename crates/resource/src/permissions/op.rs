@@ -1,4 +1,5 @@
-//! The operations of the permissions. Wire format: a released operation never changes, and a new one gets the next number.
+//! The operations of the permissions. Wire format: a released operation never changes, and a new one gets the
+//! next number.
 
 use atomix_protocol::access::{AccessToken, Right};
 use serde::{Deserialize, Serialize};

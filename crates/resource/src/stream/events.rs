@@ -18,8 +18,8 @@ use crate::resource::{Resource, encoding_of};
 ///
 /// It also ends at an event that this program can't decode, because it comes from a newer release.
 ///
-/// This is also a [`Stream`], whose last item is the error that ended it. [`Handle::resubscribing_events`] returns a stream that outlasts a
-/// recovery.
+/// This is also a [`Stream`], whose last item is the error that ended it. [`Handle::resubscribing_events`]
+/// returns a stream that outlasts a recovery.
 #[derive(Debug)]
 pub struct Events<E> {
     events: EventStream<E>,
@@ -60,7 +60,8 @@ impl<R: Resource> Handle<R> {
 
     /// Returns the events of this instance as a stream that outlasts a recovery and an overflow.
     ///
-    /// `subscribe` submits the command that asks the resource for its events. It is called immediately, and again after each gap.
+    /// `subscribe` submits the command that asks the resource for its events. It is called immediately, and
+    /// again after each gap.
     ///
     /// # Errors
     /// Those of the first call of `subscribe`.
@@ -82,7 +83,8 @@ impl<R: Resource> Handle<R> {
         async move { Ok(Resubscribing::new(&handle, first.await?, |_| Interruption::Gap, attempt)) }
     }
 
-    /// As [`Handle::events`]. The sink also gets the length of the encoded event, for [`Feed::push_sized`](super::Feed::push_sized).
+    /// As [`Handle::events`]. The sink also gets the length of the encoded event, for
+    /// [`Feed::push_sized`](super::Feed::push_sized).
     pub fn sized_events(
         &self,
         mut sink: impl FnMut(Index, Result<R::Event, ResourceError>, usize) + Send + 'static,

@@ -1,10 +1,12 @@
 //! Streams that carry events to the user's task.
 //!
-//! The events of a stream wait in a queue. The streams of handles have room for [`STREAM_EVENTS`](crate::limits::STREAM_EVENTS) events
-//! and [`STREAM_BYTES`](crate::limits::STREAM_BYTES) bytes. If the queue overflows, the stream ends with an error.
+//! The events of a stream wait in a queue. The streams of handles have room for
+//! [`STREAM_EVENTS`](crate::limits::STREAM_EVENTS) events and [`STREAM_BYTES`](crate::limits::STREAM_BYTES)
+//! bytes. If the queue overflows, the stream ends with an error.
 //!
-//! Each stream has a method `next`, which repeats the error that ended the stream. Each is also a [`Stream`], whose last item is that
-//! error. A [`Resubscribing`] stream goes on after an overflow or a recovery, and reports the gap.
+//! Each stream has a method `next`, which repeats the error that ended the stream. Each is also a [`Stream`],
+//! whose last item is that error. A [`Resubscribing`] stream goes on after an overflow or a recovery, and
+//! reports the gap.
 
 mod events;
 mod queue;
@@ -28,7 +30,8 @@ pub enum StreamEnd {
     /// returned.
     #[error("the stream has lagged behind: events are missing")]
     Lagged,
-    /// No more events will come: the session has ended, the resource was deleted, or the client may not read it any more.
+    /// No more events will come: the session has ended, the resource was deleted, or the client may not read
+    /// it any more.
     #[error("the stream has ended")]
     Ended,
     /// Not an end: `join` could not wait for the stream, for example in async code. No event is lost.
@@ -43,7 +46,8 @@ impl StreamEnd {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether it is unknown if the call has changed something. That is never so for reading a stream.
+    /// Returns whether it is unknown if the call has changed something. That is never so for reading a
+    /// stream.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown

@@ -46,8 +46,9 @@ enum Overflow<T> {
     DropsOldest(Option<T>),
 }
 
-/// Creates a stream whose queue has room for `capacity` events, and for [`STREAM_BYTES`](limits::STREAM_BYTES) bytes of the events that
-/// [`Feed::push_sized`] queues. Handles use the capacity [`STREAM_EVENTS`](limits::STREAM_EVENTS) by default.
+/// Creates a stream whose queue has room for `capacity` events, and for
+/// [`STREAM_BYTES`](limits::STREAM_BYTES) bytes of the events that [`Feed::push_sized`] queues. Handles use
+/// the capacity [`STREAM_EVENTS`](limits::STREAM_EVENTS) by default.
 ///
 /// # Panics
 /// If `capacity` is zero.
@@ -205,9 +206,11 @@ impl<T> EventStream<T> {
     }
 }
 
-/// A watch must receive events before the index of its registration is known. Some of them can belong to earlier watches of its instance.
+/// A watch must receive events before the index of its registration is known. Some of them can belong to
+/// earlier watches of its instance.
 impl<T> EventStream<(Index, T)> {
-    /// Creates the stream of a watch that is not registered yet. Until [`EventStream::start_after`], a full queue drops its oldest events.
+    /// Creates the stream of a watch that is not registered yet. Until [`EventStream::start_after`], a full
+    /// queue drops its oldest events.
     #[doc(hidden)]
     #[must_use]
     pub fn unstarted(capacity: usize) -> (Feed<(Index, T)>, Self) {
@@ -216,7 +219,8 @@ impl<T> EventStream<(Index, T)> {
         (feed, events)
     }
 
-    /// Drops the events up to the index of the registration. If a later one was dropped for lack of room, the stream ends as lagged.
+    /// Drops the events up to the index of the registration. If a later one was dropped for lack of room, the
+    /// stream ends as lagged.
     #[doc(hidden)]
     pub fn start_after(&mut self, registration: Index) {
         let mut queue = locked(&self.queue);

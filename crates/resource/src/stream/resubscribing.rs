@@ -18,7 +18,8 @@ use crate::resource::Resource;
 pub enum StreamItem<T> {
     /// The next value, change or message.
     Value(T),
-    /// Values may be missing here. The new subscription stands already, so the stream returns each change that a read from now on misses.
+    /// Values may be missing here. The new subscription stands already, so the stream returns each change
+    /// that a read from now on misses.
     Gap,
 }
 
@@ -45,10 +46,12 @@ pub enum Interruption {
     End,
 }
 
-/// A stream that subscribes again after its client has recovered, or after it has lagged. It then returns [`StreamItem::Gap`].
+/// A stream that subscribes again after its client has recovered, or after it has lagged. It then returns
+/// [`StreamItem::Gap`].
 ///
-/// It ends only if the resource was deleted or has stopped, the client has ended, or the servers refuse the subscription. It subscribes again
-/// while the program waits for the next item. The method `resubscribing` of a stream returns it.
+/// It ends only if the resource was deleted or has stopped, the client has ended, or the servers refuse the
+/// subscription. It subscribes again while the program waits for the next item. The method `resubscribing` of
+/// a stream returns it.
 ///
 /// This is also a [`Stream`], whose last item is the error that ended it.
 #[must_use = "dropping the stream ends the subscription"]
@@ -82,8 +85,8 @@ enum Phase<S, A, E> {
 impl<T: 'static, E: 'static> Resubscribing<T, E> {
     /// Continues the subscription `first` of a resource. Authors of handles use this.
     ///
-    /// `interruption` interprets the errors of a subscription. After a gap, `subscribe` gets the [present](Handle::present) handle of an
-    /// open session. It is called again after each passing failure.
+    /// `interruption` interprets the errors of a subscription. After a gap, `subscribe` gets the
+    /// [present](Handle::present) handle of an open session. It is called again after each passing failure.
     pub fn new<R, S, A, F>(
         handle: &Handle<R>,
         first: S,
@@ -130,8 +133,8 @@ impl<T: 'static, E: 'static> Resubscribing<T, E> {
         })
     }
 
-    /// Converts the values, and the errors with `error`. The stream skips a value for which `value` returns `Ok(None)`. If `value` returns an
-    /// error, the stream returns it and goes on.
+    /// Converts the values, and the errors with `error`. The stream skips a value for which `value` returns
+    /// `Ok(None)`. If `value` returns an error, the stream returns it and goes on.
     pub fn convert<U: 'static, F: 'static>(
         self,
         mut value: impl FnMut(T) -> Result<Option<U>, F> + Send + 'static,
@@ -189,7 +192,8 @@ impl<T, E> Resubscribing<T, E> {
     /// Waits for the next value or gap. If the future is dropped, neither is lost.
     ///
     /// # Errors
-    /// The error that has ended the stream, on this call and every later one. After the error of one unreadable value, the stream goes on.
+    /// The error that has ended the stream, on this call and every later one. After the error of one
+    /// unreadable value, the stream goes on.
     pub async fn next(&mut self) -> Result<StreamItem<T>, E> {
         poll_fn(|cx| self.poll_step(cx)).await.into_item()
     }

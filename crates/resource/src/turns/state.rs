@@ -54,14 +54,15 @@ impl From<Turns> for Written {
 }
 
 impl Turns {
-    /// Returns whether there are no requests. A snapshot then leaves the turns out, so that it has its released form.
+    /// Returns whether there are no requests. A snapshot then leaves the turns out, so that it has its
+    /// released form.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.requests.is_empty()
     }
 
-    /// Reads the last field of a state, which a snapshot may have left out. Damaged bytes are still refused, because a restored
-    /// state must give the same bytes again.
+    /// Reads the last field of a state, which a snapshot may have left out. Damaged bytes are still refused,
+    /// because a restored state must give the same bytes again.
     ///
     /// # Errors
     /// None.

@@ -24,7 +24,8 @@ use crate::resource::Resource;
 
 /// Time for which an update keeps others waiting. At the servers, it doubles with each failed write.
 const HOLD_MS: u32 = 500;
-/// Time without a connection after which an update no longer waits for earlier ones. Otherwise their time limits would add up.
+/// Time without a connection after which an update no longer waits for earlier ones. Otherwise their time
+/// limits would add up.
 const OUTAGE: Duration = Duration::from_secs(2);
 /// How long the client assumes that servers without turns still lack them.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
@@ -76,7 +77,8 @@ impl Queues {
         }
     }
 
-    /// Lets the second update run beside the first one, if that takes too long. Its future may not be polled any more.
+    /// Lets the second update run beside the first one, if that takes too long. Its future may not be polled
+    /// any more.
     fn overtake(&mut self, key: KeyHash, now: LocalTime) {
         let overdue = self.keys.get(&key).filter(|queue| queue.since + hold() <= now);
         if let Some(first) = overdue.and_then(|queue| queue.updates.keys().next().copied()) {
@@ -157,8 +159,8 @@ pub struct Update<'a> {
 }
 
 impl Update<'_> {
-    /// Reads the key for the next attempt, after waiting for a turn if the key is contended. `probe` replies as `get` does, and adds
-    /// whether a caller has the turn.
+    /// Reads the key for the next attempt, after waiting for a turn if the key is contended. `probe` replies
+    /// as `get` does, and adds whether a caller has the turn.
     ///
     /// If nothing is written, this read alone decides the result. So it is linearizable.
     ///
@@ -193,7 +195,8 @@ impl Update<'_> {
         self.read_without_turn(handle, get).await
     }
 
-    /// Reads the key for the next attempt at a resource without turns. After a failed write, this pauses first.
+    /// Reads the key for the next attempt at a resource without turns. After a failed write, this pauses
+    /// first.
     ///
     /// # Errors
     /// As [`Handle::query`].
@@ -218,7 +221,8 @@ impl Update<'_> {
         Ok(handle.query(get, Consistency::Linearizable).await?.1)
     }
 
-    /// Ends the turn. Call this right after submitting the write, so that the next turn begins without a further round trip.
+    /// Ends the turn. Call this right after submitting the write, so that the next turn begins without a
+    /// further round trip.
     pub fn end_turn(&mut self) {
         self.turn = None;
     }
@@ -238,7 +242,8 @@ impl Update<'_> {
         self.updates.queues().lacks_turns_until = until;
     }
 
-    /// Waits for a turn. Returns `false` if there will be none. If an error is the reason, the following read or write reports it.
+    /// Waits for a turn. Returns `false` if there will be none. If an error is the reason, the following read
+    /// or write reports it.
     async fn take_turn<R: TakesTurns>(&mut self, handle: Handle<R>) -> bool {
         let sequence = Arc::new(OnceLock::new());
         let (sender, begun) = oneshot::channel();

@@ -19,8 +19,9 @@ type Change<R> = ViewChange<<R as Content>::Key, <R as Content>::Value>;
 
 /// The changes of a view, one after the other. What this returns is in the view already.
 ///
-/// The stream outlasts a recovery, and then returns the differences. A clearing, or the differences after a recovery, count as one event in
-/// its queue. This is also a [`Stream`], whose last item is the error that ended it.
+/// The stream outlasts a recovery, and then returns the differences. A clearing, or the differences after a
+/// recovery, count as one event in its queue. This is also a [`Stream`], whose last item is the error that
+/// ended it.
 pub struct ViewChanges<R: Content> {
     view: View<R>,
     /// Number of this stream in the view.
@@ -51,7 +52,8 @@ impl<R: Content> ViewChanges<R> {
     /// Waits for the next change. If the future is dropped, no change is lost.
     ///
     /// # Errors
-    /// [`StreamEnd::Lagged`] if the program was too slow; [`StreamEnd::Ended`] if the view has [ended](View::end).
+    /// [`StreamEnd::Lagged`] if the program was too slow; [`StreamEnd::Ended`] if the view has
+    /// [ended](View::end).
     pub async fn next(&mut self) -> Result<ViewChange<R::Key, R::Value>, StreamEnd> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
@@ -75,7 +77,8 @@ impl<R: Content> ViewChanges<R> {
         }
     }
 
-    /// Makes the stream go on after it has lagged. At a gap, the program reads the view again. A recovery causes no gap.
+    /// Makes the stream go on after it has lagged. At a gap, the program reads the view again. A recovery
+    /// causes no gap.
     pub fn resubscribing(self) -> Resubscribing<ViewChange<R::Key, R::Value>, StreamEnd> {
         let (view, handle) = (self.view.clone(), self.view.keeper.handle.clone());
         let interruption =

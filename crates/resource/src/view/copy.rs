@@ -11,7 +11,8 @@ use super::{Content, Fact, ViewChange};
 use crate::error::ResourceError;
 use crate::stream::Feed;
 
-/// Most bytes that the changes of one clearing or one read count for in a stream. So they alone never make it lag.
+/// Most bytes that the changes of one clearing or one read count for in a stream. So they alone never make it
+/// lag.
 const BATCH_BYTES: usize = limits::STREAM_BYTES / 4;
 
 /// Changes that happened at once.
@@ -102,8 +103,8 @@ impl<R: Content> Copied<R> {
         }
     }
 
-    /// Takes the values that were read, with the changes that events have reported since. Returns whether the copy is now exact by this
-    /// watch. It is not if events were missing, or another read was faster.
+    /// Takes the values that were read, with the changes that events have reported since. Returns whether the
+    /// copy is now exact by this watch. It is not if events were missing, or another read was faster.
     pub(super) fn finish_read(&mut self, number: u64, values: OrdMap<R::Key, R::Value>) -> bool {
         let Some(reported) = self.reading.remove(&number) else { return false };
         if self.status.borrow().stage != Stage::Old {
@@ -236,7 +237,8 @@ impl<R: Content> Drop for Sink<R> {
     }
 }
 
-/// Locks a copy. The session may wait for this lock while it holds its own. So never use the session while holding this lock.
+/// Locks a copy. The session may wait for this lock while it holds its own. So never use the session while
+/// holding this lock.
 pub(super) fn locked<R: Content>(copy: &Mutex<Copied<R>>) -> MutexGuard<'_, Copied<R>> {
     // A stream that is dropped meanwhile leaves nothing half changed.
     copy.lock().unwrap_or_else(PoisonError::into_inner)

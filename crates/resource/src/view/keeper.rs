@@ -63,7 +63,8 @@ impl<R: Content> Keeper<R> {
 
     /// The background task. While the copy is exact, it keeps neither the view nor the client alive.
     async fn run(keeper: Weak<Self>, mut status: watch::Receiver<Status>, _alive: Arc<()>) {
-        // If the client's runtime drops this task, a waiter on another thread must learn that the view has ended.
+        // If the client's runtime drops this task, a waiter on another thread must learn that the view has
+        // ended.
         let last = keeper.clone();
         let _end = Subscription::new(move || {
             last.upgrade().iter().for_each(|keeper| keeper.copy().end(CLIENT_ENDED))
@@ -74,7 +75,8 @@ impl<R: Content> Keeper<R> {
         }
     }
 
-    /// Does the work of the background task if there is none, because the session has no runtime. Resolves when there is nothing more to do.
+    /// Does the work of the background task if there is none, because the session has no runtime. Resolves
+    /// when there is nothing more to do.
     pub(super) async fn stand_in(self: Arc<Self>) {
         let mut status = self.status.clone();
         while self.has_no_task()
@@ -115,7 +117,8 @@ impl<R: Content> Keeper<R> {
         self.read(&self.handle.present()).await.is_ok() || self.stage() != Stage::Old
     }
 
-    /// Reads the content in the session of `present`, unless the copy is exact. Dropping the future leaves the copy as it was.
+    /// Reads the content in the session of `present`, unless the copy is exact. Dropping the future leaves
+    /// the copy as it was.
     pub(super) async fn read(&self, present: &Handle<R>) -> Result<(), ResourceError> {
         loop {
             match self.stage() {
@@ -182,7 +185,8 @@ impl<R: Content> Keeper<R> {
         .await
     }
 
-    /// Returns why the copy can't catch up any more. It does not wait for the background task to notice the end of the client.
+    /// Returns why the copy can't catch up any more. It does not wait for the background task to notice the
+    /// end of the client.
     pub(super) fn end(&self) -> Option<ResourceError> {
         match self.stage() {
             Stage::Exact => None,

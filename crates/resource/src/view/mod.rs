@@ -41,13 +41,14 @@ pub trait Content: Resource + Apply<Self::Watch> + Apply<Self::Unwatch> + Answer
     /// Returns the change of the content that an event reports.
     fn told(event: Self::Event) -> Fact<Self::Key, Self::Value>;
 
-    /// Returns whether no values followed this page when it was read. By default only an empty page is the last one, which a view
-    /// never reaches while ascending keys keep coming.
+    /// Returns whether no values followed this page when it was read. By default only an empty page is the
+    /// last one, which a view never reaches while ascending keys keep coming.
     fn is_last(_page: &<Self::Page as Operation>::Reply) -> bool {
         false
     }
 
-    /// Returns about how many bytes a key and its value keep in memory. It bounds the changes that wait for a slow reader.
+    /// Returns about how many bytes a key and its value keep in memory. It bounds the changes that wait for a
+    /// slow reader.
     ///
     /// By default, a change counts only with the length of its event.
     fn bytes(_key: &Self::Key, _value: &Self::Value) -> usize {
@@ -79,10 +80,12 @@ pub struct ViewChange<K, V> {
     pub now: Option<V>,
 }
 
-/// A local copy of what a resource holds. Events update it while they arrive, so slow tasks of the program do not delay it.
+/// A local copy of what a resource holds. Events update it while they arrive, so slow tasks of the program do
+/// not delay it.
 ///
-/// If the client was too slow, or has recovered, a background task reads the copy again, and streams get the differences. Until then the
-/// copy is old, and [`View::is_confirmed`] returns false. If the copy can't catch up any more, [`View::end`] returns why.
+/// If the client was too slow, or has recovered, a background task reads the copy again, and streams get the
+/// differences. Until then the copy is old, and [`View::is_confirmed`] returns false. If the copy can't catch
+/// up any more, [`View::end`] returns why.
 ///
 /// Clones share the copy. Each clone remembers for itself which changes [`View::changed`] has reported.
 pub struct View<R: Content> {
@@ -110,8 +113,8 @@ impl<R: Content> View<R> {
         self.keeper.copy().values.clone()
     }
 
-    /// Returns the values, unless they will stay old without the program's doing. After the program has closed its client, it gets the last
-    /// known values.
+    /// Returns the values, unless they will stay old without the program's doing. After the program has
+    /// closed its client, it gets the last known values.
     ///
     /// # Errors
     /// Those that [`View::end`] returns.
@@ -122,14 +125,15 @@ impl<R: Content> View<R> {
         }
     }
 
-    /// Returns why the copy can't catch up any more: the resource was deleted, the client has ended, or it may not read the resource.
+    /// Returns why the copy can't catch up any more: the resource was deleted, the client has ended, or it
+    /// may not read the resource.
     #[must_use]
     pub fn end(&self) -> Option<ResourceError> {
         self.keeper.end()
     }
 
-    /// Returns whether the copy has all changes that completed before the client was last in contact with the cluster, and the client is in
-    /// contact.
+    /// Returns whether the copy has all changes that completed before the client was last in contact with the
+    /// cluster, and the client is in contact.
     #[must_use]
     pub fn is_confirmed(&self) -> bool {
         let session = self.keeper.handle.session();
@@ -155,8 +159,8 @@ impl<R: Content> View<R> {
         keeper.handle.in_open_session(attempt).await
     }
 
-    /// Waits for a change that this clone has not seen, and marks all changes so far as seen. As with tokio's `watch`, a change between two
-    /// calls is remembered. If the future is dropped, nothing is marked.
+    /// Waits for a change that this clone has not seen, and marks all changes so far as seen. As with tokio's
+    /// `watch`, a change between two calls is remembered. If the future is dropped, nothing is marked.
     ///
     /// # Errors
     /// [`StreamEnd::Ended`] if all changes were seen, and the view has [ended](View::end).

@@ -30,7 +30,8 @@ async fn connect(network: &MemoryNetwork) -> Connection {
     link
 }
 
-/// A linearizable read needs a heartbeat and its reply, but no disk. So one thread does all the work, and only order counts.
+/// A linearizable read needs a heartbeat and its reply, but no disk. So one thread does all the work, and
+/// only order counts.
 #[tokio::test]
 async fn a_heartbeat_round_overtakes_waiting_client_work() {
     let network = MemoryNetwork::new();

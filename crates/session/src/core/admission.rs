@@ -12,7 +12,8 @@ use bytes::Bytes;
 use super::Core;
 use crate::outcome::NotDone;
 
-/// Longest time that commands wait for the client's log rate without progress. A rate that an operator has set so low refuses calls.
+/// Longest time that commands wait for the client's log rate without progress. A rate that an operator has
+/// set so low refuses calls.
 const RATE_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Returns the bytes that a call counts while it waits.
@@ -21,7 +22,8 @@ pub(crate) fn waiting_size(body_bytes: usize) -> usize {
 }
 
 impl Core {
-    /// Lets calls of this many bytes wait while the window is full. Commands then also wait while a server is busy.
+    /// Lets calls of this many bytes wait while the window is full. Commands then also wait while a server is
+    /// busy.
     ///
     /// By default no call waits: it ends as [`NotDone::Busy`].
     #[must_use]
@@ -40,7 +42,8 @@ impl Core {
         self.queries.cancel_queued(query)
     }
 
-    /// Refuses a call that the session can't take. With `is_sure_of_room`, the call needs none of the waiting bytes.
+    /// Refuses a call that the session can't take. With `is_sure_of_room`, the call needs none of the waiting
+    /// bytes.
     pub(super) fn check_call(&self, body: &Bytes, is_sure_of_room: bool) -> Result<(), NotDone> {
         let waiting = self.window.queued_bytes() + self.queries.queued_bytes();
         if self.state.is_final() || self.closing.is_some() {
@@ -61,7 +64,8 @@ impl Core {
             && self.has_room_for_bytes(self.window.bytes_in_flight())
     }
 
-    /// Returns whether one more query needs none of the waiting bytes, because the window has room for it and all earlier ones.
+    /// Returns whether one more query needs none of the waiting bytes, because the window has room for it and
+    /// all earlier ones.
     pub(super) fn is_query_within_window(&self) -> bool {
         self.queries.len() < self.options.window
             && self.has_room_for_bytes(self.queries.bytes_in_flight() + self.queries.queued_bytes())
@@ -73,7 +77,8 @@ impl Core {
             && self.has_room_for_bytes(self.queries.bytes_in_flight())
     }
 
-    /// Keep-alives travel behind the requests, and a server closes a link with too many bytes. So the bytes in flight are bounded.
+    /// Keep-alives travel behind the requests, and a server closes a link with too many bytes. So the bytes
+    /// in flight are bounded.
     fn has_room_for_bytes(&self, in_flight: usize) -> bool {
         self.waiting_bytes == 0 || in_flight < limits::REQUEST_BYTES_IN_FLIGHT
     }

@@ -1,8 +1,8 @@
 //! Requests whose replies make a server close the link.
 //!
-//! A server closes a link if too many bytes wait for it. A server of an earlier version also does so if a reply fits no frame.
-//! If the client sent the same requests again each time, its session would never go on. So it sends them one by one, and gives up
-//! the reply to a request that still ends each link.
+//! A server closes a link if too many bytes wait for it. A server of an earlier version also does so if a
+//! reply fits no frame. If the client sent the same requests again each time, its session would never go on.
+//! So it sends them one by one, and gives up the reply to a request that still ends each link.
 
 use atomix_protocol::{LinkId, LocalTime, Sequence};
 
@@ -11,9 +11,11 @@ use crate::outcome::{NotDone, SessionError};
 
 /// Closings of a link with one request in flight, from which the client sends such requests one by one.
 pub(super) const ONE_BY_ONE: u8 = 2;
-/// Closings at which the client gives up the reply, if the server may have tried to send one that fits no frame.
+/// Closings at which the client gives up the reply, if the server may have tried to send one that fits no
+/// frame.
 pub(super) const GIVE_UP_SOON: u8 = 5;
-/// The same for a server that replaces such replies. There a bad network is the likelier cause, and the reply may still arrive.
+/// The same for a server that replaces such replies. There a bad network is the likelier cause, and the reply
+/// may still arrive.
 pub(super) const GIVE_UP_LATE: u8 = 30;
 
 /// Reason of the unknown outcome. The lost reply may have been a refusal.
@@ -29,7 +31,8 @@ pub(super) struct Closings {
     count: u8,
     /// Last command that the server of the present link had applied when the link was attached.
     applied: Sequence,
-    /// Number of those closings on links whose server had applied the command before. Only then the reply can be the cause.
+    /// Number of those closings on links whose server had applied the command before. Only then the reply can
+    /// be the cause.
     at_reply: u8,
     /// Whether the server of the latest handshake replaces replies that fit no frame.
     pub(super) replaces_replies: bool,
@@ -68,7 +71,8 @@ impl Core {
         self.window.first_without_answer().filter(|first| *first <= self.closings.careful_through)
     }
 
-    /// Gives up a reply that ends each link. `applied` is the last command that the server of a new link has applied.
+    /// Gives up a reply that ends each link. `applied` is the last command that the server of a new link has
+    /// applied.
     pub(super) fn give_up_reply(&mut self, now: LocalTime, applied: Sequence) {
         self.closings.applied = applied;
         let Closings { first, at_reply, .. } = self.closings;
@@ -77,7 +81,8 @@ impl Core {
         }
     }
 
-    /// Notes that the server has closed a link with queries in flight, and ends a query that has met `patience` closings.
+    /// Notes that the server has closed a link with queries in flight, and ends a query that has met
+    /// `patience` closings.
     pub(super) fn count_closing_of_queries(&mut self, link: LinkId, patience: u8) {
         // The reply to a command may have been the cause.
         let is_only_cause = self.sole_command().is_none();

@@ -17,7 +17,8 @@ use crate::session::SessionEnd;
 
 /// Shortest and longest time that a server may leave a request without response.
 const RESPONSE_TIMEOUT: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(500));
-/// Replaces the longest time if the leader is near, plus four round trips. By then the servers have usually replaced a frozen leader.
+/// Replaces the longest time if the leader is near, plus four round trips. By then the servers have usually
+/// replaced a frozen leader.
 const NEAR_TIMEOUT: Duration = Duration::from_millis(360);
 /// Pause before the read link is dialled again. It doubles up to the longest pause.
 const READER_PAUSE: Duration = Duration::from_millis(50);
@@ -31,9 +32,10 @@ pub(super) enum LinkRole {
 }
 
 impl Core {
-    /// Returns how long a server may leave requests without any frame. It is a quarter of the session timeout, within
-    /// bounds, so that the client leaves a hanging leader in time to find the next one. It doubles if other links did
-    /// not respond either, because a new connection does not make a slow cluster faster.
+    /// Returns how long a server may leave requests without any frame. It is a quarter of the session
+    /// timeout, within bounds, so that the client leaves a hanging leader in time to find the next one. It
+    /// doubles if other links did not respond either, because a new connection does not make a slow cluster
+    /// faster.
     pub(super) fn response_timeout(&self, role: LinkRole) -> Duration {
         let usual = (self.timeout / 4).clamp(RESPONSE_TIMEOUT.0, RESPONSE_TIMEOUT.1);
         match (self.unresponsive_links, self.round_trip) {
@@ -143,7 +145,8 @@ impl Core {
             _ if role == LinkRole::Reader => {}
             Frame::Response(ClientResponse::Denied(denial)) => return self.on_handshake_denied(now, *denial),
             Frame::Refusal(refusal) => self.outputs.push(Output::Refused(brief(&refusal.detail))),
-            // One server accepts the client, so the others may have old rules. But each server has its own limits.
+            // One server accepts the client, so the others may have old rules. But each server has its own
+            // limits.
             _ => self.denied = self.denied.filter(|(_, denial)| matches!(denial, Denial::Limit(_))),
         }
         if let Frame::Hello(hello) = frame {
@@ -237,8 +240,8 @@ impl Core {
         }
     }
 
-    /// Schedules the commands from `from` on to be sent again. The pause grows while the lowest unanswered sequence
-    /// stays the same.
+    /// Schedules the commands from `from` on to be sent again. The pause grows while the lowest unanswered
+    /// sequence stays the same.
     pub(super) fn resend_later(&mut self, now: LocalTime, from: Sequence) {
         if let Some((_, earliest)) = &mut self.resend.due {
             *earliest = from.min(*earliest);
@@ -273,7 +276,8 @@ impl Core {
         }
     }
 
-    /// Sends a keep-alive. `now` must have been read before, because the session's validity is counted from it.
+    /// Sends a keep-alive. `now` must have been read before, because the session's validity is counted from
+    /// it.
     pub(super) fn keep_alive(&mut self, now: LocalTime) {
         let Some(link) = self.link.as_ref().filter(|link| link.is_bound()).map(|link| link.id) else {
             return;
@@ -287,15 +291,15 @@ impl Core {
         if let Some(link) = &mut self.link {
             link.probed();
         }
-        // A server that could not log the end of the session does not report it. So the request to close is repeated
-        // with every keep-alive.
+        // A server that could not log the end of the session does not report it. So the request to close is
+        // repeated with every keep-alive.
         if let Some(closing) = &mut self.closing {
             closing.asked = false;
         }
     }
 
-    /// Returns when to send a keep-alive because the main link is silent. A leader may hold back a reply until other
-    /// clients have acknowledged its events. The keep-alive shows that it still responds.
+    /// Returns when to send a keep-alive because the main link is silent. A leader may hold back a reply
+    /// until other clients have acknowledged its events. The keep-alive shows that it still responds.
     pub(super) fn next_probe(&self) -> Option<LocalTime> {
         self.link.as_ref()?.probe_at(self.response_timeout(LinkRole::Main))
     }

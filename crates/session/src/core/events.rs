@@ -9,8 +9,8 @@ use super::connection::LinkRole;
 use super::{Core, Output};
 use crate::session::SessionEnd;
 
-/// Most indexes with events that are delivered before an acknowledgement is sent. It is low enough that a server, which
-/// may send 1 MiB ahead, never has to wait.
+/// Most indexes with events that are delivered before an acknowledgement is sent. It is low enough that a
+/// server, which may send 1 MiB ahead, never has to wait.
 const UNACKNOWLEDGED_EVENTS: u64 = 64;
 /// Most bytes of events that are delivered before an acknowledgement is sent.
 const UNACKNOWLEDGED_BYTES: usize = 64 << 10;
@@ -31,7 +31,8 @@ enum Arrival {
 /// Position in the session's sequence of events.
 #[derive(Debug, Default)]
 pub(super) struct Sequencer {
-    /// Index of the last event delivered; zero for none. All earlier events of the session were delivered, once each.
+    /// Index of the last event delivered; zero for none. All earlier events of the session were delivered,
+    /// once each.
     last: Index,
     /// Whether the client has left a link because of a gap after `last`.
     attached_again: bool,
@@ -49,7 +50,8 @@ impl Sequencer {
         self.last
     }
 
-    /// Returns the last event acknowledged. An event counts as acknowledged when it is delivered to its sinks.
+    /// Returns the last event acknowledged. An event counts as acknowledged when it is delivered to its
+    /// sinks.
     pub(super) fn acknowledged(&self) -> Index {
         self.last
     }
@@ -97,9 +99,9 @@ impl Sequencer {
 }
 
 impl Core {
-    /// Delivers the events of one index. If earlier events are missing, the client attaches anew, and the leader sends
-    /// them again. If they are missing once more, the client gives the session up, because it must not skip events
-    /// silently.
+    /// Delivers the events of one index. If earlier events are missing, the client attaches anew, and the
+    /// leader sends them again. If they are missing once more, the client gives the session up, because it
+    /// must not skip events silently.
     pub(super) fn on_event(&mut self, now: LocalTime, header: &EventHeader, bodies: &Bytes) {
         let Some(parts) = split(header, bodies) else {
             return self.leave(now, LinkRole::Main);
@@ -122,8 +124,8 @@ impl Core {
         }
     }
 
-    /// Reports the answers and results that waited for events. Answers come first, because the results may have higher
-    /// indexes, below which no answer may be reported.
+    /// Reports the answers and results that waited for events. Answers come first, because the results may
+    /// have higher indexes, below which no answer may be reported.
     fn release(&mut self, now: LocalTime) {
         let through = self.events.last();
         for (number, outcome) in self.queries.release(through) {
@@ -134,8 +136,8 @@ impl Core {
         self.conclude_from(now, lowest, endings);
     }
 
-    /// Sends an acknowledgement if it can't wait for the next command or keep-alive. One frame acknowledges all events
-    /// delivered so far.
+    /// Sends an acknowledgement if it can't wait for the next command or keep-alive. One frame acknowledges
+    /// all events delivered so far.
     pub(super) fn acknowledge_events(&mut self) {
         if !self.events.is_acknowledgement_due() {
             return;
@@ -148,7 +150,8 @@ impl Core {
     }
 }
 
-/// Returns the events of one index, each with its instance. `None` if the header does not match the bytes after it.
+/// Returns the events of one index, each with its instance. `None` if the header does not match the bytes
+/// after it.
 fn split(header: &EventHeader, bytes: &Bytes) -> Option<Vec<(InstanceId, Bytes)>> {
     let mut rest = bytes.clone();
     let mut bodies = Vec::new();

@@ -28,7 +28,8 @@ pub(super) fn hello(cluster: Option<ClusterId>, nonce: u64) -> Frame {
 pub(super) fn evaluate(frame: &Frame, cluster: Option<ClusterId>) -> Verdict {
     match frame {
         Frame::Hello(hello) => evaluate_hello(hello, cluster),
-        // Without an expected cluster in the client's handshake, the server can't know that the client is foreign.
+        // Without an expected cluster in the client's handshake, the server can't know that the client is
+        // foreign.
         Frame::Refusal(refusal) if refusal.reason == RefusalReason::ForeignCluster && cluster.is_some() => {
             Verdict::Foreign
         }

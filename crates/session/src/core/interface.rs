@@ -69,8 +69,8 @@ pub enum Output {
     Completed(Sequence, Result<Outcome, SessionError>),
     /// A query has ended.
     Answered(u64, Result<Outcome, SessionError>),
-    /// An event has arrived. The core counts it as acknowledged from here on, so the driver delivers it before any
-    /// later output.
+    /// An event has arrived. The core counts it as acknowledged from here on, so the driver delivers it
+    /// before any later output.
     Event {
         /// The instance that the event is for.
         instance: InstanceId,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use atomix_protocol::LocalTime;
 
-/// Most keep-alives whose time of sending is remembered. The oldest ones are dropped first, because they promise the
-/// least.
+/// Most keep-alives whose time of sending is remembered. The oldest ones are dropped first, because they
+/// promise the least.
 const CONTACTS_REMEMBERED: usize = 64;
 
 /// The keep-alives of one session, over all its links.
@@ -22,11 +22,11 @@ pub(super) struct Contacts {
     confirmed: u64,
     /// When the next one is due.
     next_at: Option<LocalTime>,
-    /// Until when the session is certain to be valid. It moves back only by time that the clock has missed, when
-    /// the leader has lowered the timeout, or when `counts` becomes `false`.
+    /// Until when the session is certain to be valid. It moves back only by time that the clock has missed,
+    /// when the leader has lowered the timeout, or when `counts` becomes `false`.
     valid_until: LocalTime,
-    /// Until this time, a validity that has passed is not renewed, because the servers may have been restored from a
-    /// backup.
+    /// Until this time, a validity that has passed is not renewed, because the servers may have been restored
+    /// from a backup.
     settled_at: LocalTime,
     /// Whether confirmations extend the validity.
     counts: bool,
@@ -37,7 +37,8 @@ impl Contacts {
         Contacts { clock_drift, counts: true, ..Contacts::default() }
     }
 
-    /// Notes that a keep-alive is sent now, and returns its number. The next one is due after a third of the timeout.
+    /// Notes that a keep-alive is sent now, and returns its number. The next one is due after a third of the
+    /// timeout.
     pub(super) fn begin(&mut self, now: LocalTime, timeout: Duration) -> u64 {
         self.last += 1;
         if self.sent.len() == CONTACTS_REMEMBERED {
@@ -66,8 +67,8 @@ impl Contacts {
         moments.for_each(|moment| moment.0 = moment.0.saturating_sub(missed));
     }
 
-    /// Notes that the servers may have been restored from a backup. Until `settled_at`, another client may rely on what
-    /// the lost history granted to it. A session whose validity has passed must wait that long.
+    /// Notes that the servers may have been restored from a backup. Until `settled_at`, another client may
+    /// rely on what the lost history granted to it. A session whose validity has passed must wait that long.
     pub(super) fn unsettled_until(&mut self, settled_at: LocalTime) {
         self.settled_at = self.settled_at.max(settled_at);
     }
@@ -89,7 +90,8 @@ impl Contacts {
         self.confirmed < self.last
     }
 
-    /// Notes that all keep-alives through `contact` are confirmed. Returns whether any of them was unconfirmed.
+    /// Notes that all keep-alives through `contact` are confirmed. Returns whether any of them was
+    /// unconfirmed.
     pub(super) fn confirm(&mut self, contact: u64, timeout: Duration) -> bool {
         if contact <= self.confirmed || contact > self.last {
             return false;

@@ -30,8 +30,8 @@ pub(super) struct Link {
     pub(super) give_up: LocalTime,
     /// Since when a request has had no response of any kind.
     pub(super) silent_since: Option<LocalTime>,
-    /// Whether a keep-alive was sent since then. A working server answers it even while it must hold back another
-    /// reply.
+    /// Whether a keep-alive was sent since then. A working server answers it even while it must hold back
+    /// another reply.
     probed: bool,
     /// Whether a keep-alive was confirmed on the link: its server is the leader, and a quorum follows it.
     pub(super) confirmed: bool,

@@ -1,9 +1,10 @@
 //! The client's end of a session: commands, queries, events, keep-alives, and the search for the leader.
 //!
-//! The core is a state machine without I/O. Its driver opens links and moves frames; the core makes all decisions.
+//! The core is a state machine without I/O. Its driver opens links and moves frames; the core makes all
+//! decisions.
 //!
-//! The main link leads to the leader. It carries commands, keep-alives, linearizable queries and events. An optional
-//! read link leads to a server of the user's choice and carries only queries.
+//! The main link leads to the leader. It carries commands, keep-alives, linearizable queries and events. An
+//! optional read link leads to a server of the user's choice and carries only queries.
 
 pub(crate) mod admission;
 mod closings;
@@ -60,7 +61,8 @@ pub struct Core {
     round_trip: Option<Duration>,
     /// The session, once it is open.
     session: Option<SessionId>,
-    /// Whether a request to open the session was sent. The session may then exist although no answer has arrived.
+    /// Whether a request to open the session was sent. The session may then exist although no answer has
+    /// arrived.
     open_sent: bool,
     /// Session timeout (τ): as requested, then as committed.
     timeout: Duration,
@@ -116,7 +118,8 @@ struct Closing {
     at_once: bool,
 }
 
-/// Pause before commands are sent again to a busy server, or after a repeated gap. It doubles up to the longest pause.
+/// Pause before commands are sent again to a busy server, or after a repeated gap. It doubles up to the
+/// longest pause.
 const RESEND_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_RESEND_PAUSE: Duration = Duration::from_millis(500);
 
@@ -162,12 +165,13 @@ impl Core {
         core
     }
 
-    /// Submits a command, which takes its sequence now. After `deadline` its outcome is unknown to the caller, but the
-    /// client sends it until it is answered. If the command still waits for its turn then, it is not done.
+    /// Submits a command, which takes its sequence now. After `deadline` its outcome is unknown to the
+    /// caller, but the client sends it until it is answered. If the command still waits for its turn then, it
+    /// is not done.
     ///
     /// # Errors
-    /// If the command finds no room to wait ([`Core::with_waiting_bytes`]), is too large, or the session has ended. The command
-    /// does not take effect.
+    /// If the command finds no room to wait ([`Core::with_waiting_bytes`]), is too large, or the session has
+    /// ended. The command does not take effect.
     pub fn submit(
         &mut self,
         now: LocalTime,
@@ -180,12 +184,13 @@ impl Core {
         Ok(sequence)
     }
 
-    /// Submits a command that the library sends by itself, which takes its sequence now. It is never refused because a client or
-    /// server is busy. After `deadline` its outcome is unknown to the caller, but the client sends it until it is answered.
+    /// Submits a command that the library sends by itself, which takes its sequence now. It is never refused
+    /// because a client or server is busy. After `deadline` its outcome is unknown to the caller, but the
+    /// client sends it until it is answered.
     ///
     /// # Errors
-    /// If the command is too large, or the session has ended or is closing. The end of the session then releases what
-    /// the session held.
+    /// If the command is too large, or the session has ended or is closing. The end of the session then
+    /// releases what the session held.
     pub fn submit_reserved(
         &mut self,
         now: LocalTime,
@@ -207,8 +212,8 @@ impl Core {
         self.submit_reserved(now, command, None)
     }
 
-    /// Submits a query and returns its number, which [`Output::Answered`] repeats. After `deadline` it ends as timed
-    /// out.
+    /// Submits a query and returns its number, which [`Output::Answered`] repeats. After `deadline` it ends
+    /// as timed out.
     ///
     /// # Errors
     /// If the query finds no room to wait, is too large, or the session has ended.
@@ -229,8 +234,8 @@ impl Core {
         Ok(number)
     }
 
-    /// Requests the status of the server at the main link, now or after the next connection. [`Output::Status`]
-    /// delivers it. Needs no session.
+    /// Requests the status of the server at the main link, now or after the next connection.
+    /// [`Output::Status`] delivers it. Needs no session.
     pub fn request_status(&mut self, now: LocalTime) {
         if self.state.is_final() {
             return;
@@ -240,8 +245,9 @@ impl Core {
         self.advance(now);
     }
 
-    /// Closes the session after all commands are answered, and all queries have had their turn. If the cluster makes no progress for a session timeout, the
-    /// client stops waiting, and the leader will expire the session.
+    /// Closes the session after all commands are answered, and all queries have had their turn. If the
+    /// cluster makes no progress for a session timeout, the client stops waiting, and the leader will expire
+    /// the session.
     pub fn close(&mut self, now: LocalTime) {
         if self.state.is_final() || self.closing.is_some() {
             return;
@@ -253,8 +259,8 @@ impl Core {
         self.advance(now);
     }
 
-    /// Closes the session when the program exits. The core sends all submitted commands and then the request to close.
-    /// It gets no further input.
+    /// Closes the session when the program exits. The core sends all submitted commands and then the request
+    /// to close. It gets no further input.
     pub fn close_at_once(&mut self, now: LocalTime) {
         self.close(now);
         if let Some(closing) = &mut self.closing {
@@ -345,20 +351,22 @@ impl Core {
         self.gave_up
     }
 
-    /// Returns the time from which a grant may be relied on. Before it, another client may hold the same lock by a
-    /// history that a restored backup has undone.
+    /// Returns the time from which a grant may be relied on. Before it, another client may hold the same lock
+    /// by a history that a restored backup has undone.
     #[must_use]
     pub fn settled_at(&self) -> LocalTime {
         self.contacts.settled_at()
     }
 
-    /// Reports that the clock may have missed this much time. The session's validity then ends earlier by as much.
+    /// Reports that the clock may have missed this much time. The session's validity then ends earlier by as
+    /// much.
     pub fn add_missed_time(&mut self, missed: Duration) {
         self.contacts.add_missed_time(missed);
     }
 
-    /// Returns the time until which the leader can't have expired the session. It moves back only after the clock has
-    /// missed time, or the leader has lowered the timeout. It becomes zero when the client requests to close the session.
+    /// Returns the time until which the leader can't have expired the session. It moves back only after the
+    /// clock has missed time, or the leader has lowered the timeout. It becomes zero when the client requests
+    /// to close the session.
     #[must_use]
     pub fn valid_until(&self) -> LocalTime {
         self.contacts.valid_until()
@@ -411,8 +419,8 @@ impl Core {
         }
     }
 
-    /// Reports a change of the session's state. It is suspended unless the main link leads to a leader that has
-    /// confirmed a keep-alive, and the session's validity has not passed.
+    /// Reports a change of the session's state. It is suspended unless the main link leads to a leader that
+    /// has confirmed a keep-alive, and the session's validity has not passed.
     fn report_state(&mut self, now: LocalTime) {
         if self.state.is_final() {
             return;
@@ -440,11 +448,11 @@ impl Core {
             && link.is_bound()
         {
             closing.asked = true;
-            // From here on the cluster may end the session and grant its locks to other clients before this client
-            // learns of it.
+            // From here on the cluster may end the session and grant its locks to other clients before this
+            // client learns of it.
             self.contacts.revoke();
-            // Reported also if the session is suspended already: tasks that wait for the end of the validity must look
-            // at it again.
+            // Reported also if the session is suspended already: tasks that wait for the end of the validity
+            // must look at it again.
             self.state = SessionState::Suspended;
             self.outputs.push(Output::State(SessionState::Suspended));
             let link = link.id;

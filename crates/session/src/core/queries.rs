@@ -11,8 +11,8 @@ use super::admission::waiting_size;
 use super::closings::ONE_BY_ONE;
 use crate::outcome::Outcome;
 
-/// Pause before a query is sent for the third time. The first retry has no pause. Later pauses double up to the
-/// longest.
+/// Pause before a query is sent for the third time. The first retry has no pause. Later pauses double up to
+/// the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(320);
 
@@ -27,7 +27,8 @@ pub(super) struct Queries {
     /// Bytes that these queries count.
     queued_bytes: usize,
     bytes_in_flight: usize,
-    /// The link and the query of each ticket. Each sending has a fresh ticket, so answers to an earlier one are recognised.
+    /// The link and the query of each ticket. Each sending has a fresh ticket, so answers to an earlier one
+    /// are recognised.
     tickets: BTreeMap<u64, (LinkId, u64)>,
     /// Queries to send, and when.
     pending: BTreeSet<(LocalTime, u64)>,
@@ -98,7 +99,8 @@ impl Queries {
         number
     }
 
-    /// Puts the first waiting query into flight, if the commands through `admitted` are all that it must see. Returns whether it did.
+    /// Puts the first waiting query into flight, if the commands through `admitted` are all that it must see.
+    /// Returns whether it did.
     pub(super) fn admit_next(&mut self, now: LocalTime, admitted: Sequence) -> bool {
         let Some(number) = self.queued.first().copied() else { return false };
         let Some(query) = self.waiting.get(&number).filter(|query| query.after_sequence <= admitted) else {
@@ -140,8 +142,8 @@ impl Queries {
         self.queued_bytes
     }
 
-    /// Takes the queries that are due and that `accepts` admits, and returns them as sent on `link`, in order of
-    /// submission. `accepts` gets whether only the leader may answer.
+    /// Takes the queries that are due and that `accepts` admits, and returns them as sent on `link`, in order
+    /// of submission. `accepts` gets whether only the leader may answer.
     pub(super) fn send(
         &mut self,
         now: LocalTime,
@@ -193,8 +195,8 @@ impl Queries {
         }
     }
 
-    /// Ends the queries whose answers waited for events up to `through`. Returns them in the order of the indexes that
-    /// they read.
+    /// Ends the queries whose answers waited for events up to `through`. Returns them in the order of the
+    /// indexes that they read.
     pub(super) fn release(&mut self, through: Index) -> Vec<(u64, Outcome)> {
         let released = self.held.extract_if(..=(through, u64::MAX), |_, _| true);
         let mut ended: Vec<_> = released.map(|((_, number), outcome)| (number, outcome)).collect();
@@ -227,8 +229,9 @@ impl Queries {
         }
     }
 
-    /// Notes that the server has closed a link. Ends the query that was sent one by one, if that has happened too often, and returns
-    /// its number. Unless `is_only_cause`, the closing does not count against that query.
+    /// Notes that the server has closed a link. Ends the query that was sent one by one, if that has happened
+    /// too often, and returns its number. Unless `is_only_cause`, the closing does not count against that
+    /// query.
     pub(super) fn count_closing(&mut self, link: LinkId, is_only_cause: bool, patience: u8) -> Option<u64> {
         let mut given_up = None;
         for number in self.sent_over(link).collect::<Vec<_>>() {

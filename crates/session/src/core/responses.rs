@@ -19,7 +19,8 @@ use super::{Core, Output};
 use crate::outcome::{NotDone, Outcome, SessionError};
 use crate::session::SessionEnd;
 
-/// How long servers must deny handshakes before the client gives up. A follower may not have applied a new rule or token yet.
+/// How long servers must deny handshakes before the client gives up. A follower may not have applied a new
+/// rule or token yet.
 const DENIED_FOR: Duration = Duration::from_millis(500);
 
 impl Core {
@@ -41,7 +42,8 @@ impl Core {
                 self.outputs.extend(self.queries.answer(id, ticket).map(forbidden));
             }
             (ClientResponse::NotAnswered { ticket, reason }, _, true) => {
-                // The read server has redirected the query, or may have old rules. So only the leader can answer it.
+                // The read server has redirected the query, or may have old rules. So only the leader can
+                // answer it.
                 let redirected = matches!(reason, NotAnswered::Redirect(_) | NotAnswered::Forbidden);
                 self.queries.retry(now, id, ticket, redirected && role == LinkRole::Reader);
             }
@@ -82,7 +84,8 @@ impl Core {
         }
     }
 
-    /// A server has denied the handshake of the main link. A session that is open outlasts a limit of connections.
+    /// A server has denied the handshake of the main link. A session that is open outlasts a limit of
+    /// connections.
     pub(super) fn on_handshake_denied(&mut self, now: LocalTime, denial: Denial) {
         let since = self.denied.filter(|(_, earlier)| *earlier == denial).map_or(now, |(since, _)| since);
         self.denied = Some((since, denial));
@@ -100,8 +103,8 @@ impl Core {
         self.denied.map(|(_, denial)| denial)
     }
 
-    /// Handles responses on the read link. That server may lag behind or be cut off, so only a response of the leader
-    /// can end the session.
+    /// Handles responses on the read link. That server may lag behind or be cut off, so only a response of
+    /// the leader can end the session.
     fn on_reader_response(&mut self, now: LocalTime, response: ClientResponse) {
         match response {
             ClientResponse::Attached(attached) if self.session == Some(attached.session) => {
@@ -116,8 +119,8 @@ impl Core {
         }
     }
 
-    /// Takes the state of the cluster's history. The server at the other link may have reported a later leadership
-    /// already.
+    /// Takes the state of the cluster's history. The server at the other link may have reported a later
+    /// leadership already.
     fn on_history(&mut self, now: LocalTime, history: History) {
         if self.leadership.map(|known| known.since) < history.leadership.map(|latest| latest.since) {
             self.leadership = history.leadership;
@@ -168,8 +171,8 @@ impl Core {
         }
     }
 
-    /// Reports results. `lowest` is the lowest unanswered sequence before them. A pending close waits longer if it has
-    /// advanced.
+    /// Reports results. `lowest` is the lowest unanswered sequence before them. A pending close waits longer
+    /// if it has advanced.
     pub(super) fn conclude_from(&mut self, now: LocalTime, lowest: Sequence, endings: Vec<Ending>) {
         if let Some(closing) = self.closing.as_mut().filter(|_| self.window.lowest_unanswered() > lowest) {
             closing.give_up = now + self.timeout;
@@ -177,23 +180,25 @@ impl Core {
         self.conclude(endings);
     }
 
-    /// Handles a command that the server refused before logging it. The client sends a skip for its sequence, because
-    /// no later command is applied before the sequence is consumed. An earlier copy of the command may be in the log,
-    /// so only the reply to the skip shows the outcome.
+    /// Handles a command that the server refused before logging it. The client sends a skip for its sequence,
+    /// because no later command is applied before the sequence is consumed. An earlier copy of the command
+    /// may be in the log, so only the reply to the skip shows the outcome.
     fn on_not_logged(&mut self, now: LocalTime, sequence: Sequence, reason: NotLogged) {
         let waits = self.waits_after(now, reason);
         let news = self.window.refuse(sequence, reason, waits);
-        // A skip needs room too. If the server has none, the client sends it after a pause, and only one at a time.
+        // A skip needs room too. If the server has none, the client sends it after a pause, and only one at a
+        // time.
         if news && !window::is_temporary(reason) && self.resend.due.is_none() {
-            // The server refuses the later commands of the window as a gap, and the client then sends them again.
+            // The server refuses the later commands of the window as a gap, and the client then sends them
+            // again.
             self.send_commands(now, sequence, sequence);
         } else {
             self.resend_later(now, sequence);
         }
     }
 
-    /// Sends commands again after a gap. The server reports the gap for each later command in flight. Only the first
-    /// report causes an immediate resend.
+    /// Sends commands again after a gap. The server reports the gap for each later command in flight. Only
+    /// the first report causes an immediate resend.
     fn on_gap(&mut self, now: LocalTime, expected: Sequence) {
         let (lowest, last) = (self.window.lowest_unanswered(), self.window.last_admitted());
         // A server that expects a sequence outside the window lags behind, or answers an old request.
@@ -233,8 +238,9 @@ impl Core {
         self.finish(end);
     }
 
-    /// Handles the answer to a query. An answer that is older than anything reported before is dropped, and the query
-    /// is sent again. An answer waits for the session's earlier events. The read link may be ahead of the main link.
+    /// Handles the answer to a query. An answer that is older than anything reported before is dropped, and
+    /// the query is sent again. An answer waits for the session's earlier events. The read link may be ahead
+    /// of the main link.
     fn on_answer(&mut self, now: LocalTime, link: LinkId, header: AnswerHeader, body: Bytes) {
         if header.index < self.delivered {
             return self.queries.retry(now, link, header.ticket, false);

@@ -8,19 +8,21 @@ use atomix_protocol::{Address, Index, LocalTime, limits};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
-/// Longest pause before the first attempt after the link to a leader is lost. It spreads the attempts of many clients.
+/// Longest pause before the first attempt after the link to a leader is lost. It spreads the attempts of many
+/// clients.
 const SPREAD: Duration = Duration::from_millis(5);
-/// Pause before the second attempt. An election takes about 50 ms, so the first attempts follow each other every 10 to
-/// 20 ms.
+/// Pause before the second attempt. An election takes about 50 ms, so the first attempts follow each other
+/// every 10 to 20 ms.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// Longest pause between two attempts.
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 
-/// Initial time limit of an attempt. A frozen process still accepts connections, so only a time limit detects it.
+/// Initial time limit of an attempt. A frozen process still accepts connections, so only a time limit detects
+/// it.
 const ATTEMPT: Duration = Duration::from_millis(250);
 
-/// Tries the known servers in turn, but first those that a server has named as leader. Pauses grow until a leader
-/// confirms a keep-alive.
+/// Tries the known servers in turn, but first those that a server has named as leader. Pauses grow until a
+/// leader confirms a keep-alive.
 #[derive(Debug)]
 pub(super) struct Router {
     /// Addresses that the cluster has reported, then the other ones that the user configured.
@@ -32,11 +34,11 @@ pub(super) struct Router {
     /// Position of the next server in turn.
     turn: usize,
     hint: Option<Address>,
-    /// Whether the client follows the next hint without a pause. Only one hint per search: two servers that name each
-    /// other must not cause a busy loop.
+    /// Whether the client follows the next hint without a pause. Only one hint per search: two servers that
+    /// name each other must not cause a busy loop.
     free_hint: bool,
-    /// A server that did not respond, and the number of picks that still pass over it. So a frozen leader is not tried
-    /// first, even while other servers still name it.
+    /// A server that did not respond, and the number of picks that still pass over it. So a frozen leader is
+    /// not tried first, even while other servers still name it.
     avoided: Option<(Address, usize)>,
     /// Attempts since a leader last confirmed a keep-alive.
     failures: u32,
@@ -63,8 +65,8 @@ impl Router {
         }
     }
 
-    /// Takes the cluster's current addresses. Configured addresses that are not among them are tried only after all
-    /// reported ones have failed, because they may be obsolete.
+    /// Takes the cluster's current addresses. Configured addresses that are not among them are tried only
+    /// after all reported ones have failed, because they may be obsolete.
     pub(super) fn learn(&mut self, told: Servers) {
         let Servers { configuration, mut addresses } = told;
         addresses.truncate(limits::MEMBERS);
@@ -114,7 +116,8 @@ impl Router {
         self.avoided = Some((server, self.in_turn()));
     }
 
-    /// Resets the search after a leader has confirmed a keep-alive, and so has shown that a quorum follows it.
+    /// Resets the search after a leader has confirmed a keep-alive, and so has shown that a quorum follows
+    /// it.
     pub(super) fn found(&mut self) {
         self.failures = 0;
         self.free_hint = true;
@@ -138,8 +141,8 @@ impl Router {
         self.failed(now)
     }
 
-    /// Notes that `server` belongs to another cluster. Returns whether this holds for most servers, which means that
-    /// the cluster is lost. A single one may have been moved or mistyped.
+    /// Notes that `server` belongs to another cluster. Returns whether this holds for most servers, which
+    /// means that the cluster is lost. A single one may have been moved or mistyped.
     pub(super) fn is_lost(&mut self, server: &Address) -> bool {
         self.foreign.insert(server.clone());
         // Only current addresses count. Former addresses of the cluster may belong to any other server now.
@@ -189,8 +192,8 @@ mod tests {
         assert_eq!(Router::new(Vec::new(), 1).pick(), None);
     }
 
-    /// Found by a test of the binary: after a rolling replacement, clients searched for the next leader only at former
-    /// addresses.
+    /// Found by a test of the binary: after a rolling replacement, clients searched for the next leader only
+    /// at former addresses.
     #[test]
     fn where_the_cluster_is_now_is_looked_at_first() {
         let picks = |router: &mut Router, count: usize| -> BTreeSet<String> {

@@ -12,8 +12,8 @@ use super::locked;
 /// Most guards that a text names.
 const NAMED: usize = 3;
 
-/// The guards of the clients in this process that wait for them. The error of a call is a released unit variant with no room for a
-/// name, so its text takes the names from here.
+/// The guards of the clients in this process that wait for them. The error of a call is a released unit
+/// variant with no room for a name, so its text takes the names from here.
 static HOLDING_UP: Mutex<Vec<Weak<Guards>>> = Mutex::new(Vec::new());
 
 /// Where the program has taken a guard.
@@ -102,7 +102,8 @@ impl Drop for Guard {
     }
 }
 
-/// The end of an error's text, which names the guards that hold up a recovery in this process. Empty if there are none.
+/// The end of an error's text, which names the guards that hold up a recovery in this process. Empty if there
+/// are none.
 pub(crate) struct HeldUp;
 
 impl fmt::Display for HeldUp {

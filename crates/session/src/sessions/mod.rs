@@ -36,15 +36,16 @@ use crate::session::{EventSink, Session, SessionEnd, SessionState, Subscription,
 pub enum ClientState {
     /// The client is in contact with the cluster.
     Connected {
-        /// The current session. A new id shows that the client has recovered. Changes in between may have been missed.
+        /// The current session. A new id shows that the client has recovered. Changes in between may have
+        /// been missed.
         session: SessionId,
     },
     /// The client has no contact with the cluster. The session may have ended, or may continue.
     Suspended,
     /// The session has ended, and the client opens the next one as soon as possible.
     Recovering {
-        /// Number of guards of the ended session that the program still holds. The next session opens after all of them
-        /// were dropped.
+        /// Number of guards of the ended session that the program still holds. The next session opens after
+        /// all of them were dropped.
         guards: usize,
     },
     /// The client has no session and will not open another.
@@ -56,13 +57,15 @@ pub trait Renewal: Send + Sync {
     /// Opens it in `session`. The future ends when this is done, or when the session has ended.
     fn renew(self: Arc<Self>, session: Arc<dyn Session>) -> Renewing;
 
-    /// Returns whether this only opens a resource. Such renewals run first. Then the waiting calls follow, and then the other renewals.
+    /// Returns whether this only opens a resource. Such renewals run first. Then the waiting calls follow,
+    /// and then the other renewals.
     fn opens_resource(&self) -> bool {
         false
     }
 }
 
-/// What waits for what during a recovery. By default, the recovery waits for guards, and calls wait for nothing.
+/// What waits for what during a recovery. By default, the recovery waits for guards, and calls wait for
+/// nothing.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Patience {
@@ -80,10 +83,11 @@ pub type Renewing = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// Most renewals that run at the same time.
 const RENEWED_AT_ONCE: usize = 64;
 
-/// The successive sessions of one client. As a [`Session`], it stands for the current one, which may have ended.
+/// The successive sessions of one client. As a [`Session`], it stands for the current one, which may have
+/// ended.
 ///
-/// Commands of an ended session are not sent again in a later one, because the cluster could not recognise them as
-/// duplicates.
+/// Commands of an ended session are not sent again in a later one, because the cluster could not recognise
+/// them as duplicates.
 pub struct Sessions {
     myself: Weak<Sessions>,
     inner: Mutex<Inner>,
@@ -92,7 +96,8 @@ pub struct Sessions {
     /// Whether guards have held up the recovery for so long that calls wait for it no more.
     is_overdue: AtomicBool,
     calls: Calls,
-    /// Whether later sessions may follow. During a recovery, receivers are also notified without a change of the value.
+    /// Whether later sessions may follow. During a recovery, receivers are also notified without a change of
+    /// the value.
     goes_on: watch::Sender<bool>,
     locals: Locals,
 }
@@ -128,8 +133,8 @@ impl Sessions {
         self.lock().present.clone()
     }
 
-    /// Registers `renewal` for each session after `since`. Returns `false` without doing so if a later session exists
-    /// already.
+    /// Registers `renewal` for each session after `since`. Returns `false` without doing so if a later
+    /// session exists already.
     pub fn renew(&self, since: &Arc<dyn Session>, renewal: Weak<dyn Renewal>) -> bool {
         let mut inner = self.lock();
         let is_present = Arc::ptr_eq(&inner.present, since);
@@ -142,8 +147,8 @@ impl Sessions {
         is_present
     }
 
-    /// Makes `next` the current session. The returned future ends when all renewals are done or the session has ended.
-    /// It does not keep the client alive.
+    /// Makes `next` the current session. The returned future ends when all renewals are done or the session
+    /// has ended. It does not keep the client alive.
     pub fn follow(&self, next: Arc<dyn Session>) -> impl Future<Output = ()> + Send + use<> {
         self.set_held_up(false);
         self.calls.suspend();
@@ -174,8 +179,9 @@ impl Sessions {
         self.patience.calls.is_some()
     }
 
-    /// Immediately calls `submit`, which submits a call of `bytes` in the session in which its resource is open. If that session has
-    /// ended without doing the call, `submit` is called again in the next one, within the time of [`Patience::calls`].
+    /// Immediately calls `submit`, which submits a call of `bytes` in the session in which its resource is
+    /// open. If that session has ended without doing the call, `submit` is called again in the next one,
+    /// within the time of [`Patience::calls`].
     pub fn submit_patiently(
         self: &Arc<Self>,
         kind: CallKind,
@@ -185,8 +191,8 @@ impl Sessions {
         Completion::patient(self.calls.begin(self, kind, waiting_size(bytes), Box::new(submit)))
     }
 
-    /// Waits until the resources are open in a session that goes on. Returns `false` if a call that began at `since` should wait no
-    /// longer: see [`Patience::calls`].
+    /// Waits until the resources are open in a session that goes on. Returns `false` if a call that began at
+    /// `since` should wait no longer: see [`Patience::calls`].
     pub async fn reopened(&self, since: LocalTime) -> bool {
         let Some(limit) = self.patience.calls else { return false };
         let is_open = || !self.calls.is_reopening() && !self.state().is_final();
@@ -203,7 +209,8 @@ impl Sessions {
         self.is_patient() && !self.is_overdue() && *self.goes_on.borrow()
     }
 
-    /// Returns whether guards have held up the recovery for too long, and still do: see [`Sessions::set_overdue`].
+    /// Returns whether guards have held up the recovery for too long, and still do: see
+    /// [`Sessions::set_overdue`].
     #[must_use]
     pub fn is_overdue(&self) -> bool {
         self.is_overdue.load(Ordering::Acquire) && self.holds_guards()
@@ -221,8 +228,8 @@ impl Sessions {
         self.is_overdue.store(false, Ordering::Release);
     }
 
-    /// Notes that guards have held up the recovery for too long, so that calls end instead of waiting. Their callers may be the
-    /// holders.
+    /// Notes that guards have held up the recovery for too long, so that calls end instead of waiting. Their
+    /// callers may be the holders.
     pub fn set_overdue(&self) {
         self.is_overdue.store(true, Ordering::Release);
         self.refuse_calls();
@@ -247,14 +254,14 @@ impl Sessions {
         self.refuse_calls();
     }
 
-    /// Returns whether later sessions may follow. The sender is dropped with the program's last reference to the
-    /// client. During a recovery, receivers are also notified without a change of the value.
+    /// Returns whether later sessions may follow. The sender is dropped with the program's last reference to
+    /// the client. During a recovery, receivers are also notified without a change of the value.
     pub fn goes_on(&self) -> watch::Receiver<bool> {
         self.goes_on.subscribe()
     }
 
-    /// Waits until `usable` returns `true`, and calls it again after each step of a recovery. Returns `false` if no
-    /// later session will follow.
+    /// Waits until `usable` returns `true`, and calls it again after each step of a recovery. Returns `false`
+    /// if no later session will follow.
     pub async fn recovered(&self, usable: impl Fn() -> bool) -> bool {
         let mut goes_on = self.goes_on();
         while *goes_on.borrow_and_update() {
@@ -286,7 +293,8 @@ impl Sessions {
         self.guards.count.subscribe()
     }
 
-    /// Names the oldest guards that the program holds, each with its path and the line that took it. `None` if it holds no guard.
+    /// Names the oldest guards that the program holds, each with its path and the line that took it. `None`
+    /// if it holds no guard.
     #[must_use]
     pub fn guard_names(&self) -> Option<String> {
         self.guards.names()

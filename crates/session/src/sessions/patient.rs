@@ -1,7 +1,7 @@
 //! Calls that wait for the next session, within their time limit (S14).
 //!
-//! Only a call that the ended session has certainly not done goes on. The next session gets these calls in the order in which the
-//! program has made them, whether or not it polls their futures.
+//! Only a call that the ended session has certainly not done goes on. The next session gets these calls in
+//! the order in which the program has made them, whether or not it polls their futures.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -43,14 +43,16 @@ struct Table {
     /// The last number of a call.
     last: u64,
     calls: BTreeMap<u64, Arc<Call>>,
-    /// Whether the client is opening its resources in a new session. New calls then wait behind the earlier ones.
+    /// Whether the client is opening its resources in a new session. New calls then wait behind the earlier
+    /// ones.
     is_reopening: bool,
 }
 
 struct Call {
     number: u64,
     kind: CallKind,
-    /// Whether it is a command of a client that held a guard. The guard may have protected it, so it ends with its session.
+    /// Whether it is a command of a client that held a guard. The guard may have protected it, so it ends
+    /// with its session.
     is_guarded: bool,
     bytes: usize,
     deadline: Option<LocalTime>,
@@ -192,7 +194,8 @@ impl Call {
         };
     }
 
-    /// Counts the call's bytes and starts its timer, unless that was done before. Returns whether the call has room.
+    /// Counts the call's bytes and starts its timer, unless that was done before. Returns whether the call
+    /// has room.
     fn begin_wait(self: &Arc<Self>, state: &mut State, client: &Arc<Sessions>) -> bool {
         if state.wait.is_none() {
             let waiting_bytes = client.calls.waiting_bytes.clone();
@@ -260,7 +263,8 @@ impl PatientCall {
 }
 
 impl Drop for PatientCall {
-    /// A command that waits for a session, or may have to, must still take effect. So a background task awaits it.
+    /// A command that waits for a session, or may have to, must still take effect. So a background task
+    /// awaits it.
     fn drop(&mut self) {
         let mut state = locked(&self.call.state);
         self.call.settle(&mut state, &self.client);

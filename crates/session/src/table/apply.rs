@@ -11,8 +11,9 @@ use crate::levels::LEADERSHIPS;
 use crate::state_machine::{Context, Slice, StateMachine};
 
 impl Table {
-    /// Applies an entry of any kind. First it fires the timers that are due, then it continues a pending clean-up, then
-    /// it applies the entry itself. An entry whose payload does not decode has no effect, on all replicas alike.
+    /// Applies an entry of any kind. First it fires the timers that are due, then it continues a pending
+    /// clean-up, then it applies the entry itself. An entry whose payload does not decode has no effect, on
+    /// all replicas alike.
     ///
     /// # Panics
     /// If the entry does not follow the last one applied. Then consensus or its caller has an error.
@@ -77,8 +78,8 @@ impl Table {
         }
     }
 
-    /// Fires only timers that were pending before. Otherwise timers that set further due ones could stop the log for
-    /// ever.
+    /// Fires only timers that were pending before. Otherwise timers that set further due ones could stop the
+    /// log for ever.
     fn fire_timers(&mut self, machine: &mut dyn StateMachine) {
         for timer in self.state.timers.due(self.state.time) {
             // An earlier timer may have cancelled this one.
@@ -96,8 +97,8 @@ impl Table {
         }
     }
 
-    /// Opens a session. A retry of the same attempt finds the session open. Another attempt of the same client replaces
-    /// its session.
+    /// Opens a session. A retry of the same attempt finds the session open. Another attempt of the same
+    /// client replaces its session.
     fn apply_open(&mut self, open: Open, machine: &mut dyn StateMachine, effects: &mut Vec<Effect>) {
         let (client, attempt) = (open.client, open.attempt);
         let mut predecessor = None;
@@ -124,8 +125,8 @@ impl Table {
         self.state.sessions.insert(session, record);
     }
 
-    /// Applies a command if it is the next in its session. A skip has no body: it consumes its sequence and has no
-    /// other effect.
+    /// Applies a command if it is the next in its session. A skip has no body: it consumes its sequence and
+    /// has no other effect.
     fn apply_command(
         &mut self,
         header: &CommandHeader,
@@ -151,8 +152,8 @@ impl Table {
             }
             Place::Next => {}
         }
-        // Timers and clean-ups of this entry may have requested confirmations too. They have no reply, so their
-        // requests are dropped.
+        // Timers and clean-ups of this entry may have requested confirmations too. They have no reply, so
+        // their requests are dropped.
         (self.published.atomic, self.published.holds_reply) = (false, false);
         let (outcome, reply) = match body {
             Some(body) => {

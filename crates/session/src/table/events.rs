@@ -21,15 +21,16 @@ impl Table {
         record.into_iter().flat_map(move |record| record.outbox.behind(after))
     }
 
-    /// Returns the amount of events in a session's outbox after an index. The time does not depend on that amount.
+    /// Returns the amount of events in a session's outbox after an index. The time does not depend on that
+    /// amount.
     #[must_use]
     pub fn backlog(&self, session: SessionId, after: Index) -> Backlog {
         let record = self.state.sessions.get(&session);
         record.map_or_else(Backlog::default, |record| record.outbox.backlog(after))
     }
 
-    /// Returns the sessions that have not acknowledged the events of an index, according to the log, in ascending
-    /// order. Only events for which a reply or query waits are considered.
+    /// Returns the sessions that have not acknowledged the events of an index, according to the log, in
+    /// ascending order. Only events for which a reply or query waits are considered.
     pub fn awaited(&self, index: Index) -> impl Iterator<Item = SessionId> + '_ {
         let range = (index, SessionId(0))..=(index, SessionId(u64::MAX));
         self.state.awaited.range(range).map(|(_, session)| *session)
@@ -41,8 +42,8 @@ impl Table {
         self.state.sessions.get(&session)?.outbox.first_atomic(after)
     }
 
-    /// Returns the sessions whose contacts don't count according to the log, in ascending order. They were given up, or
-    /// have not acknowledged an urgent event. A new leader begins with this list.
+    /// Returns the sessions whose contacts don't count according to the log, in ascending order. They were
+    /// given up, or have not acknowledged an urgent event. A new leader begins with this list.
     pub fn withheld(&self) -> impl Iterator<Item = SessionId> + '_ {
         let withheld = self
             .state
@@ -52,8 +53,8 @@ impl Table {
         withheld.map(|(session, _)| *session)
     }
 
-    /// Puts the events of this entry into the outboxes. Each session gets them as one event, in order of publishing,
-    /// with each distinct body once. Returns whether any session got one.
+    /// Puts the events of this entry into the outboxes. Each session gets them as one event, in order of
+    /// publishing, with each distinct body once. Returns whether any session got one.
     pub(super) fn fill_outboxes(&mut self, atomic: bool, effects: &mut Vec<Effect>) -> bool {
         let published = mem::take(&mut self.published);
         let mut any = false;
@@ -103,8 +104,8 @@ impl State {
         self.sessions.get(&session).is_some_and(|record| !record.given_up)
     }
 
-    /// Groups the published events by session. Each distinct body is copied once for all sessions. The originals may be
-    /// slices that keep whole commands in memory.
+    /// Groups the published events by session. Each distinct body is copied once for all sessions. The
+    /// originals may be slices that keep whole commands in memory.
     fn draft(&self, events: Vec<Publication>) -> BTreeMap<SessionId, Draft> {
         let mut drafts: BTreeMap<SessionId, Draft> = BTreeMap::new();
         let mut numbers: BTreeMap<Bytes, u32> = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! The latest leaderships in the log. A server finds by them whether a client has seen another history than its own.
+//! The latest leaderships in the log. A server finds by them whether a client has seen another history than
+//! its own.
 
 use atomix_protocol::client::{Leadership, Seen};
 use atomix_protocol::{Entry, EntryKind, Index};
@@ -32,11 +33,11 @@ impl Leaderships {
         self.0.get_max().map(|(since, nonce)| Leadership { since: *since, nonce: *nonce })
     }
 
-    /// Returns whether this history contains everything that a client has seen. The result is meaningful only after
-    /// `seen.index` has been applied.
+    /// Returns whether this history contains everything that a client has seen. The result is meaningful only
+    /// after `seen.index` has been applied.
     ///
-    /// All entries of one leadership come from the same log. So two histories that share a leadership are equal until
-    /// the next leadership in either of them.
+    /// All entries of one leadership come from the same log. So two histories that share a leadership are
+    /// equal until the next leadership in either of them.
     pub(super) fn contain(&self, seen: &Seen) -> bool {
         let after = match seen.leadership {
             Some(leadership) if self.0.get(&leadership.since) == Some(&leadership.nonce) => {

@@ -1,5 +1,5 @@
-//! The replicated state of sessions: which are open, what was applied, and the replies and events that are kept for
-//! them.
+//! The replicated state of sessions: which are open, what was applied, and the replies and events that are
+//! kept for them.
 //!
 //! Every replica has a copy. Only log entries change it, and it is part of the snapshot.
 
@@ -38,7 +38,8 @@ pub struct Limits {
 pub struct Table {
     limits: Limits,
     state: State,
-    /// Events that the state machine has published and that are not in the outboxes yet. Empty between entries.
+    /// Events that the state machine has published and that are not in the outboxes yet. Empty between
+    /// entries.
     published: Published,
 }
 
@@ -61,8 +62,8 @@ struct State {
     leaderships: leaderships::Leaderships,
     /// Timers of the state machine.
     timers: Timers,
-    /// Sessions with unacknowledged events of a command that waits for acknowledgements, by the index of these events.
-    /// Derived from the outboxes.
+    /// Sessions with unacknowledged events of a command that waits for acknowledgements, by the index of
+    /// these events. Derived from the outboxes.
     awaited: OrdSet<(Index, SessionId)>,
 }
 
@@ -82,8 +83,8 @@ pub enum Effect {
         /// Whether this entry opened it.
         new: bool,
     },
-    /// An attempt to open a session was refused. There are too many sessions, or it is a late copy of an attempt whose
-    /// session was taken over.
+    /// An attempt to open a session was refused. There are too many sessions, or it is a late copy of an
+    /// attempt whose session was taken over.
     OpenRefused {
         /// The client.
         client: ClientId,
@@ -117,8 +118,8 @@ pub enum Effect {
         body: Bytes,
         /// Whether the reply was kept from an earlier entry.
         kept: bool,
-        /// Whether the leader must hold the reply until the sessions in [`Table::awaited`] have acknowledged the
-        /// events.
+        /// Whether the leader must hold the reply until the sessions in [`Table::awaited`] have acknowledged
+        /// the events.
         atomic: bool,
     },
     /// A command arrived out of sequence and was not applied.
@@ -144,8 +145,8 @@ pub enum Effect {
 pub enum Lookup {
     /// The command has not been applied.
     New,
-    /// The command has been applied. This is its reply, or the notice that the reply is no longer kept. The flag is
-    /// `atomic` of [`Effect::Reply`].
+    /// The command has been applied. This is its reply, or the notice that the reply is no longer kept. The
+    /// flag is `atomic` of [`Effect::Reply`].
     Kept(ReplyHeader, Bytes, bool),
     /// The session is not open.
     NoSession(EndReason),
@@ -192,14 +193,16 @@ impl Table {
         Table { limits, state: State::default(), published: Published::default() }
     }
 
-    /// Sets levels without a log entry. Only for a table that is not replicated, as in tests without a cluster.
+    /// Sets levels without a log entry. Only for a table that is not replicated, as in tests without a
+    /// cluster.
     #[must_use]
     pub fn with_levels(mut self, levels: Levels) -> Self {
         self.state.levels = levels;
         self
     }
 
-    /// Continues after `index`, as if all earlier entries had been applied. For a state with which another log begins.
+    /// Continues after `index`, as if all earlier entries had been applied. For a state with which another
+    /// log begins.
     pub fn skip_to(&mut self, index: Index) {
         self.state.index = self.state.index.max(index);
     }
@@ -232,8 +235,8 @@ impl Table {
         })
     }
 
-    /// Returns the open session that this attempt of a client has opened. The caller must compare the key before it
-    /// attaches a link.
+    /// Returns the open session that this attempt of a client has opened. The caller must compare the key
+    /// before it attaches a link.
     #[must_use]
     pub fn opened_by(&self, client: ClientId, attempt: u64) -> Option<SessionId> {
         let (session, record) = self.state.session_of(client)?;
@@ -281,8 +284,8 @@ impl Table {
         self.state.leaderships.latest()
     }
 
-    /// Returns whether everything that a client has seen is applied here. `false` may also mean that this replica is
-    /// behind.
+    /// Returns whether everything that a client has seen is applied here. `false` may also mean that this
+    /// replica is behind.
     #[must_use]
     pub fn has_seen(&self, seen: &Seen) -> bool {
         seen.index <= self.state.index && self.state.leaderships.contain(seen)

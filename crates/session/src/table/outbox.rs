@@ -24,8 +24,8 @@ pub(super) struct Outbox {
     last: Index,
     /// Index of the last event that was removed.
     trimmed: Index,
-    /// Total of all events through `trimmed`, counted since this replica started. Only differences of totals are
-    /// meaningful.
+    /// Total of all events through `trimmed`, counted since this replica started. Only differences of totals
+    /// are meaningful.
     trimmed_total: Backlog,
     /// The events. Each names the index of the one before, and the first names `trimmed`.
     events: OrdMap<Index, Arc<Stored>>,
@@ -37,7 +37,8 @@ pub(super) struct Outbox {
 #[derive(Debug)]
 pub(super) struct Stored {
     pub(super) event: Event,
-    /// The number of each body among all bodies of that index. Outboxes that share a body have the same number for it.
+    /// The number of each body among all bodies of that index. Outboxes that share a body have the same
+    /// number for it.
     pub(super) numbers: Vec<u32>,
     /// Total of all events through this one.
     total: Backlog,
@@ -61,8 +62,8 @@ impl Draft {
         Draft { has_more_room, ..Draft::default() }
     }
 
-    /// Adds an event with the body of this number, and returns the body's position. A draft that is too large already
-    /// does not grow.
+    /// Adds an event with the body of this number, and returns the body's position. A draft that is too large
+    /// already does not grow.
     pub(super) fn add(&mut self, instance: InstanceId, number: u32, body: &Bytes) -> u32 {
         if !self.fits() {
             return 0;
@@ -146,8 +147,8 @@ impl Outbox {
         self.atomic.get_next(&after.next()).copied()
     }
 
-    /// Drops events through `acknowledged`. An index after the latest event is impossible and ignored. Returns whether
-    /// anything was dropped, and the indexes of urgent events among it.
+    /// Drops events through `acknowledged`. An index after the latest event is impossible and ignored.
+    /// Returns whether anything was dropped, and the indexes of urgent events among it.
     pub(super) fn trim(&mut self, acknowledged: Index) -> (bool, Vec<Index>) {
         if acknowledged > self.last {
             return (false, Vec::new());

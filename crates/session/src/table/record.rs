@@ -15,7 +15,8 @@ use super::outbox::Outbox;
 
 /// An open session.
 ///
-/// Snapshots contain these fields in this order. The outbox and the replies follow them in a form of their own.
+/// Snapshots contain these fields in this order. The outbox and the replies follow them in a form of their
+/// own.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Record {
     /// The client that opened it.
@@ -37,11 +38,12 @@ pub(super) struct Record {
     /// Its events.
     #[serde(skip)]
     pub(super) outbox: Outbox,
-    /// Whether the session was given up, because it had too many unacknowledged events or one too large for a frame. It
-    /// then gets no more events and will expire. Its outbox is empty.
+    /// Whether the session was given up, because it had too many unacknowledged events or one too large for a
+    /// frame. It then gets no more events and will expire. Its outbox is empty.
     pub(super) given_up: bool,
     /// Replies that the client may still request: all from some sequence through `last_sequence`, none below
-    /// `lowest_unanswered`. A snapshot shares the queue until the session's next change, which copies at most one window.
+    /// `lowest_unanswered`. A snapshot shares the queue until the session's next change, which copies at most
+    /// one window.
     #[serde(skip)]
     pub(super) replies: Arc<VecDeque<KeptReply>>,
 }
@@ -111,8 +113,8 @@ impl Record {
         }
     }
 
-    /// Drops the replies that the client has. An impossible value is reduced to the greatest possible one. Returns
-    /// whether there were any.
+    /// Drops the replies that the client has. An impossible value is reduced to the greatest possible one.
+    /// Returns whether there were any.
     pub(super) fn trim(&mut self, lowest_unanswered: Sequence) -> bool {
         let lowest = lowest_unanswered.min(self.last_sequence.next());
         if lowest <= self.lowest_unanswered {
@@ -128,7 +130,8 @@ impl Record {
         true
     }
 
-    /// Returns where the reply of `sequence` is, or would be, in `replies`. Returns `None` for a sequence before the first.
+    /// Returns where the reply of `sequence` is, or would be, in `replies`. Returns `None` for a sequence
+    /// before the first.
     fn position(&self, sequence: Sequence) -> Option<usize> {
         self.replies.len().checked_sub(usize::try_from(self.last_sequence.next().since(sequence)).ok()?)
     }
@@ -139,8 +142,8 @@ impl Record {
         Arc::make_mut(&mut self.replies).push_back(reply);
     }
 
-    /// Returns the event that the client must have before it gets results from after `event`. A session that was given
-    /// up misses events, so its client gets no further results.
+    /// Returns the event that the client must have before it gets results from after `event`. A session that
+    /// was given up misses events, so its client gets no further results.
     pub(super) fn needed(&self, event: Index) -> Index {
         if self.given_up { NEVER } else { event }
     }
@@ -151,8 +154,8 @@ impl Record {
         ReplyHeader { sequence, index, event_index: self.needed(event_index), outcome }
     }
 
-    /// Returns the kept reply of a consumed sequence, or the notice that it is gone. The flag states whether the reply
-    /// may have to wait for acknowledgements.
+    /// Returns the kept reply of a consumed sequence, or the notice that it is gone. The flag states whether
+    /// the reply may have to wait for acknowledgements.
     pub(super) fn answer(&self, sequence: Sequence) -> (ReplyHeader, Bytes, bool) {
         match self.position(sequence).and_then(|position| self.replies.get(position)) {
             Some(reply) => (self.header(sequence, reply), reply.body.clone(), reply.atomic),

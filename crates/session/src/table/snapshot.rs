@@ -8,11 +8,11 @@
 //! | `leaderships` | 1 | a list of [`Leadership`]s in ascending order; postcard. Left out if it is empty |
 //! | `machine` | 1 | the state machine's snapshot, up to the trailer |
 //!
-//! The state machine writes its state as a stream, so its length is not known before. The length of the last part is
-//! therefore [`TO_THE_TRAILER`], and the snapshot ends with the true length as `u64 LE`.
+//! The state machine writes its state as a stream, so its length is not known before. The length of the last
+//! part is therefore [`TO_THE_TRAILER`], and the snapshot ends with the true length as `u64 LE`.
 //!
-//! Equal states give equal bytes. An event body that several outboxes share is written once, and is shared again after
-//! it was read.
+//! Equal states give equal bytes. An event body that several outboxes share is written once, and is shared
+//! again after it was read.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -135,14 +135,14 @@ impl Table {
         Ok(())
     }
 
-    /// Replaces the state by a restored one. Returns the former state, so that the caller can drop it elsewhere: this
-    /// takes time.
+    /// Replaces the state by a restored one. Returns the former state, so that the caller can drop it
+    /// elsewhere: this takes time.
     pub fn replace(&mut self, restored: Restored) -> Restored {
         Restored(core::mem::replace(&mut self.state, restored.0))
     }
 
-    /// Returns a hash of the replicated state for checkers. Replicas that applied the same entries have equal hashes.
-    /// The call encodes the whole state in memory.
+    /// Returns a hash of the replicated state for checkers. Replicas that applied the same entries have equal
+    /// hashes. The call encodes the whole state in memory.
     #[must_use]
     pub fn digest(&self) -> u64 {
         let mut bytes = Vec::new();
@@ -156,8 +156,8 @@ impl Table {
 
 impl SnapshotSource for Source {
     fn write_to(&mut self, out: &mut dyn Write) -> io::Result<()> {
-        // The sessions are encoded twice, first to get their length. To hold the encoded bytes could almost double the
-        // memory.
+        // The sessions are encoded twice, first to get their length. To hold the encoded bytes could almost
+        // double the memory.
         let mut length = Counted { out: &mut io::sink(), count: 0 };
         self.state.write(&mut length)?;
         begin_part(out, SESSIONS, length.count)?;
@@ -256,8 +256,8 @@ impl State {
         Ok(())
     }
 
-    /// Returns the encoded leaderships. Empty if there are none, so that servers that do not know this part can read
-    /// the rest.
+    /// Returns the encoded leaderships. Empty if there are none, so that servers that do not know this part
+    /// can read the rest.
     fn leaderships_part(&self) -> Bytes {
         let list: Vec<Leadership> = self.leaderships.iter().collect();
         if list.is_empty() { Bytes::new() } else { codec::to_bytes(&list) }
@@ -376,7 +376,8 @@ impl EventImage {
         EventImage { index, atomic: event.atomic, bodies: stored.numbers.clone(), parts: event.parts.clone() }
     }
 
-    /// Returns the event with its bodies. They must be in the order in which the parts first use them, each once.
+    /// Returns the event with its bodies. They must be in the order in which the parts first use them, each
+    /// once.
     fn draft(&self, bodies: &mut Bodies) -> Result<Draft, RestoreError> {
         let mut draft = Draft::default();
         let mut seen = 0;

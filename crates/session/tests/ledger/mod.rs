@@ -16,11 +16,13 @@ use serde::{Deserialize, Serialize};
 /// - `timer N` sets a timer to N.
 /// - `watch` makes the session a watcher.
 /// - `tell TEXT` publishes the text to all watchers.
-/// - `send A,B TEXT` publishes it to the sessions A and B. Several such orders may follow, separated by semicolons.
+/// - `send A,B TEXT` publishes it to the sessions A and B. Several such orders may follow, separated by
+///   semicolons.
 /// - `fill N A,B` publishes N bytes.
 ///
-/// A `!` before a command delays its reply until the events are acknowledged. Watchers also get `fired` from timers,
-/// and `ended N` after session N has ended. Each event is for the instance with the number of its session.
+/// A `!` before a command delays its reply until the events are acknowledged. Watchers also get `fired` from
+/// timers, and `ended N` after session N has ended. Each event is for the instance with the number of its
+/// session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ledger {
     pub(crate) applied: Vec<Applied>,

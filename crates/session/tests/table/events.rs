@@ -178,7 +178,8 @@ fn rule_e3_an_overflow_gives_a_session_up_in_its_term_only() {
     let info = replica.table.session(SessionId(1)).expect("open");
     assert_eq!((info.given_up, info.event_index), (true, Index(3)));
     assert_eq!(replica.table.withheld().collect::<Vec<_>>(), [SessionId(1)]);
-    // Its commands are applied, but its client must not get the results, because it misses events from now on.
+    // Its commands are applied, but its client must not get the results, because it misses events from now
+    // on.
     assert_eq!(reply_of(&replica.command(1, "do")), (false, false, u64::MAX));
     assert_eq!(info.needed_event, Index(u64::MAX));
     assert!(replica.expire(1).contains(&Effect::Ended {

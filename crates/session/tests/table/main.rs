@@ -1,5 +1,5 @@
-//! Tests the replicated table and the leader's record of its events, by rules, reference models and the bytes of
-//! snapshots.
+//! Tests the replicated table and the leader's record of its events, by rules, reference models and the bytes
+//! of snapshots.
 
 mod commands;
 mod deliveries;

@@ -36,7 +36,8 @@ impl World {
         self.log.push(Entry { id: EntryId::new(self.term, index), time, kind, payload });
     }
 
-    /// Commits entries through an index. The leader applies them at once and reports their effects to the clients.
+    /// Commits entries through an index. The leader applies them at once and reports their effects to the
+    /// clients.
     pub(super) fn commit(&mut self, through: usize) {
         self.committed = through;
         while let Some(entry) = self.next_to_apply(self.leader) {

@@ -1,5 +1,5 @@
-//! Events between the leader and its clients. Each client must get them once, in order and without gaps, and before
-//! later results.
+//! Events between the leader and its clients. Each client must get them once, in order and without gaps, and
+//! before later results.
 
 use std::collections::BTreeMap;
 
@@ -166,7 +166,8 @@ impl World {
         self.coverage.events += 1;
     }
 
-    /// Checks that all events at or before an index were delivered. A result that ends with its session need not wait.
+    /// Checks that all events at or before an index were delivered. A result that ends with its session need
+    /// not wait.
     pub(super) fn check_events_before(&self, client: usize, index: Index) {
         let of = &self.clients[client];
         let next = self.next_event(client);

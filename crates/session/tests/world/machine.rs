@@ -13,7 +13,8 @@ use crate::ledger::Ledger;
 #[derive(Clone, Default)]
 pub(crate) struct Machine(pub(crate) Ledger);
 
-/// Returns a command for the ledger in the envelope of an instance. Without an envelope if `instance` is zero.
+/// Returns a command for the ledger in the envelope of an instance. Without an envelope if `instance` is
+/// zero.
 pub(crate) fn command_of(instance: u64, body: &Bytes) -> Bytes {
     if instance == 0 {
         return body.clone();

@@ -1,9 +1,9 @@
-//! Clients and servers joined by an unreliable link, without consensus. The servers share one log, and each applies it
-//! at its own pace.
+//! Clients and servers joined by an unreliable link, without consensus. The servers share one log, and each
+//! applies it at its own pace.
 //!
-//! Random numbers replace consensus: they decide which server leads, which entries are lost with a leader, and when a
-//! quorum round completes. Links lose, delay and cut. Frames on a cut link may still arrive, after frames on its
-//! successor. Clocks drift by at most ρ.
+//! Random numbers replace consensus: they decide which server leads, which entries are lost with a leader,
+//! and when a quorum round completes. Links lose, delay and cut. Frames on a cut link may still arrive, after
+//! frames on its successor. Clocks drift by at most ρ.
 
 mod consensus;
 mod coverage;

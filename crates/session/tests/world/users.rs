@@ -30,8 +30,8 @@ impl World {
         deadline: Option<Duration>,
     ) -> Option<Sequence> {
         let now = self.now(client);
-        // Submitted like a command from `Drop`. Such a command is never given up, so it can't end while servers refuse
-        // every command.
+        // Submitted like a command from `Drop`. Such a command is never given up, so it can't end while
+        // servers refuse every command.
         let detached = self.below(8) == 0 && deadline.is_none() && self.faults.refusals < 1_000;
         let body = Bytes::copy_from_slice(body.as_bytes());
         let deadline = deadline.map(|within| now + within);

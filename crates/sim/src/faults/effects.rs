@@ -149,7 +149,8 @@ impl State {
         self.say(Some(machine), Source::Fault, format!("{what} for {}", seconds(until - self.now)));
     }
 
-    /// Carries out the crash that waits for this machine. `before` is the change of the disk that it prevents.
+    /// Carries out the crash that waits for this machine. `before` is the change of the disk that it
+    /// prevents.
     pub(crate) fn strike(&mut self, machine: usize, before: Option<Change>) {
         let Some(Doom { loses_power, until }) = self.machines[machine].doom else { return };
         let what = if loses_power { "loses power" } else { "crashes" };
@@ -186,7 +187,8 @@ impl State {
 
     /// Lets a trap catch a call. Returns the time at which the call leaves its machine.
     ///
-    /// The scheduler can't stop a task in the middle of a poll. For the machine that is called, a request that leaves late is the same.
+    /// The scheduler can't stop a task in the middle of a poll. For the machine that is called, a request
+    /// that leaves late is the same.
     pub(crate) fn before_call(&mut self, caller: usize, called: usize) -> Time {
         let now = self.now;
         self.traps.retain(|trap| now < trap.latest);
@@ -224,7 +226,8 @@ impl State {
         self.at(until, move |_| state().machines[machine].disk.make_room(quota));
     }
 
-    /// Isolates a machine, or cuts it off from the machines and in the directions that the fault's detail chooses.
+    /// Isolates a machine, or cuts it off from the machines and in the directions that the fault's detail
+    /// chooses.
     fn cut_off(&mut self, Strike { fault, machine, until, detail, drawn_until }: Strike) {
         // Connections may time out meanwhile. Only then does a server miss entries, and need a snapshot.
         let breaks = drawn_until.is_some() && detail >> 63 == 1;
@@ -239,7 +242,8 @@ impl State {
         self.separate(machine, if some.is_empty() { &all } else { &some }, directions, until, breaks);
     }
 
-    /// Cuts the ways out of a machine to the others, the ways in from them, or both. If `breaks` holds, their connections are lost.
+    /// Cuts the ways out of a machine to the others, the ways in from them, or both. If `breaks` holds, their
+    /// connections are lost.
     pub(super) fn separate(
         &mut self,
         machine: usize,
@@ -278,7 +282,8 @@ impl State {
         self.mend(ways);
     }
 
-    /// Nothing but its timeout ends a session against the client's will. Otherwise the cluster would break the promise of its guards.
+    /// Nothing but its timeout ends a session against the client's will. Otherwise the cluster would break
+    /// the promise of its guards.
     fn end_session(&mut self, machine: usize, until: Time) {
         self.say(
             Some(machine),

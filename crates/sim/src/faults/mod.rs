@@ -27,18 +27,22 @@ const EXPIRY: u64 = 12 * SECOND;
 pub enum Fault {
     /// The process stands still and its clock goes on, as after `SIGSTOP`.
     Pause,
-    /// The process is paused between a check and its effect. An effect is a call of a [`Service`](crate::Service), or a write
-    /// to a [`Stream`](crate::Stream) that it has dialled. If the fault names the machine that is called, it hits the next caller.
+    /// The process is paused between a check and its effect. An effect is a call of a
+    /// [`Service`](crate::Service), or a write to a [`Stream`](crate::Stream) that it has dialled. If the
+    /// fault names the machine that is called, it hits the next caller.
     PauseAtCall,
-    /// The process and its clock stand still, as in a paused virtual machine. Guards don't protect against this; fencing does.
+    /// The process and its clock stand still, as in a paused virtual machine. Guards don't protect against
+    /// this; fencing does.
     PauseVm,
     /// The process is killed. Its machine closes its connections and keeps its writes.
     Crash,
-    /// The machine loses power, if possible during a write. Writes that were not synced are lost or torn. Other machines learn nothing.
+    /// The machine loses power, if possible during a write. Writes that were not synced are lost or torn.
+    /// Other machines learn nothing.
     PowerCut,
     /// The machine and all servers lose power within 300 ms, each during a write if possible.
     Blackout,
-    /// The machine is cut off from all others. Its packets wait. After half of the drawn partitions, the connections break instead.
+    /// The machine is cut off from all others. Its packets wait. After half of the drawn partitions, the
+    /// connections break instead.
     Isolate,
     /// The machine is cut off from some others, perhaps in one direction only.
     Partition,
@@ -50,7 +54,8 @@ pub enum Fault {
     SlowDisk,
     /// A server's disk has no room for new files.
     FullDisk,
-    /// The machine is cut off from the servers until one of its sessions has expired. It still reaches all other machines.
+    /// The machine is cut off from the servers until one of its sessions has expired. It still reaches all
+    /// other machines.
     EndSession,
     /// An operator asks the leader to hand over: to the server on this machine, or else to any other.
     ChangeLeader,
@@ -80,8 +85,8 @@ impl Fault {
 }
 
 impl World {
-    /// Lets this much time pass under the [usual faults](Fault::USUAL). The seed draws one every 2.5 seconds on average. Afterwards all
-    /// faults are over, but the cluster may still need time to recover.
+    /// Lets this much time pass under the [usual faults](Fault::USUAL). The seed draws one every 2.5 seconds
+    /// on average. Afterwards all faults are over, but the cluster may still need time to recover.
     ///
     /// Meanwhile all machines are busy: their timers fire up to a [tick](crate::Simulation::tick) late.
     #[track_caller]
@@ -89,7 +94,8 @@ impl World {
         self.run_with(Fault::USUAL, time);
     }
 
-    /// As [`World::run_with_faults`], with these kinds of faults. A kind that is listed twice is drawn more often.
+    /// As [`World::run_with_faults`], with these kinds of faults. A kind that is listed twice is drawn more
+    /// often.
     ///
     /// # Panics
     /// If none of them can hit a machine.
@@ -127,7 +133,8 @@ impl World {
         }
     }
 
-    /// Draws a fault that ends until `end`. The number of draws does not depend on the state, so shrinking keeps the later faults.
+    /// Draws a fault that ends until `end`. The number of draws does not depend on the state, so shrinking
+    /// keeps the later faults.
     fn draw(&mut self, kinds: &[Fault], end: u64) -> Option<Strike> {
         let fault = *kinds.choose(&mut self.faults)?;
         let victims = self.victims(fault);

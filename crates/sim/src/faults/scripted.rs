@@ -79,8 +79,8 @@ impl World {
         }
     }
 
-    /// Lets time pass until a server leads, and returns the name of its machine. A leader that is paused or cut off counts until another
-    /// one is elected.
+    /// Lets time pass until a server leads, and returns the name of its machine. A leader that is paused or
+    /// cut off counts until another one is elected.
     ///
     /// # Panics
     /// If no server leads within ten minutes.
@@ -93,7 +93,8 @@ impl World {
         name.expect("no server leads: start a cluster, and end the faults that keep a majority apart")
     }
 
-    /// Lets the leader hand over, and lets time pass until another server leads. Returns the name of its machine.
+    /// Lets the leader hand over, and lets time pass until another server leads. Returns the name of its
+    /// machine.
     ///
     /// # Panics
     /// If no other server leads within ten minutes.

@@ -1,6 +1,8 @@
-//! The network between the machines. As with TCP, a connection neither loses nor reorders bytes unless it breaks. A partition delays them.
+//! The network between the machines. As with TCP, a connection neither loses nor reorders bytes unless it
+//! breaks. A partition delays them.
 //!
-//! An address is the name of a machine, a colon and a port. The kernel of a paused process still accepts connections and bytes.
+//! An address is the name of a machine, a colon and a port. The kernel of a paused process still accepts
+//! connections and bytes.
 
 mod socket;
 mod stream;

@@ -141,7 +141,8 @@ impl State {
         if self.machines[machine].has_power {
             self.send(socket, if had_read_all { Segment::End } else { Segment::Reset });
         } else {
-            // A machine without power tells nothing. The other end learns of the loss when it sends again, or by a probe.
+            // A machine without power tells nothing. The other end learns of the loss when it sends again, or
+            // by a probe.
             self.at(self.now + KEEP_ALIVE, move |_| state().send(socket, Segment::Reset));
         }
     }
@@ -168,7 +169,8 @@ impl State {
         }
     }
 
-    /// Returns the machine and the port of an address. The usual names of loopback stand for the caller's machine.
+    /// Returns the machine and the port of an address. The usual names of loopback stand for the caller's
+    /// machine.
     fn resolve(&self, life: Life, address: &str) -> io::Result<(usize, u16)> {
         let invalid = |problem: String| io::Error::new(ErrorKind::InvalidInput, problem);
         let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
@@ -251,7 +253,8 @@ impl End {
         Poll::Ready(Ok(()))
     }
 
-    /// Waits for pieces, and lets `take` remove some. It returns their length in bytes. The result is `false` after the last piece.
+    /// Waits for pieces, and lets `take` remove some. It returns their length in bytes. The result is `false`
+    /// after the last piece.
     pub(super) fn poll_receive(
         &self,
         context: &Context<'_>,

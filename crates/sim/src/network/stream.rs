@@ -11,7 +11,8 @@ use super::socket::{End, Port};
 use crate::Process;
 
 impl Process {
-    /// Listens for [streams](Stream) at an address of this machine, such as `0.0.0.0:80`. Port zero stands for a free one.
+    /// Listens for [streams](Stream) at an address of this machine, such as `0.0.0.0:80`. Port zero stands
+    /// for a free one.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -46,12 +47,14 @@ impl Process {
     }
 }
 
-/// Takes the place of tokio's `TcpListener`. See [`Process::bind`]. With the feature `axum`, `axum::serve` accepts it.
+/// Takes the place of tokio's `TcpListener`. See [`Process::bind`]. With the feature `axum`, `axum::serve`
+/// accepts it.
 #[derive(Debug)]
 pub struct Listener(Port);
 
 impl Listener {
-    /// Waits for a connection, and returns it with the name of the other machine. The future may be dropped at any time.
+    /// Waits for a connection, and returns it with the name of the other machine. The future may be dropped
+    /// at any time.
     pub async fn accept(&mut self) -> (Stream, String) {
         let end = self.0.accept().await;
         let remote = end.remote();
@@ -80,7 +83,8 @@ impl axum::serve::Listener for Listener {
     }
 }
 
-/// Takes the place of tokio's `TcpStream`. It obeys all faults, and a write waits while the other end has 256 KiB to read.
+/// Takes the place of tokio's `TcpStream`. It obeys all faults, and a write waits while the other end has
+/// 256 KiB to read.
 #[derive(Debug)]
 pub struct Stream(End);
 

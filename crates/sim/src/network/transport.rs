@@ -109,7 +109,8 @@ impl FrameReceiver for Receiving {
         let receive = poll_fn(|context| {
             self.0.poll_receive(context, |inbox| {
                 let bytes = inbox.iter().map(Bytes::len).sum();
-                // A copy, as from a real socket. Otherwise the receiver would keep blocks of the sender's heap.
+                // A copy, as from a real socket. Otherwise the receiver would keep blocks of the sender's
+                // heap.
                 frames.extend(inbox.drain(..).map(|frame| Bytes::copy_from_slice(&frame)));
                 bytes
             })

@@ -40,7 +40,8 @@ impl fmt::Display for Case {
     }
 }
 
-/// Returns the case that the environment asks this simulation to replay. `ordinal` counts the simulations of a test function from 1.
+/// Returns the case that the environment asks this simulation to replay. `ordinal` counts the simulations of
+/// a test function from 1.
 pub(super) fn replayed(ordinal: usize) -> Result<Option<Case>, String> {
     let Some(text) = variable(SEED) else { return Ok(None) };
     let (meant, case) = parse_case(&text).ok_or_else(|| {

@@ -1,8 +1,9 @@
 //! Runs each case in a new process of the test's executable.
 //!
-//! Tokio seeds `select!` and `watch` from a counter of the whole process, and only `--cfg tokio_unstable` can change that. So a run
-//! replays only in a process of its own. That child calls the test function again. It gets the outcomes of the function's earlier
-//! simulations from its parent, runs one case of the next one, and exits.
+//! Tokio seeds `select!` and `watch` from a counter of the whole process, and only `--cfg tokio_unstable` can
+//! change that. So a run replays only in a process of its own. That child calls the test function again. It
+//! gets the outcomes of the function's earlier simulations from its parent, runs one case of the next one,
+//! and exits.
 
 use std::cell::RefCell;
 use std::io::{self, Read, Write};
@@ -61,7 +62,8 @@ thread_local! {
     static EARLIER: RefCell<Vec<Outcome>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Returns the outcome of a simulation. A parent gets it from `search`. A child that has reached its simulation does not return.
+/// Returns the outcome of a simulation. A parent gets it from `search`. A child that has reached its
+/// simulation does not return.
 #[track_caller]
 pub(super) fn outcome(
     settings: &Settings,

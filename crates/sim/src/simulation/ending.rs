@@ -1,6 +1,8 @@
-//! One run, inside its child process. It ends with its scenario, or by a panic, an exit, a stray thread or a stall.
+//! One run, inside its child process. It ends with its scenario, or by a panic, an exit, a stray thread or a
+//! stall.
 //!
-//! Nothing unwinds after a failure. The thread that fails stops for good, and the test's thread reports and exits.
+//! Nothing unwinds after a failure. The thread that fails stops for good, and the test's thread reports and
+//! exits.
 
 use std::backtrace::Backtrace;
 use std::cell::Cell;
@@ -191,7 +193,8 @@ pub(crate) fn fail_on_stray_thread() {
     ))
 }
 
-/// Returns the innermost function of a backtrace that belongs neither to the standard library nor to the simulator.
+/// Returns the innermost function of a backtrace that belongs neither to the standard library nor to the
+/// simulator.
 fn starter(backtrace: &Backtrace) -> Option<String> {
     let text = backtrace.to_string();
     let functions = text.lines().filter_map(|line| Some(line.split_once(": ")?.1));

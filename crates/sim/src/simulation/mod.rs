@@ -19,8 +19,9 @@ const MOST_SEEDS: usize = 10_000_000;
 
 /// A test that runs one scenario with many seeds.
 ///
-/// Each seed runs in a new process of the test's executable, which calls the test function again. So code before the simulation runs
-/// once for each seed, and the scenario can't change variables of the test function.
+/// Each seed runs in a new process of the test's executable, which calls the test function again. So code
+/// before the simulation runs once for each seed, and the scenario can't change variables of the test
+/// function.
 ///
 /// ```
 /// use std::time::Duration;
@@ -58,7 +59,8 @@ pub(crate) struct Settings {
 }
 
 impl Simulation {
-    /// Returns a simulation with one run for each seed. It takes the first ten million, so the range may be endless.
+    /// Returns a simulation with one run for each seed. It takes the first ten million, so the range may be
+    /// endless.
     pub fn seeds(seeds: impl IntoIterator<Item = u64>) -> Self {
         let settings = Settings {
             tick: Duration::from_millis(10),
@@ -77,8 +79,9 @@ impl Simulation {
         self
     }
 
-    /// Sets how late a timer may fire under drawn faults, and in the servers of [`World::cluster`]. The default is 10 ms. At other times, the
-    /// timers of programs are exact to a millisecond. A shorter tick is slower.
+    /// Sets how late a timer may fire under drawn faults, and in the servers of [`World::cluster`]. The
+    /// default is 10 ms. At other times, the timers of programs are exact to a millisecond. A shorter tick is
+    /// slower.
     pub fn tick(mut self, tick: Duration) -> Self {
         self.settings.tick = tick;
         self
@@ -90,26 +93,30 @@ impl Simulation {
         self
     }
 
-    /// Sets the most verbose level of the program's `tracing` events that the timeline has. The default is `INFO`.
+    /// Sets the most verbose level of the program's `tracing` events that the timeline has. The default is
+    /// `INFO`.
     pub fn level(mut self, level: Level) -> Self {
         self.settings.level = level;
         self
     }
 
-    /// Lets programs start threads, which otherwise fails the run. Such threads have the real clock and real random numbers, and
-    /// virtual time does not wait for them. So the run may not replay.
+    /// Lets programs start threads, which otherwise fails the run. Such threads have the real clock and real
+    /// random numbers, and virtual time does not wait for them. So the run may not replay.
     pub fn allow_threads(mut self) -> Self {
         self.settings.allows_threads = true;
         self
     }
 
-    /// Runs the seeds until one fails, on all cores. Every 16th seed runs twice, to check that the program replays.
+    /// Runs the seeds until one fails, on all cores. Every 16th seed runs twice, to check that the program
+    /// replays.
     ///
-    /// The variable `ATOMIX_SEEDS=1000..2000` replaces the seeds. `ATOMIX_SEED=17` runs one seed, and prints its whole timeline.
+    /// The variable `ATOMIX_SEEDS=1000..2000` replaces the seeds. `ATOMIX_SEED=17` runs one seed, and prints
+    /// its whole timeline.
     ///
     /// # Panics
-    /// If a seed fails: with the fewest faults that the simulator finds for it, its timeline, and the command that replays it. Also if
-    /// two runs of a seed differ, or no seed reaches a mark of [`Simulation::must_reach`].
+    /// If a seed fails: with the fewest faults that the simulator finds for it, its timeline, and the command
+    /// that replays it. Also if two runs of a seed differ, or no seed reaches a mark of
+    /// [`Simulation::must_reach`].
     #[track_caller]
     pub fn check(self, scenario: impl FnOnce(&mut World) + Send) -> Summary {
         let outcome = child::outcome(&self.settings, scenario, |runner| match self.search(runner) {
@@ -145,7 +152,8 @@ impl Simulation {
         }
     }
 
-    /// Runs all seeds, also after one has failed, and returns their runs in order. Variables of the environment don't change the seeds.
+    /// Runs all seeds, also after one has failed, and returns their runs in order. Variables of the
+    /// environment don't change the seeds.
     ///
     /// # Panics
     /// If the test's executable can't run the simulation.

@@ -14,7 +14,8 @@ const REPEAT_EVERY: usize = 16;
 /// Most runs that shrinking may take.
 const SHRINK_RUNS: usize = 200;
 
-/// Calls `job` for the numbers below `count`, on all cores, until it returns a result. Returns the result of the lowest number.
+/// Calls `job` for the numbers below `count`, on all cores, until it returns a result. Returns the result of
+/// the lowest number.
 fn first_of<T: Send>(count: usize, job: impl Fn(usize) -> Option<T> + Sync) -> Option<T> {
     let (next, found) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let work = || {
@@ -67,7 +68,8 @@ pub(super) fn check(runner: &Runner, seeds: &[u64]) -> Result<Summary, String> {
 /// Returns the report of a run that has failed.
 fn explain(runner: &Runner, failed: Run) -> Result<String, String> {
     let whole = Case::whole(failed.seed);
-    // Each further run of a stall would take the whole patience. A process that has died has not told its faults.
+    // Each further run of a stall would take the whole patience. A process that has died has not told its
+    // faults.
     let stalls = |failure: &Failure| failure.place.is_none() && failure.message.contains(ending::STALL);
     if failed.failure.as_ref().is_some_and(stalls) || failed.faults == 0 && failed.time.is_zero() {
         return Ok(report::failure(&failed, &whole, failed.faults, &runner.replay_command(&whole)));
@@ -81,7 +83,8 @@ fn explain(runner: &Runner, failed: Run) -> Result<String, String> {
     Ok(report::failure(&run, &case, drawn, &runner.replay_command(&case)))
 }
 
-/// Leaves out faults while the run still fails at the same place: first in large groups, and at last one by one.
+/// Leaves out faults while the run still fails at the same place: first in large groups, and at last one by
+/// one.
 fn shrink(runner: &Runner, failed: Run) -> (Case, Run) {
     let place = |run: &Run| run.failure.as_ref().map(|failure| failure.place.clone());
     let (seed, wanted) = (failed.seed, place(&failed));

@@ -106,7 +106,8 @@ impl World {
         self.add_servers((1..=servers).map(|number| format!("server-{number}")), Kind::Server, &program);
     }
 
-    /// Starts a program that embeds a server on each of these machines. They form the cluster. Otherwise as [`World::processes`].
+    /// Starts a program that embeds a server on each of these machines. They form the cluster. Otherwise as
+    /// [`World::processes`].
     ///
     /// ```
     /// # use std::time::Duration;
@@ -140,8 +141,9 @@ impl World {
 
     /// Starts a program on each of these machines.
     ///
-    /// The program starts again after a crash, and a second after it has returned an error. An error before the first fault fails the
-    /// run, because nothing excuses it. So does a panic in any task. After `Ok`, the process ends with all its tasks, as `main` would.
+    /// The program starts again after a crash, and a second after it has returned an error. An error before
+    /// the first fault fails the run, because nothing excuses it. So does a panic in any task. After `Ok`,
+    /// the process ends with all its tasks, as `main` would.
     #[track_caller]
     pub fn processes(
         &mut self,
@@ -154,7 +156,8 @@ impl World {
         }
     }
 
-    /// Runs a program once, on a new machine, and returns its result. Time passes until then. Use it to prepare or check the cluster.
+    /// Runs a program once, on a new machine, and returns its result. Time passes until then. Use it to
+    /// prepare or check the cluster.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -279,13 +282,14 @@ impl World {
         self.test.random_range(range)
     }
 
-    /// Lets the timers of programs fire up to a [tick](crate::Simulation::tick) late from now on, as under drawn faults. A scenario in
-    /// which programs mostly wait then runs several times faster.
+    /// Lets the timers of programs fire up to a [tick](crate::Simulation::tick) late from now on, as under
+    /// drawn faults. A scenario in which programs mostly wait then runs several times faster.
     pub fn coarse_timers(&mut self) {
         self.has_coarse_timers = true;
     }
 
-    /// Lets panics whose message contains this text unwind as usual, instead of failing the run. It is for handlers that panic on purpose.
+    /// Lets panics whose message contains this text unwind as usual, instead of failing the run. It is for
+    /// handlers that panic on purpose.
     pub fn tolerate_panics(&mut self, text: &str) {
         state().journal.tolerated.push(text.into());
     }

@@ -1,7 +1,8 @@
 //! Takes the next event, and runs the process that it concerns.
 //!
-//! Tokio does not tell when its next timer is due. So each process also runs once in each tick, and its timers fire late by at most a
-//! tick. Ticks cost time. So they are long for servers, and under drawn faults, where they stand for a busy machine.
+//! Tokio does not tell when its next timer is due. So each process also runs once in each tick, and its
+//! timers fire late by at most a tick. Ticks cost time. So they are long for servers, and under drawn faults,
+//! where they stand for a busy machine.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -219,7 +220,8 @@ impl World {
         }
     }
 
-    /// Does one step of blocking work. If the machine is about to crash, the crash can fall between two changes of the disk.
+    /// Does one step of blocking work. If the machine is about to crash, the crash can fall between two
+    /// changes of the disk.
     fn step_work(&self, life: Life, work: &mut dyn Blocking) -> Step {
         let is_doomed = state().machines[life.machine].doom.is_some();
         let running = self.slots[life.machine].running.as_ref().filter(|_| is_doomed);
@@ -228,7 +230,8 @@ impl World {
             let interrupt = move |change: Change| {
                 let odds = if change == Change::Sync { 2 } else { 8 };
                 if state().is_alive(life) && state().machines[life.machine].devices.random_ratio(1, odds) {
-                    // The tasks of a real process run beside its disk. So what the job has reported so far gets out.
+                    // The tasks of a real process run beside its disk. So what the job has reported so far
+                    // gets out.
                     drop(runtime.run(shown));
                     state().strike(life.machine, Some(change));
                 }

@@ -9,8 +9,9 @@ use crate::shared::{Offset, micros, state};
 impl World {
     /// Sets the wall clock of a machine this far ahead of the virtual time. No time passes.
     ///
-    /// The offset replaces an earlier one, so `SystemTime::now()` jumps, and zero sets the clock right again. `Instant`, timers and
-    /// sessions are not affected. The offset survives restarts and power cuts. It needs Linux with glibc, and the feature `libc`.
+    /// The offset replaces an earlier one, so `SystemTime::now()` jumps, and zero sets the clock right again.
+    /// `Instant`, timers and sessions are not affected. The offset survives restarts and power cuts. It needs
+    /// Linux with glibc, and the feature `libc`.
     ///
     /// The machine may be added later. If the scenario ends without a machine of this name, the run fails.
     ///

@@ -12,7 +12,8 @@ use tokio::time::sleep;
 
 use crate::{SECOND, assert_has, report};
 
-/// Returns the whole seconds by which a reading is ahead of the virtual time, which begins at 2027-01-15 08:00:01 UTC.
+/// Returns the whole seconds by which a reading is ahead of the virtual time, which begins at 2027-01-15
+/// 08:00:01 UTC.
 fn lead(shown: SystemTime) -> i64 {
     let shown = shown.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
     (shown - 1_800_000_001.0 - now().as_secs_f64()).round() as i64

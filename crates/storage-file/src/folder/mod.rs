@@ -31,7 +31,8 @@ const ZEROS_PER_SYNC: u64 = 4 << 20;
 const OPEN_FILES: usize = 64;
 /// Pause before the next attempt to open a file when no descriptor was available.
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(50);
-/// Interval between two checks that the directory is at its path and has its files. Each check costs as much as a few writes.
+/// Interval between two checks that the directory is at its path and has its files. Each check costs as much
+/// as a few writes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Most buffers of one system call (`IOV_MAX`).
 const PARTS: usize = 1024;
@@ -60,9 +61,11 @@ struct Folder {
     _lock: Option<File>,
     /// Whether all changes are refused.
     read_only: bool,
-    /// Open files. All forks share them, so that no fork continues to read a file that another fork has replaced.
+    /// Open files. All forks share them, so that no fork continues to read a file that another fork has
+    /// replaced.
     open: Mutex<BTreeMap<String, Arc<File>>>,
-    /// Files that must exist, unless another process has removed them. A name leaves this set before its file goes.
+    /// Files that must exist, unless another process has removed them. A name leaves this set before its file
+    /// goes.
     expected: Mutex<BTreeSet<String>>,
 }
 
@@ -75,14 +78,15 @@ struct Prepared {
 }
 
 impl FolderDisk {
-    /// Opens a directory, creates it and its parents if necessary, and locks it. The lock ends when this value and all
-    /// its forks are dropped, or when the process ends.
+    /// Opens a directory, creates it and its parents if necessary, and locks it. The lock ends when this
+    /// value and all its forks are dropped, or when the process ends.
     ///
-    /// Access is restricted to the owner of the directory, unless it contains files that do not belong to a server.
+    /// Access is restricted to the owner of the directory, unless it contains files that do not belong to a
+    /// server.
     ///
     /// # Errors
-    /// [`StorageError::InUse`] if another process uses it, [`StorageError::Unusable`] if it can't be created or
-    /// written. [`StorageError::Foreign`] if it is new, and a directory in it has a restored state.
+    /// [`StorageError::InUse`] if another process uses it, [`StorageError::Unusable`] if it can't be created
+    /// or written. [`StorageError::Foreign`] if it is new, and a directory in it has a restored state.
     pub fn open(path: impl AsRef<Path>) -> Result<FolderDisk, StorageError> {
         // The process may change its working directory later.
         let path = std::path::absolute(path);
@@ -101,8 +105,8 @@ impl FolderDisk {
             .open(path.join(LOCK));
         let lock = lock.map_err(|error| unusable("can't write in the data directory", error))?;
         locked(path, lock.try_lock())?;
-        // Lock the directory too, because an operator may have deleted the lock file. Some file systems can't lock
-        // directories.
+        // Lock the directory too, because an operator may have deleted the lock file. Some file systems can't
+        // lock directories.
         if let Err(TryLockError::WouldBlock) = handle.try_lock() {
             return Err(StorageError::InUse(path.display().to_string()));
         }
@@ -119,16 +123,17 @@ impl FolderDisk {
 
     /// Opens a directory only for reading. It changes nothing, and needs no permission to write.
     ///
-    /// As long as this value or a fork exists, no server can start in the directory, but other readers can open it. If
-    /// there is no lock file, none is created.
+    /// As long as this value or a fork exists, no server can start in the directory, but other readers can
+    /// open it. If there is no lock file, none is created.
     ///
     /// # Errors
-    /// [`StorageError::InUse`] if another process uses it, [`StorageError::Unusable`] if it can't be read or is not a
-    /// directory.
+    /// [`StorageError::InUse`] if another process uses it, [`StorageError::Unusable`] if it can't be read or
+    /// is not a directory.
     pub fn open_read_only(path: impl AsRef<Path>) -> Result<FolderDisk, StorageError> {
         let path = path.as_ref();
         let unusable = |what, error| unusable(path, what, error);
-        // Read the names now, because a regular file at this path would otherwise cause a less helpful error later.
+        // Read the names now, because a regular file at this path would otherwise cause a less helpful error
+        // later.
         std::fs::read_dir(path).map_err(|error| unusable("can't read the data directory", error))?;
         let handle = File::open(path).map_err(|error| unusable("can't open the data directory", error))?;
         let lock = match File::open(path.join(LOCK)) {
@@ -148,8 +153,8 @@ impl FolderDisk {
 
     /// Like [`FolderDisk::open_read_only`], for a directory that a server has used.
     ///
-    /// A server could start in an empty directory. But an operator who reads one expects data, and probably named the
-    /// wrong directory.
+    /// A server could start in an empty directory. But an operator who reads one expects data, and probably
+    /// named the wrong directory.
     pub(crate) fn open_used(path: &Path) -> Result<FolderDisk, StorageError> {
         let mut disk = FolderDisk::open_read_only(path)?;
         let files = disk.list().map_err(failed("list", "the data directory"))?;
@@ -171,8 +176,8 @@ impl FolderDisk {
         }
     }
 
-    /// Returns the name of a file that the directory has lost. Detects the removal of `file` at once. Detects a moved
-    /// directory, and the removal of other files with data, within [`CHECK_INTERVAL`].
+    /// Returns the name of a file that the directory has lost. Detects the removal of `file` at once. Detects
+    /// a moved directory, and the removal of other files with data, within [`CHECK_INTERVAL`].
     fn lost_file(&mut self, file: &File, name: &str) -> Option<String> {
         let Ok(own @ (_, _, 1..)) = inode(Ok(file)) else { return Some(name.into()) };
         if self.last_check.is_some_and(|last_check| last_check.elapsed() < CHECK_INTERVAL) {
@@ -188,8 +193,8 @@ impl FolderDisk {
         lost.cloned()
     }
 
-    /// Waits for the file of this name if it is being created in the background. Returns whether it is complete and
-    /// has the right length.
+    /// Waits for the file of this name if it is being created in the background. Returns whether it is
+    /// complete and has the right length.
     ///
     /// # Errors
     /// An error of the background thread, now or earlier. Such an error is final.
@@ -206,11 +211,12 @@ impl FolderDisk {
 }
 
 impl Prepared {
-    /// Waits for the thread. Returns whether the file is complete. It is incomplete if there was no room, or if the
-    /// disk was closed.
+    /// Waits for the thread. Returns whether the file is complete. It is incomplete if there was no room, or
+    /// if the disk was closed.
     ///
     /// # Errors
-    /// All other errors of the operating system. A failed sync is never repeated in the hope that it succeeds.
+    /// All other errors of the operating system. A failed sync is never repeated in the hope that it
+    /// succeeds.
     fn end(self) -> io::Result<bool> {
         use io::ErrorKind::{Interrupted, QuotaExceeded, StorageFull};
         match self.thread.join() {
@@ -222,7 +228,8 @@ impl Prepared {
     }
 }
 
-/// Opens a file. If the process has no free file descriptor, this waits: the disk works, and connections will close.
+/// Opens a file. If the process has no free file descriptor, this waits: the disk works, and connections will
+/// close.
 fn open_when_possible(options: &OpenOptions, path: &Path) -> io::Result<File> {
     let shortages = [Errno::MFILE, Errno::NFILE].map(|errno| Some(errno.raw_os_error()));
     loop {
@@ -235,8 +242,8 @@ fn open_when_possible(options: &OpenOptions, path: &Path) -> io::Result<File> {
 
 /// Returns device, inode and number of links of an open file, or of the file at a path.
 fn inode(file: Result<&File, &Path>) -> io::Result<(u64, u64, u64)> {
-    // Does not request timestamps: since Linux 6.13, a sync also writes the inode of a file whose timestamps were
-    // read.
+    // Does not request timestamps: since Linux 6.13, a sync also writes the inode of a file whose timestamps
+    // were read.
     #[cfg(target_os = "linux")]
     {
         use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
@@ -297,7 +304,8 @@ impl Folder {
         })
     }
 
-    /// Creates a file and fills it. After an error the file is removed, because its space may be what was missing.
+    /// Creates a file and fills it. After an error the file is removed, because its space may be what was
+    /// missing.
     fn create(&self, name: &str, fill: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
         self.writable()?;
         self.open.lock().remove(name);
@@ -354,7 +362,8 @@ impl Disk for FolderDisk {
     }
 
     fn prepare(&mut self, name: &str, length: u64) {
-        // Only one file is created at a time. A finished file that was not requested meanwhile is no longer needed.
+        // Only one file is created at a time. A finished file that was not requested meanwhile is no longer
+        // needed.
         if self.folder.read_only
             || self.prepared.as_ref().is_some_and(|made| made.name == name || !made.thread.is_finished())
         {
@@ -416,7 +425,8 @@ impl Disk for FolderDisk {
     fn sync(&mut self, name: &str) -> io::Result<()> {
         let file = self.folder.file(name)?;
         file.sync_data()?;
-        // The sync succeeded, but a file that is no longer in the directory will be missing at the next start.
+        // The sync succeeded, but a file that is no longer in the directory will be missing at the next
+        // start.
         let Some(lost) = self.lost_file(&file, name) else { return Ok(()) };
         Err(io::Error::other(format!("{lost} is no longer in the data directory: it was moved or removed")))
     }

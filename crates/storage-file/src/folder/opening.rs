@@ -24,11 +24,11 @@ pub(super) fn locked(path: &Path, lock: Result<(), TryLockError>) -> Result<(), 
     })
 }
 
-/// Removes all permissions of other users, if the directory contains only files of a server or is the root of a file
-/// system. An operator who created it may have done so with the default permissions of a shell.
+/// Removes all permissions of other users, if the directory contains only files of a server or is the root of
+/// a file system. An operator who created it may have done so with the default permissions of a shell.
 ///
-/// If the directory contains other files, its permissions stay, because those files may be meant for other users. The
-/// server's own files are readable only by their owner in any case.
+/// If the directory contains other files, its permissions stay, because those files may be meant for other
+/// users. The server's own files are readable only by their owner in any case.
 pub(super) fn restrict_to_owner(path: &Path, handle: &File) -> io::Result<()> {
     const OTHERS: u32 = 0o077;
     let mode = handle.metadata()?.permissions().mode() & 0o7777;
@@ -52,8 +52,8 @@ pub(super) fn restrict_to_owner(path: &Path, handle: &File) -> io::Result<()> {
     }
 }
 
-/// Creates a directory and its parents, durably. If the directory disappeared in a power cut, the server would have
-/// lost its vote.
+/// Creates a directory and its parents, durably. If the directory disappeared in a power cut, the server
+/// would have lost its vote.
 pub(super) fn create(path: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = path.ancestors().take_while(|folder| !folder.exists()).collect();
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
@@ -64,8 +64,8 @@ pub(super) fn create(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Refuses a new data directory that has a restored one inside it, in which no server has run. The operator expects that
-/// state, and the server would form an empty cluster.
+/// Refuses a new data directory that has a restored one inside it, in which no server has run. The operator
+/// expects that state, and the server would form an empty cluster.
 pub(super) fn refuse_nested_restore(path: &Path) -> Result<(), StorageError> {
     let is_used = |folder: &Path| MANIFESTS.iter().any(|manifest| folder.join(manifest).exists());
     let items = |folder: &Path| std::fs::read_dir(folder).into_iter().flatten().flatten();

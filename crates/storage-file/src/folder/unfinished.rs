@@ -15,11 +15,11 @@ use crate::{Disk, FileOptions, FileStorage};
 /// A directory in which file servers show earlier states of a volume.
 const VOLUME_SNAPSHOTS: &str = ".snapshot";
 
-/// A data directory that a restore fills. No server starts in it before [`UnfinishedDirectory::finish`], even after a
-/// crash. Dropping it before that removes what was written.
+/// A data directory that a restore fills. No server starts in it before [`UnfinishedDirectory::finish`], even
+/// after a crash. Dropping it before that removes what was written.
 ///
-/// The directory is filled in place, because a mount point can't be replaced by a rename. A marker file keeps servers
-/// out. It is durable before the first other file, and is removed after the last.
+/// The directory is filled in place, because a mount point can't be replaced by a rename. A marker file keeps
+/// servers out. It is durable before the first other file, and is removed after the last.
 #[derive(Debug)]
 pub struct UnfinishedDirectory {
     disk: FolderDisk,
@@ -31,8 +31,8 @@ pub struct UnfinishedDirectory {
 }
 
 impl UnfinishedDirectory {
-    /// Returns the name of something in the directory that keeps a restore out. There is none in a directory that is
-    /// missing, empty, or left by an interrupted restore.
+    /// Returns the name of something in the directory that keeps a restore out. There is none in a directory
+    /// that is missing, empty, or left by an interrupted restore.
     ///
     /// # Errors
     /// [`StorageError::Unusable`] if the directory can't be read.
@@ -49,7 +49,8 @@ impl UnfinishedDirectory {
         Ok(found.into_iter().filter(|name| !is_harmless(name)).min())
     }
 
-    /// Creates the directory if necessary, locks it, and marks it. Removes the files of an interrupted restore.
+    /// Creates the directory if necessary, locks it, and marks it. Removes the files of an interrupted
+    /// restore.
     ///
     /// # Errors
     /// [`StorageError::Foreign`] if there is an [obstacle](UnfinishedDirectory::obstacle). Otherwise those of
@@ -156,7 +157,8 @@ fn names_in(path: &Path) -> io::Result<Vec<String>> {
     fs::read_dir(path)?.map(|item| Ok(item?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-/// Gives a file to the owner of its directory. After root has restored, the server's user must be able to open the files.
+/// Gives a file to the owner of its directory. After root has restored, the server's user must be able to
+/// open the files.
 fn give_to_owner(directory: &Path, name: &str) -> io::Result<()> {
     let (owner, file) = (directory.metadata()?, directory.join(name));
     if file.symlink_metadata()?.uid() == owner.uid() {

@@ -1,7 +1,8 @@
-//! Reports what a data directory contains, what is damaged, and what the next start will do. It changes nothing.
+//! Reports what a data directory contains, what is damaged, and what the next start will do. It changes
+//! nothing.
 //!
-//! Not in here: repairs and decisions. The server makes both when it starts. This module runs the same code to predict
-//! them.
+//! Not in here: repairs and decisions. The server makes both when it starts. This module runs the same code
+//! to predict them.
 //!
 //! ```
 //! use atomix_protocol::{Identity, Incarnation, Index, WriteBatch};
@@ -69,15 +70,16 @@ impl Inspection {
     /// # Errors
     /// - [`StorageError::InUse`]: a server uses the directory.
     /// - [`StorageError::Unusable`]: the directory does not exist or can't be read.
-    /// - [`StorageError::Foreign`]: it contains no file of a server, or a file that looks like one but is not.
+    /// - [`StorageError::Foreign`]: it contains no file of a server, or a file that looks like one but is
+    ///   not.
     /// - [`StorageError::OtherVersion`]: this version does not know the kind of an entry.
     /// - [`StorageError::Failed`]: the operating system refused a read.
     pub fn of_directory(path: impl AsRef<Path>) -> Result<Inspection, StorageError> {
         Inspection::of(Box::new(FolderDisk::open_used(path.as_ref())?))
     }
 
-    /// Like [`Inspection::of_directory`], for another kind of disk. Only [`Disk::list`] and [`Disk::read_at`] are
-    /// called.
+    /// Like [`Inspection::of_directory`], for another kind of disk. Only [`Disk::list`] and [`Disk::read_at`]
+    /// are called.
     ///
     /// # Errors
     /// Those of [`Inspection::of_directory`].
@@ -85,8 +87,8 @@ impl Inspection {
         let mut survey = Survey::without_entries(&mut *disk)?;
         let (mut holds, lowest) = records::summary(&mut *disk, &survey)?;
         if lowest.is_some_and(|lowest| lowest < survey.lasting) {
-            // The manifest does not know this truncation, so the result depends on the entries themselves. Read them
-            // all into memory, as a starting server does.
+            // The manifest does not know this truncation, so the result depends on the entries themselves.
+            // Read them all into memory, as a starting server does.
             survey = Survey::of(&mut *disk, &mut |_| ())?;
             (holds, _) = records::summary(&mut *disk, &survey)?;
         }
@@ -101,9 +103,9 @@ impl Inspection {
         Report::new(&mut *self.disk, &self.survey, &self.holds)
     }
 
-    /// Passes all records with an index in `from..=through` to `each`, segment by segment in the order of their
-    /// offsets. [`Record::standing`] tells which of them are served. Only one record is in memory at a time, with the
-    /// bytes around it.
+    /// Passes all records with an index in `from..=through` to `each`, segment by segment in the order of
+    /// their offsets. [`Record::standing`] tells which of them are served. Only one record is in memory at a
+    /// time, with the bytes around it.
     ///
     /// # Errors
     /// [`StorageError::Failed`] if the operating system refused a read.

@@ -85,7 +85,8 @@ pub enum RecordState {
     Replaced,
     /// A crash interrupted its batch. The next start removes it.
     Torn,
-    /// The record is behind damage or in a segment that is no longer part of the log, or no server can start here.
+    /// The record is behind damage or in a segment that is no longer part of the log, or no server can start
+    /// here.
     NotServed,
 }
 
@@ -236,8 +237,8 @@ fn kind(header: &RecordHeader) -> RecordKind {
 
 fn state(survey: &Survey, served: &Catalog, header: &RecordHeader, at: u64, limit: u64) -> RecordState {
     if at < limit {
-        // An entry may have been written, truncated and written again. Only its last record is at the position in the
-        // catalog.
+        // An entry may have been written, truncated and written again. Only its last record is at the
+        // position in the catalog.
         let there = served.locate(header.id.index);
         let holds = served.id_at(header.id.index) == Some(header.id)
             && there.is_some_and(|there| there.segment == header.segment && there.offset <= at);

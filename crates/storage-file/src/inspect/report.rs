@@ -114,8 +114,8 @@ pub struct SegmentFile {
     pub end: u64,
     /// Purpose of the file.
     pub part: Part,
-    /// Number of the previous segment, and the offset at which the log leaves it. `None` if the log starts here, or if the
-    /// header is damaged.
+    /// Number of the previous segment, and the offset at which the log leaves it. `None` if the log starts
+    /// here, or if the header is damaged.
     pub follows: Option<(u64, u64)>,
     /// First and last batch in it.
     pub batches: Option<(u64, u64)>,

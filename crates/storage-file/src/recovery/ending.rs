@@ -97,8 +97,8 @@ pub(crate) fn ending(
         evidence,
         behind,
         remains: search.remains,
-        // The reach of a lost segment is unknown, because its mark was never synced. Then the log must become as long
-        // as its leader's.
+        // The reach of a lost segment is unknown, because its mark was never synced. Then the log must become
+        // as long as its leader's.
         reach: if lost { REACH_UNKNOWN } else { search.reach.max(marked.0).max(manifest.segment_base) },
         batches: search.batches.max(marked.1).max(failing - 1),
         headerless,

@@ -95,8 +95,8 @@ pub(super) fn of_headerless(segment: u64) -> Finding {
     Finding::of(names::segment(segment), "has lost its header", "its content is no longer part of the log")
 }
 
-/// Returns the numbers of segments that have lost their headers. A segment that was prepared for later batches never
-/// had one. Its number is greater.
+/// Returns the numbers of segments that have lost their headers. A segment that was prepared for later
+/// batches never had one. Its number is greater.
 pub(super) fn headerless<'a>(
     segments: &'a [Segment],
     log_segments: &[Segment],
@@ -174,8 +174,8 @@ fn of_missing(survey: &Survey) -> Vec<Finding> {
         ),
     };
     let file = scanned.tail.map(|tail| {
-        // Names the segment where the log starts if entries before it are missing. Otherwise names the one where it
-        // ends.
+        // Names the segment where the log starts if entries before it are missing. Otherwise names the one
+        // where it ends.
         let begin = survey.log_segments.first().filter(|_| survey.facts.fit == Fit::Gap);
         names::segment(begin.map_or(tail.segment, |segment| segment.number))
     });

@@ -5,8 +5,8 @@ use atomix_protocol::EntryId;
 use super::verdict::Fit;
 use crate::catalog::Catalog;
 
-/// Compares the log with two snapshots. `usable` is the newest one that verifies. `newest` is the newest one that is
-/// known to have existed.
+/// Compares the log with two snapshots. `usable` is the newest one that verifies. `newest` is the newest one
+/// that is known to have existed.
 pub(crate) fn fit(catalog: &Catalog, usable: Option<EntryId>, newest: Option<EntryId>) -> Fit {
     let start = usable.unwrap_or(EntryId::ZERO);
     let holds = |id: EntryId| catalog.id_at(id.index) == Some(id);

@@ -1,7 +1,7 @@
 //! Finds the segments that form the log.
 //!
-//! Each segment names the previous one, so the log is found from its newest segment backwards. Other segments were
-//! damaged, and a newer segment has taken their place.
+//! Each segment names the previous one, so the log is found from its newest segment backwards. Other segments
+//! were damaged, and a newer segment has taken their place.
 
 use atomix_storage::StorageError;
 
@@ -14,8 +14,8 @@ pub(crate) struct Segment {
     /// Number in the name of the file.
     pub(crate) number: u64,
     pub(crate) length: u64,
-    /// Decoded header. A header with another segment number is invalid: the file was reused without a new header, or a
-    /// write went to the wrong place.
+    /// Decoded header. A header with another segment number is invalid: the file was reused without a new
+    /// header, or a write went to the wrong place.
     pub(crate) head: Decoded<SegmentHeader>,
 }
 
@@ -49,8 +49,8 @@ pub(crate) fn heads(files: &[(u64, u64)], read: &mut Read<'_>) -> Result<Vec<Seg
 /// batches really continue each other.
 pub(crate) fn log_segments(segments: &[Segment]) -> Vec<Segment> {
     let (mut log_segments, mut limit) = (Vec::new(), u64::MAX);
-    // If the previous segment is missing or has lost its header, take the nearest earlier one. The gap then shows that
-    // something is missing.
+    // If the previous segment is missing or has lost its header, take the nearest earlier one. The gap then
+    // shows that something is missing.
     for segment in segments.iter().rev() {
         let Some(header) = segment.header().filter(|_| segment.number <= limit) else { continue };
         log_segments.push(*segment);

@@ -59,16 +59,16 @@ pub(crate) struct Scanned {
 pub(crate) struct Wanted<'a> {
     /// Snapshot after which the entries are needed.
     pub(crate) start: EntryId,
-    /// Newest segment that starts at or before the snapshot. It replaced the entries after the snapshot in older
-    /// segments.
+    /// Newest segment that starts at or before the snapshot. It replaced the entries after the snapshot in
+    /// older segments.
     pub(crate) first: u64,
     /// No truncation removes entries up to this index.
     pub(crate) lasting: Index,
     pub(crate) entry: &'a mut dyn FnMut(Entry),
 }
 
-/// Reads the segments in order, as long as each batch continues the previous one. Returns entries after the snapshot,
-/// or keeps them if a truncation may remove them.
+/// Reads the segments in order, as long as each batch continues the previous one. Returns entries after the
+/// snapshot, or keeps them if a truncation may remove them.
 ///
 /// # Errors
 /// If the files can't be read, or this version does not know the kind of an entry.
@@ -96,8 +96,8 @@ pub(crate) fn scan(
 }
 
 impl Scanned {
-    /// Continues in the next segment, if its header fits the last batch. The header was written after the sync of that
-    /// batch.
+    /// Continues in the next segment, if its header fits the last batch. The header was written after the
+    /// sync of that batch.
     fn enter(&mut self, header: &SegmentHeader, length: u64) -> bool {
         match &self.tail {
             None => self.catalog = Catalog::after(header.base),
@@ -115,8 +115,8 @@ impl Scanned {
         true
     }
 
-    /// Reads one batch. Returns false if there is no valid batch that continues the log. `records` is a buffer to
-    /// reuse.
+    /// Reads one batch. Returns false if there is no valid batch that continues the log. `records` is a
+    /// buffer to reuse.
     fn batch(
         &mut self,
         wanted: &mut Wanted<'_>,
@@ -179,8 +179,8 @@ impl Scanned {
         Ok(true)
     }
 
-    /// Returns the key of the CRCs in a segment behind the last valid batch. For a segment without a valid header,
-    /// this is the key that it must have had.
+    /// Returns the key of the CRCs in a segment behind the last valid batch. For a segment without a valid
+    /// header, this is the key that it must have had.
     pub(crate) fn seed(&self, segment: &Segment, identity: Option<Identity>) -> u32 {
         match (segment.header(), self.tail) {
             (Some(header), _) => header.seed,
@@ -193,8 +193,8 @@ impl Scanned {
         self.catalog.id_at(id.index) == Some(id)
     }
 
-    /// Returns an entry, or keeps it for later. Skips an entry with a gap before it, because then the log does not fit
-    /// the snapshot.
+    /// Returns an entry, or keeps it for later. Skips an entry with a gap before it, because then the log
+    /// does not fit the snapshot.
     fn take(&mut self, entry: Entry, wanted: &mut Wanted<'_>) {
         if self.tail.is_some_and(|tail| tail.segment < wanted.first) {
             return;

@@ -44,8 +44,8 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// Reads a directory. Passes entries after the snapshot to `entry`. The entries in [`Scanned::kept`] follow them
-    /// if the log fits the snapshot.
+    /// Reads a directory. Passes entries after the snapshot to `entry`. The entries in [`Scanned::kept`]
+    /// follow them if the log fits the snapshot.
     ///
     /// # Errors
     /// If the device refused, or a file looks like a server's file but is not one.
@@ -53,8 +53,8 @@ impl Survey {
         Survey::read(disk, Some(entry))
     }
 
-    /// Like [`Survey::of`], but without entries, so that memory use does not grow with the log. The result is the
-    /// same, unless a truncation in the log removes entries up to [`Survey::lasting`].
+    /// Like [`Survey::of`], but without entries, so that memory use does not grow with the log. The result is
+    /// the same, unless a truncation in the log removes entries up to [`Survey::lasting`].
     ///
     /// # Errors
     /// Those of [`Survey::of`].
@@ -79,8 +79,8 @@ impl Survey {
         findings.extend(finding::headerless(&segments, &log_segments, &manifest).map(finding::of_headerless));
         let newest = newest_of(&snapshots, &manifest);
         let format = format_of(&copies, &segments, &snapshots);
-        // Entries whose fate is uncertain are kept until the whole log is read. While the server has no vote because
-        // of damage, its snapshot may be older than the one after which the log was restarted.
+        // Entries whose fate is uncertain are kept until the whole log is read. While the server has no vote
+        // because of damage, its snapshot may be older than the one after which the log was restarted.
         let certain = usable == newest
             && format == Format::Ours
             && copies.newest().is_some()
@@ -145,8 +145,8 @@ impl Survey {
         self.snapshots.usable().unwrap_or(EntryId::ZERO)
     }
 
-    /// Whether the log is damaged. Then the segment at its end gets no more batches, and no later segment number is
-    /// used again.
+    /// Whether the log is damaged. Then the segment at its end gets no more batches, and no later segment
+    /// number is used again.
     pub(crate) fn is_log_damaged(&self) -> bool {
         self.verdict == Verdict::Abstain && self.facts.is_log_damaged()
     }
@@ -156,8 +156,8 @@ impl Survey {
         self.is_log_damaged() && self.facts.fit == Fit::Gap
     }
 
-    /// Whether the log is emptied because it conflicts with a snapshot that a leader sent. It then continues after the
-    /// snapshot.
+    /// Whether the log is emptied because it conflicts with a snapshot that a leader sent. It then continues
+    /// after the snapshot.
     pub(crate) fn is_conflicting(&self) -> bool {
         self.facts.fit == Fit::Conflicting && self.verdict != Verdict::Fresh
     }
@@ -167,8 +167,8 @@ impl Survey {
         finding::headerless(&self.segments, &self.log_segments, &self.manifest())
     }
 
-    /// Returns the index that the log must reach before the server may vote: the highest one that may have been
-    /// acknowledged, or an earlier value if that is higher.
+    /// Returns the index that the log must reach before the server may vote: the highest one that may have
+    /// been acknowledged, or an earlier value if that is higher.
     pub(crate) fn repair_until(&self) -> Option<Index> {
         let missing = (self.verdict == Verdict::Abstain).then(|| {
             let snapshot = self.newest_snapshot().map_or(Index::ZERO, |last| last.index);
@@ -177,8 +177,8 @@ impl Survey {
         self.manifest().repair_until.into_iter().chain(missing).max()
     }
 
-    /// Returns what is damaged, for the status of a starting server. The status itself reports the progress of
-    /// repairs.
+    /// Returns what is damaged, for the status of a starting server. The status itself reports the progress
+    /// of repairs.
     pub(crate) fn damage(&self) -> Vec<String> {
         let (harmless, log) = self.findings.split_at(self.undeciding);
         harmless.iter().map(ToString::to_string).chain(log.iter().map(Finding::found)).collect()
@@ -218,7 +218,8 @@ fn foreign(survey: &Survey) -> String {
     format!("{name} {}", finding::FOREIGN)
 }
 
-/// Scans the log from the first valid segment that the snapshot needs. Removes earlier segments from `log_segments`.
+/// Scans the log from the first valid segment that the snapshot needs. Removes earlier segments from
+/// `log_segments`.
 fn scan_needed(
     log_segments: &mut Vec<Segment>,
     start: EntryId,
@@ -228,8 +229,8 @@ fn scan_needed(
 ) -> Result<Scanned, StorageError> {
     loop {
         let scanned = scan(log_segments, wanted, read)?;
-        // Behind the damage, a later segment may continue from an entry that the snapshot covers. The newest such
-        // segment has everything after the snapshot, because it replaced the segments before it.
+        // Behind the damage, a later segment may continue from an entry that the snapshot covers. The newest
+        // such segment has everything after the snapshot, because it replaced the segments before it.
         let covers = |segment: &Segment| {
             let base = segment.header().map(|header| header.base.index);
             start.index > Index::ZERO && base.is_some_and(|base| base <= start.index)

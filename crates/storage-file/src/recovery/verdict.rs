@@ -47,14 +47,14 @@ pub(crate) enum Behind {
 /// Whether log and snapshots fit together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fit {
-    /// The log contains the last entry of the newest valid snapshot, or starts right after it. The same is true for a
-    /// newer, damaged snapshot.
+    /// The log contains the last entry of the newest valid snapshot, or starts right after it. The same is
+    /// true for a newer, damaged snapshot.
     Joined,
-    /// The log conflicts with the snapshot or ends before it. A crash came between publishing a snapshot of the leader
-    /// and truncating the log. The log is emptied, and continues after the snapshot.
+    /// The log conflicts with the snapshot or ends before it. A crash came between publishing a snapshot of
+    /// the leader and truncating the log. The log is emptied, and continues after the snapshot.
     Conflicting,
-    /// The log fits the newest valid snapshot. But it does not reach the last entry of a newer snapshot that was
-    /// damaged or lost.
+    /// The log fits the newest valid snapshot. But it does not reach the last entry of a newer snapshot that
+    /// was damaged or lost.
     Short,
     /// Entries between snapshot and log are missing. A snapshot or the start of the log was damaged or lost.
     Gap,
@@ -138,7 +138,8 @@ impl Facts {
 mod tests {
     use super::*;
 
-    /// Returns all combinations, in an order that reaches the rows as `docs/internals/storage-format.md` lists them.
+    /// Returns all combinations, in an order that reaches the rows as `docs/internals/storage-format.md`
+    /// lists them.
     fn every_combination() -> Vec<Facts> {
         let mut all = Vec::new();
         for format in [Format::Foreign, Format::Ours] {

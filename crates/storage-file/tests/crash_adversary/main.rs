@@ -1,6 +1,6 @@
-//! Random sequences of server operations with restarts, power cuts, full disks, changed options and damage in between.
-//! Everything acknowledged must be found; otherwise the server has no vote until a leader has sent the rest again.
-//! Entries that were never written must never be returned.
+//! Random sequences of server operations with restarts, power cuts, full disks, changed options and damage in
+//! between. Everything acknowledged must be found; otherwise the server has no vote until a leader has sent
+//! the rest again. Entries that were never written must never be returned.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 

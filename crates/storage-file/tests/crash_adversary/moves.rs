@@ -38,8 +38,8 @@ pub(crate) enum Move {
         room: u64,
     },
     Restart,
-    /// A power cut this many operations ago, at most in the last step. Each pair of bits is the fate of an unsynced
-    /// operation.
+    /// A power cut this many operations ago, at most in the last step. Each pair of bits is the fate of an
+    /// unsynced operation.
     Crash {
         back: usize,
         fates: u64,
@@ -112,8 +112,8 @@ pub(crate) fn moves() -> impl Strategy<Value = Vec<Move>> {
     vec(one, 1..50)
 }
 
-/// Damages a file. Returns false if there is nothing to damage. Some combinations can't be detected, so they never
-/// happen together: damage to both copies of the manifest, and damage to the mark and another file.
+/// Damages a file. Returns false if there is nothing to damage. Some combinations can't be detected, so they
+/// never happen together: damage to both copies of the manifest, and damage to the mark and another file.
 pub(crate) fn inflict(image: &mut Image, damage: &Damage, spared: &mut Vec<&'static str>) -> bool {
     let mut names: Vec<String> = image.names();
     if lacks_a_copy(image) {
@@ -141,7 +141,8 @@ pub(crate) fn inflict(image: &mut Image, damage: &Damage, spared: &mut Vec<&'sta
     *image != before
 }
 
-/// Whether only one copy of the manifest exists. The other was lost or shortened, and there was no room for it since.
+/// Whether only one copy of the manifest exists. The other was lost or shortened, and there was no room for
+/// it since.
 pub(crate) fn lacks_a_copy(image: &Image) -> bool {
     let said = |name: &String| {
         let file = image.file(name);

@@ -35,8 +35,8 @@ impl Player {
             self.held.restart();
             model.clone()
         } else {
-            // A snapshot that a leader sent meanwhile may connect valid entries again that were no longer part of the
-            // log.
+            // A snapshot that a leader sent meanwhile may connect valid entries again that were no longer
+            // part of the log.
             let more = |model: &Model| {
                 let start = found.recovered.snapshot.as_ref().map_or(index(0), |meta| meta.last.index);
                 let mut held = model.handed_out().into_iter().filter(|entry| entry.id.index > start);
@@ -84,8 +84,8 @@ impl Player {
             let stands = covered.is_none_or(|covered| covered == entry);
             assert!(stands || recovered.abstention.is_some(), "{entry:?}, not {covered:?}");
         }
-        // A durable loss of the vote must remain. Every acknowledged entry must be found, or the server must have no
-        // vote up to its index.
+        // A durable loss of the vote must remain. Every acknowledged entry must be found, or the server must
+        // have no vote up to its index.
         let durable = |model: &Model| recovered.abstention >= model.recovered.abstention;
         let needs_repair = |model: &Model| recovered.abstention >= Some(model.last().index);
         assert!(

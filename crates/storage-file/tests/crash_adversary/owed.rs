@@ -1,6 +1,6 @@
-//! A full disk that has lost a copy of the manifest, with a damaged log. There is no room to store that the server
-//! must not vote. It must not vote all the same, as long as the damage is still visible. When there is room, this
-//! becomes durable.
+//! A full disk that has lost a copy of the manifest, with a damaged log. There is no room to store that the
+//! server must not vote. It must not vote all the same, as long as the damage is still visible. When there is
+//! room, this becomes durable.
 
 use crate::check;
 use crate::crash_disk::workload::index;
@@ -39,8 +39,8 @@ fn it_ends_when_a_truncation_covers_the_damage() {
     assert_eq!((met.owed, met.mended), (1, 1), "{met:?}");
 }
 
-/// A directory with a segment, both copies of the manifest, the mark and the reserve. The second copy is lost, then
-/// the log is damaged.
+/// A directory with a segment, both copies of the manifest, the mark and the reserve. The second copy is
+/// lost, then the log is damaged.
 fn owing() -> Player {
     let mut player = Player::new(3_408);
     let moves = [
@@ -83,8 +83,8 @@ fn it_is_durable_at_the_next_start_with_room() {
     player.ends();
 }
 
-/// The loss of the vote becomes durable during a repair. When that repair is interrupted, the damaged files are no
-/// longer part of the log.
+/// The loss of the vote becomes durable during a repair. When that repair is interrupted, the damaged files
+/// are no longer part of the log.
 #[test]
 fn it_outlives_a_repair_that_is_broken_off() {
     let moves = [

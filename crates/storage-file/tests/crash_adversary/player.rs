@@ -22,7 +22,8 @@ pub(crate) struct Player {
     pub(crate) segment_bytes: u64,
     /// Data of this server. While it has no vote because of damage, the most that it can have.
     pub(crate) held: Model,
-    /// Data that this server has acknowledged. While it has no vote because of damage, the data of the leader.
+    /// Data that this server has acknowledged. While it has no vote because of damage, the data of the
+    /// leader.
     pub(crate) truth: Model,
     pub(crate) ever: Vec<Entry>,
     pub(crate) snapshots: Vec<EntryId>,
@@ -30,8 +31,8 @@ pub(crate) struct Player {
     pub(crate) covered: BTreeMap<Index, Entry>,
     pub(crate) term: u64,
     pub(crate) full: bool,
-    /// Data that was acknowledged before the damage. Set while there was no room to store that the server must not
-    /// vote. Until then, only the remains of the log show it.
+    /// Data that was acknowledged before the damage. Set while there was no room to store that the server
+    /// must not vote. Until then, only the remains of the log show it.
     pub(crate) owed: Option<Model>,
     pub(crate) before: Before,
     pub(crate) met: Met,

@@ -1,5 +1,5 @@
-//! A disk in memory that records every operation. A test can simulate a crash after any of them, with any fate of the
-//! unsynced ones.
+//! A disk in memory that records every operation. A test can simulate a crash after any of them, with any
+//! fate of the unsynced ones.
 
 #![allow(dead_code, unreachable_pub, reason = "each test file is a crate and uses a part of it")]
 
@@ -192,8 +192,8 @@ struct State {
     /// Whether files are created in the background on request, and the one in progress.
     prepares: bool,
     prepared: Option<(String, u64)>,
-    /// Writes before a failed sync. Operating systems then treat these pages as written: reads return them, but no
-    /// later sync writes them.
+    /// Writes before a failed sync. Operating systems then treat these pages as written: reads return them,
+    /// but no later sync writes them.
     given_up: Vec<usize>,
 }
 
@@ -314,8 +314,8 @@ impl CrashPoint {
         (*background || last) && !self.behind.iter().any(written)
     }
 
-    /// Returns the files after the crash. `fate` receives the position of each operation among those that are not
-    /// durable.
+    /// Returns the files after the crash. `fate` receives the position of each operation among those that are
+    /// not durable.
     pub fn image(&self, fate: impl Fn(usize) -> Fate) -> Image {
         let mut image = self.durable.clone();
         let mut place = 0;

@@ -147,12 +147,13 @@ impl Model {
         }
     }
 
-    /// Returns the states that a crash during a step may leave: the state before, prefixes of the step, and the state
-    /// after it.
+    /// Returns the states that a crash during a step may leave: the state before, prefixes of the step, and
+    /// the state after it.
     pub fn prefixes(&self, step: &Step) -> Vec<Model> {
         let mut prefixes = vec![self.clone()];
         if let Step::Write(batch) = step {
-            // The fields outside the log are written first, together. The part in the log is written together too.
+            // The fields outside the log are written first, together. The part in the log is written together
+            // too.
             let fields = WriteBatch { truncate_after: None, entries: Vec::new(), ..batch.clone() };
             prefixes.push(self.after(&Step::Write(fields)));
         }

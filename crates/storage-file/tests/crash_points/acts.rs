@@ -134,8 +134,8 @@ pub(crate) fn ran(workload: &Workload) -> Ran {
     Ran { disk, states }
 }
 
-/// Whether the model matches. While a server has no vote because of damage, the remains of a torn repair may prolong
-/// that.
+/// Whether the model matches. While a server has no vote because of damage, the remains of a torn repair may
+/// prolong that.
 pub(crate) fn found(model: &Model, found: &Opened) -> bool {
     let put_off =
         found.recovered.abstention > model.recovered.abstention && !found.recovered.damage.is_empty();

@@ -52,8 +52,8 @@ fn survives(disk: &CrashDisk, model: Model, tally: &mut Tally, text: &dyn Fn() -
     }
 }
 
-/// Writes two more batches with restarts. Their entries are shorter than those of any workload, so that old bytes
-/// behind them would be noticed.
+/// Writes two more batches with restarts. Their entries are shorter than those of any workload, so that old
+/// bytes behind them would be noticed.
 fn goes_on(
     disk: &CrashDisk,
     mut opened: Opened,
@@ -76,8 +76,9 @@ fn goes_on(
     }
 }
 
-/// The process dies and starts again. Then the machine loses power. Everything that the second process found must
-/// still be there, because it may have told other servers. This includes data that the first process never synced.
+/// The process dies and starts again. Then the machine loses power. Everything that the second process found
+/// must still be there, because it may have told other servers. This includes data that the first process
+/// never synced.
 fn killed(ran: &Ran, prefix: usize, workload: &Workload, tally: &mut Tally) {
     let text = || format!("{}, killed after {prefix} disk operations", workload.name);
     let disk = ran.disk.killed_after(prefix);

@@ -34,8 +34,8 @@ impl Seen {
     }
 }
 
-/// Fingerprints of images. Images with equal names, lengths and contents have equal fingerprints. Other images almost
-/// never do.
+/// Fingerprints of images. Images with equal names, lengths and contents have equal fingerprints. Other
+/// images almost never do.
 #[derive(Debug)]
 pub(crate) struct Fingerprints<'a> {
     /// Fingerprints of files that most images share.
@@ -80,7 +80,8 @@ fn mix(hash: u64, word: u64) -> u64 {
 
 /// Creates the different images that a power cut at one moment may leave, each with the fates that caused it:
 ///
-/// - every combination of fates of the last [`COMBINED`] unsynced operations, with the others all kept or all dropped;
+/// - every combination of fates of the last [`COMBINED`] unsynced operations, with the others all kept or all
+///   dropped;
 /// - every combination of kept and dropped of the last [`WINDOW`], with the others all kept or all dropped;
 /// - every way to tear each one before the last [`COMBINED`], with the others all kept or all dropped.
 ///
@@ -132,8 +133,8 @@ pub(crate) fn each_image(
     drawn
 }
 
-/// Returns the possible fates of an unsynced operation: kept, dropped or torn. `salt` selects some of the places at
-/// which long ones are torn.
+/// Returns the possible fates of an unsynced operation: kept, dropped or torn. `salt` selects some of the
+/// places at which long ones are torn.
 fn fates(point: &CrashPoint, place: usize, salt: u64) -> Vec<Fate> {
     let mut fates = vec![Fate::Kept, Fate::Dropped];
     match point.operation(place) {

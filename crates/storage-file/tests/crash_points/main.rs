@@ -1,13 +1,13 @@
-//! Tests every crash point of small workloads: a power cut after every prefix of their disk operations, with every
-//! fate of the unsynced ones.
+//! Tests every crash point of small workloads: a power cut after every prefix of their disk operations, with
+//! every fate of the unsynced ones.
 //!
-//! A workload has at most twelve operations. These are calls of the storage (a batch, a snapshot, a compaction, a
-//! check for room), restarts, and changes between a full and an empty disk. Each causes a few disk operations: create,
-//! write, rename, remove, sync a file, sync names.
+//! A workload has at most twelve operations. These are calls of the storage (a batch, a snapshot, a
+//! compaction, a check for room), restarts, and changes between a full and an empty disk. Each causes a few
+//! disk operations: create, write, rename, remove, sync a file, sync names.
 //!
-//! The machine loses power after each disk operation. Each unsynced operation is then kept, dropped, torn between
-//! sectors, or torn at a byte. The module [`images`] lists the combinations. Equal images count once for each workload
-//! and moment, because other states are allowed at another moment.
+//! The machine loses power after each disk operation. Each unsynced operation is then kept, dropped, torn
+//! between sectors, or torn at a byte. The module [`images`] lists the combinations. Equal images count once
+//! for each workload and moment, because other states are allowed at another moment.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 

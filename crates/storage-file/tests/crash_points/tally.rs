@@ -19,8 +19,8 @@ pub(crate) struct Tally {
     pub(crate) images: usize,
     /// The same images, counted once.
     pub(crate) all: Seen,
-    /// Images of a second crash during recovery, or after a killed process was started again. Each counts once per
-    /// preceding state.
+    /// Images of a second crash during recovery, or after a killed process was started again. Each counts
+    /// once per preceding state.
     pub(crate) second: usize,
     pub(crate) lost: usize,
     pub(crate) invented: usize,

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::device::{Call, Device};
 use super::{batch, describe, entries, entry, id, identify, snapshot, start, try_start};
 
-/// Appends until there is no room. Returns the last written entry, and whether the storage had reported before that
-/// the reserve is in use.
+/// Appends until there is no room. Returns the last written entry, and whether the storage had reported
+/// before that the reserve is in use.
 fn fill(storage: &mut dyn Storage, first: u64) -> (u64, bool) {
     let mut warned = false;
     for at in first..first + 5_000 {
@@ -103,8 +103,8 @@ fn a_snapshot_that_finds_no_room_is_begun_again() {
     assert_eq!((recovered.snapshot, found), (Some(meta), entries(6..=12)));
 }
 
-/// Uses a storage until an operation fails. Returns the last acknowledged entry, whether the identity was written, and
-/// the error.
+/// Uses a storage until an operation fails. Returns the last acknowledged entry, whether the identity was
+/// written, and the error.
 fn live(device: &Device) -> (u64, bool, Option<StorageError>) {
     let (mut acknowledged, mut identified) = (0, false);
     let mut storage = None;
@@ -131,8 +131,8 @@ fn live(device: &Device) -> (u64, bool, Option<StorageError>) {
     if let (Some(error), Some(mut storage)) = (&failed, storage.filter(|_| identified)) {
         let before = device.operations().len();
         let again = batch(entries(acknowledged + 1..=acknowledged + 10));
-        // After a failure on the storage thread, all calls fail. A failure of the snapshot writer or the reader
-        // appears at the first write.
+        // After a failure on the storage thread, all calls fail. A failure of the snapshot writer or the
+        // reader appears at the first write.
         let refused = storage.write(&again);
         assert_eq!(refused.as_ref().err(), Some(error), "final");
         assert_eq!(storage.publish(&describe(id(1, 1), b"")).err().as_ref(), Some(error));

@@ -12,8 +12,8 @@ use tokio::time::timeout;
 /// Time limit of the suite. Only a transport that hangs needs longer.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Runs the suite within a tokio runtime that has time enabled. The suite listens at `address` several times in a row.
-/// No process may listen at the address `nobody`.
+/// Runs the suite within a tokio runtime that has time enabled. The suite listens at `address` several times
+/// in a row. No process may listen at the address `nobody`.
 ///
 /// # Panics
 /// If the transport breaks the contract. The message names the property.

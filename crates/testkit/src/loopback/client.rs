@@ -13,7 +13,8 @@ pub(super) struct Client {
     pub(super) timeout: Duration,
     /// The last sequence submitted.
     pub(super) sequence: Sequence,
-    /// Time of the last contact with the leader. Invariant: equal to the present, unless the client is silent.
+    /// Time of the last contact with the leader. Invariant: equal to the present, unless the client is
+    /// silent.
     pub(super) heard: LocalTime,
     pub(super) silent: bool,
     /// Whether the client takes no events.

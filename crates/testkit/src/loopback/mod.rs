@@ -1,8 +1,9 @@
 //! A session without a cluster, for tests of resources in one thread.
 //!
-//! A [`Loopback`] has the real session table and one state machine. Each command becomes one log entry and is applied before the call
-//! returns, so its future is ready when it is first polled. Several sessions share the state machine. Only [`Loopback::advance`] and
-//! [`Loopback::expire`] advance the time. Timers and session timeouts then work exactly as in a cluster.
+//! A [`Loopback`] has the real session table and one state machine. Each command becomes one log entry and is
+//! applied before the call returns, so its future is ready when it is first polled. Several sessions share
+//! the state machine. Only [`Loopback::advance`] and [`Loopback::expire`] advance the time. Timers and
+//! session timeouts then work exactly as in a cluster.
 //!
 //! ```
 //! use atomix_testkit::loopback::{Loopback, ready};
@@ -65,8 +66,8 @@ use self::session::LoopbackSession;
 
 /// The only term: there is one leader, and it never changes.
 const TERM: Term = Term(1);
-/// Upper limit of time entries in a row without progress of cluster time. A state machine that exceeds it sets its
-/// timer again without end.
+/// Upper limit of time entries in a row without progress of cluster time. A state machine that exceeds it
+/// sets its timer again without end.
 const MOST_ENTRIES_AT_ONE_TIME: u32 = 10_000;
 /// Number of events after which an idle session acknowledges them.
 const MOST_UNACKNOWLEDGED: u64 = 64;
@@ -128,8 +129,8 @@ impl Loopback {
         ready(client.follow(self.session()));
     }
 
-    /// Advances the time. Timers fire in order, and sessions stay alive. All clean-up of ended sessions is complete
-    /// when this returns.
+    /// Advances the time. Timers fire in order, and sessions stay alive. All clean-up of ended sessions is
+    /// complete when this returns.
     ///
     /// # Panics
     /// If a timer sets itself again without end.
@@ -140,8 +141,8 @@ impl Loopback {
         world.settle();
     }
 
-    /// Lets a session expire: its client falls silent, and the time advances until the leader ends the session. Later
-    /// entries clean up what the session owned. [`Loopback::settle`] completes that at once.
+    /// Lets a session expire: its client falls silent, and the time advances until the leader ends the
+    /// session. Later entries clean up what the session owned. [`Loopback::settle`] completes that at once.
     ///
     /// # Panics
     /// If the session is not open.
@@ -149,8 +150,8 @@ impl Loopback {
         self.world.lock().expire(session);
     }
 
-    /// Stops the delivery of events to a session, as if its client were too slow. The session stays alive, and its
-    /// commands still work. [`Loopback::unmute`] delivers the events.
+    /// Stops the delivery of events to a session, as if its client were too slow. The session stays alive,
+    /// and its commands still work. [`Loopback::unmute`] delivers the events.
     ///
     /// # Panics
     /// If the session is not open.
@@ -201,7 +202,8 @@ impl Loopback {
         self.world.lock().snapshot()
     }
 
-    /// Takes a snapshot and restores it into the state machine `fresh`, as a new server does. Returns the snapshot.
+    /// Takes a snapshot and restores it into the state machine `fresh`, as a new server does. Returns the
+    /// snapshot.
     ///
     /// # Panics
     /// If the snapshot can't be read, or if the restored state writes another snapshot.
@@ -219,8 +221,8 @@ impl Loopback {
     }
 }
 
-/// Returns the output of a future that is ready when it is first polled. Over loop-back sessions, all futures are,
-/// unless they sleep. Needs no runtime.
+/// Returns the output of a future that is ready when it is first polled. Over loop-back sessions, all futures
+/// are, unless they sleep. Needs no runtime.
 ///
 /// # Panics
 /// If the future is not ready.
@@ -273,8 +275,8 @@ impl World {
         self.table.apply(&entry, &mut *self.machine)
     }
 
-    /// Delivers published events to the subscribers in order, and acknowledges them. Returns the effects of the
-    /// acknowledgements.
+    /// Delivers published events to the subscribers in order, and acknowledges them. Returns the effects of
+    /// the acknowledgements.
     fn deliver(&mut self, effects: &[Effect]) -> Vec<Effect> {
         let mut more = Vec::new();
         for effect in effects {

@@ -127,8 +127,8 @@ fn group(session: Arc<dyn Session>) -> DistributedMembershipGroup {
     ready(DistributedMembershipGroup::open(&session, "/workers")).unwrap()
 }
 
-/// The session of a caller ends while a member runs the caller's task. The caller must not send the task again in its
-/// next session.
+/// The session of a caller ends while a member runs the caller's task. The caller must not send the task
+/// again in its next session.
 #[test]
 fn a_task_whose_caller_recovers() {
     static RUNS: AtomicU32 = AtomicU32::new(0);
@@ -148,8 +148,8 @@ fn a_task_whose_caller_recovers() {
     assert_eq!((has_ended, RUNS.load(Ordering::Relaxed)), (true, 1), "the task runs once");
 }
 
-/// A member runs a task. A second client joins with the id of that member. The task is lost, and no member may get it
-/// again.
+/// A member runs a task. A second client joins with the id of that member. The task is lost, and no member
+/// may get it again.
 #[test]
 fn a_task_of_a_member_that_was_replaced() {
     static RUNS: AtomicU32 = AtomicU32::new(0);

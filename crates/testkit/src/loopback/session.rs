@@ -43,7 +43,8 @@ impl Session for LoopbackSession {
     }
 
     fn submit_detached(&self, command: Bytes) {
-        // No caller waits for the result. As in a real session, the command is dropped if the session has ended.
+        // No caller waits for the result. As in a real session, the command is dropped if the session has
+        // ended.
         let _ = self.world.lock().submit(self.id, command, &mut |_| ());
     }
 

@@ -11,9 +11,9 @@ use super::storage::{Found, recover};
 
 const SEGMENT_BYTES: u64 = 16 << 10;
 
-/// The file `mark` records how far the log was synced, but is never synced itself. After a power cut it can have any
-/// earlier content. If it is older than a truncation, it names a longer log than exists. The storage must not take
-/// that for damage.
+/// The file `mark` records how far the log was synced, but is never synced itself. After a power cut it can
+/// have any earlier content. If it is older than a truncation, it names a longer log than exists. The storage
+/// must not take that for damage.
 ///
 /// # Errors
 /// The violated invariant and the problem.

@@ -76,8 +76,8 @@ impl Client {
 
     fn check_reply(&self, sequence: Sequence, sent: &Submitted, outcome: &Outcome, model: &Model) -> Check {
         let Some(effect) = self.record(model).and_then(|record| record.effect(sequence)) else {
-            // A restore may have undone the command. The client had held its reply back for an event until the session
-            // ended.
+            // A restore may have undone the command. The client had held its reply back for an event until
+            // the session ended.
             return check!("I7", self.session.outlived && self.is_over(), "the command is not committed");
         };
         check!("I7", effect.index == outcome.index, "the reply must be {effect:?}")?;
@@ -87,8 +87,8 @@ impl Client {
         self.check_order(outcome.index, model)
     }
 
-    /// Before a client learns of an index, it has all earlier events. A session that was given up misses events,
-    /// so its client learns of no later index.
+    /// Before a client learns of an index, it has all earlier events. A session that was given up misses
+    /// events, so its client learns of no later index.
     fn check_order(&self, index: Index, model: &Model) -> Check {
         let Some(record) = self.record(model).filter(|_| !self.is_over()) else { return Ok(()) };
         match (record.given_up, record.events.get(self.session.told)) {
@@ -112,8 +112,8 @@ impl Client {
                 self.session.instances.insert(instance, place);
                 self.session.handles.insert(place, Handle { place, instance, resource });
             }
-            // Servers of an earlier version can refuse a release or a cancel. Then the lock is free only when the
-            // session ends.
+            // Servers of an earlier version can refuse a release or a cancel. Then the lock is free only when
+            // the session ends.
             (Purpose::WorkloadLock(_), _) if unsupported => {
                 self.application.iter_mut().for_each(|application| application.contenders.clear());
             }
@@ -185,7 +185,8 @@ impl Client {
         self.observe(outcome.index, shared)
     }
 
-    /// A linearizable read sees all commands that were completed before. A client never sees an earlier state again.
+    /// A linearizable read sees all commands that were completed before. A client never sees an earlier state
+    /// again.
     fn check_answer(&self, asked: &Asked, outcome: &Outcome, model: &mut Model) -> Check {
         let (index, Asked { consistency, completed, after, .. }) = (outcome.index, asked);
         check!("I9", index <= model.applied, "{index} is not committed")?;
@@ -204,7 +205,8 @@ impl Client {
     /// The client has learned of an index.
     fn observe(&mut self, index: Index, shared: &mut Shared<'_>) -> Check {
         self.session.observed = self.session.observed.max(index);
-        // A session that ends after a restore releases the replies that it held back. Their indexes may be of the undone log.
+        // A session that ends after a restore releases the replies that it held back. Their indexes may be of
+        // the undone log.
         if !(self.session.outlived && self.is_over()) {
             *shared.completed = index.max(*shared.completed);
         }

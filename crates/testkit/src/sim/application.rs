@@ -1,4 +1,5 @@
-//! Program of a client: workloads that use the real handles. Their session records commands and answers for the checks.
+//! Program of a client: workloads that use the real handles. Their session records commands and answers for
+//! the checks.
 
 use std::cell::RefCell;
 use std::future::poll_fn;

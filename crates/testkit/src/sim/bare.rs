@@ -17,7 +17,8 @@ pub(super) enum Emitted {
     Message(ServerId, PeerMessage),
     /// A proposal of this server was committed.
     Acknowledged(u64, EntryId),
-    /// These reads see everything up to this index. With a time, only the lease confirms them, and it ends then.
+    /// These reads see everything up to this index. With a time, only the lease confirms them, and it ends
+    /// then.
     ReadsReady(Vec<u64>, Index, Option<LocalTime>),
 }
 

@@ -15,7 +15,8 @@ pub(super) fn hold(name: &'static str, condition: bool, detail: impl FnOnce() ->
     if condition { Ok(()) } else { Err(Broken { name, detail: detail() }) }
 }
 
-/// Like `assert!`, but names the invariant and evaluates to a [`Check`]: `check!("I1", a == b, "{a} and {b} lead")?`.
+/// Like `assert!`, but names the invariant and evaluates to a [`Check`]:
+/// `check!("I1", a == b, "{a} and {b} lead")?`.
 macro_rules! check {
     ($name:expr, $condition:expr, $($detail:tt)+) => {
         $crate::sim::check::hold($name, $condition, || format!($($detail)+))

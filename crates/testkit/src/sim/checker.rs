@@ -197,7 +197,8 @@ impl Checker {
             self.check_matches(raft, &before.matches)?;
         }
         if now.commit > before.commit {
-            // A leader counts copies only of entries of its own term. Earlier ones are committed with them (§3.6.2).
+            // A leader counts copies only of entries of its own term. Earlier ones are committed with them
+            // (§3.6.2).
             if led
                 && leads
                 && let Some(id) = self.id_at(server, raft, now.commit)

@@ -206,7 +206,8 @@ impl Client {
         self.watcher.forget();
     }
 
-    /// The session has ended. Returns `false` if the program must drop its guards before the next session can open.
+    /// The session has ended. Returns `false` if the program must drop its guards before the next session can
+    /// open.
     pub(super) fn ends_session(&mut self) -> bool {
         let expired = self.ask_core(Core::end).flatten() == Some(SessionEnd::Expired);
         let recovers = expired && !self.session.outlived;

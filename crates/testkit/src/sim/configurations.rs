@@ -1,4 +1,5 @@
-//! A server uses the latest configuration in its log, and begins a change only when the last one is committed.
+//! A server uses the latest configuration in its log, and begins a change only when the last one is
+//! committed.
 
 use std::rc::Rc;
 
@@ -57,7 +58,8 @@ impl Checker {
         }
     }
 
-    /// §4.1: before a leader begins a change, the last change must be committed, and an entry of its own term too.
+    /// §4.1: before a leader begins a change, the last change must be committed, and an entry of its own term
+    /// too.
     fn check_beginning(&self, raft: &Raft, previous: &Configuration, next: &Configuration) -> Check {
         let last = self.ledger.last();
         check!("I13", previous.index <= last, "appends {next:?} while {previous:?} is not committed")?;
@@ -65,7 +67,8 @@ impl Checker {
         check!("I13", own, "appends {next:?} before anything of its term {} is committed", raft.term())
     }
 
-    /// The log has no new configuration, but another one is in use. It must be an earlier one or that of a snapshot.
+    /// The log has no new configuration, but another one is in use. It must be an earlier one or that of a
+    /// snapshot.
     fn check_earlier(&mut self, raft: &Raft, before: &Seen, now: &Seen) -> Check {
         let used = &*now.configuration;
         if before.role.is_some() && used.index < before.configuration.index {
@@ -76,9 +79,9 @@ impl Checker {
         self.expect_in_use(raft, logged.as_ref().unwrap_or(&committed), committed.index)
     }
 
-    /// The server must use the expected configuration, or a committed one of index `least` or later. A server that
-    /// just joined knows its configuration before it has the log. An older one is valid if the log has another entry
-    /// at its index, which was never committed.
+    /// The server must use the expected configuration, or a committed one of index `least` or later. A server
+    /// that just joined knows its configuration before it has the log. An older one is valid if the log has
+    /// another entry at its index, which was never committed.
     fn expect_in_use(&self, raft: &Raft, expected: &Configuration, least: Index) -> Check {
         let used = raft.configuration();
         let committed = self.ledger.id_at(used.index);
@@ -99,8 +102,8 @@ impl Checker {
         self.binaries.extend(self.directory_of(server).map(|directory| (directory, version)));
     }
 
-    /// Before a level is raised, each member with data must have reported these operations. An emptied directory
-    /// does not count.
+    /// Before a level is raised, each member with data must have reported these operations. An emptied
+    /// directory does not count.
     pub(super) fn check_raise(&self, entry: &Entry) -> Check {
         let Some(raise) = raise_in(entry) else { return Ok(()) };
         let Some(configuration) = self.membership.at(entry.id.index) else { return Ok(()) };

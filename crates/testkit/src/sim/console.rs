@@ -1,4 +1,5 @@
-//! Operator at a console: a client that requests configuration changes and transfers from whole servers, and checks the outcomes.
+//! Operator at a console: a client that requests configuration changes and transfers from whole servers, and
+//! checks the outcomes.
 //!
 //! The effect of a change is written down a second time on purpose, to be independent of the product.
 

@@ -1,7 +1,7 @@
 //! A user of locks. It requests locks, waits, cancels, writes while it holds a lock, and releases.
 //!
-//! It considers a lock its own until it releases the lock, learns of a revocation, or the session is not valid any
-//! more.
+//! It considers a lock its own until it releases the lock, learns of a revocation, or the session is not
+//! valid any more.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -133,8 +133,8 @@ impl Contender {
         actions
     }
 
-    /// Cancels some waiting requests. Releases locks that were held long enough, and those that the session may have
-    /// lost. The session is certainly open until `valid_until`.
+    /// Cancels some waiting requests. Releases locks that were held long enough, and those that the session
+    /// may have lost. The session is certainly open until `valid_until`.
     pub(super) fn let_go(&mut self, now: LocalTime, valid_until: LocalTime) {
         for ((lock, request), stage) in self.attempts.clone() {
             match stage {

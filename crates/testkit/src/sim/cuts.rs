@@ -100,7 +100,8 @@ impl World {
         Ok(())
     }
 
-    /// Without whole servers, there are no connections. A server learns of a link's state after a network delay.
+    /// Without whole servers, there are no connections. A server learns of a link's state after a network
+    /// delay.
     pub(super) fn report_link(&mut self, at: Node, other: Node, up: bool) {
         if self.profile == Profile::Core {
             let wait = self.network.delay();

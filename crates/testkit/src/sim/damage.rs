@@ -132,8 +132,8 @@ impl World {
         }
     }
 
-    /// A start has failed. If that is because identity and vote are lost, an operator empties the directory, and the
-    /// server joins again. Returns whether it is so.
+    /// A start has failed. If that is because identity and vote are lost, an operator empties the directory,
+    /// and the server joins again. Returns whether it is so.
     pub(super) fn forgets(&mut self, server: Node, error: &StorageError) -> bool {
         let may_forget =
             self.servers[server].damage.amnesia || self.checker.shadow(server).is_harmed_at_birth();

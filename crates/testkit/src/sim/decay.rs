@@ -1,7 +1,8 @@
-//! Damage of a disk without a crash: changed bytes, missing files, lost and misplaced writes, and missing room.
+//! Damage of a disk without a crash: changed bytes, missing files, lost and misplaced writes, and missing
+//! room.
 //!
-//! Each damage also makes the file `mark` durable, now and at the next power cut. Otherwise a storage could not distinguish
-//! the damage from a torn write.
+//! Each damage also makes the file `mark` durable, now and at the next power cut. Otherwise a storage could
+//! not distinguish the damage from a torn write.
 
 use serde::{Deserialize, Serialize};
 
@@ -68,8 +69,8 @@ pub(super) struct Decay {
     harmed: bool,
     /// The copy of the manifest that may be damaged. The other one must not be.
     pub(super) manifest: Option<String>,
-    /// Whether the mark may be damaged. Then the end of the log must not be, because only the mark shows whether it is
-    /// torn.
+    /// Whether the mark may be damaged. Then the end of the log must not be, because only the mark shows
+    /// whether it is torn.
     mark: bool,
     /// Whether the log may be damaged. Then the mark must not be.
     log: bool,
@@ -259,8 +260,8 @@ impl Image {
         self.decay.strayed.take()
     }
 
-    /// Lets this write go wrong, if that is planned. `data` then contains what stays at the intended place. Returns
-    /// `None` unless the write has landed elsewhere.
+    /// Lets this write go wrong, if that is planned. `data` then contains what stays at the intended place.
+    /// Returns `None` unless the write has landed elsewhere.
     pub(super) fn astray(&mut self, name: &str, inode: Inode, offset: u64, data: &mut Vec<u8>) -> Option<()> {
         let part = Part::of(name);
         let stray = self.decay.stray.take_if(|stray| part == Some(stray.part) && !data.is_empty())?;
@@ -387,7 +388,8 @@ mod tests {
     #[test]
     fn of_a_manifest_that_goes_bad_no_copy_stays_whole() {
         let names = ["manifest-0", "manifest-1"];
-        // The header names a length of 40 bytes, and their end is zeros. After them are the remains of a longer copy.
+        // The header names a length of 40 bytes, and their end is zeros. After them are the remains of a
+        // longer copy.
         let mut copy = vec![1; 2_048];
         copy[24..28].copy_from_slice(&40u32.to_le_bytes());
         copy[80..104].fill(0);

@@ -1,11 +1,12 @@
 //! A simulated disk that may lose everything that was not synced.
 //!
-//! Each call changes the volatile image at once and is recorded. The operations of a job are those of one call of the
-//! storage, see [`Image::begin`]. Its syncs take effect with [`Image::complete`]. A crash before that interrupts
-//! the job after a random operation. Of all operations that no sync covers, each one is then kept, dropped or torn.
+//! Each call changes the volatile image at once and is recorded. The operations of a job are those of one
+//! call of the storage, see [`Image::begin`]. Its syncs take effect with [`Image::complete`]. A crash before
+//! that interrupts the job after a random operation. Of all operations that no sync covers, each one is then
+//! kept, dropped or torn.
 //!
-//! Each file is kept as its volatile image. Pending operations remember the bytes that they have replaced. So a sync
-//! only has to forget them.
+//! Each file is kept as its volatile image. Pending operations remember the bytes that they have replaced. So
+//! a sync only has to forget them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,8 +19,8 @@ use self::Operation::{Allocate, Link, Prepare, Sync, SyncDir, Unlink, Write};
 use super::decay::Decay;
 use super::file::File;
 
-/// Limit of pending writes of one file. When it is exceeded, the oldest write becomes durable, as an operating system
-/// writes back in time.
+/// Limit of pending writes of one file. When it is exceeded, the oldest write becomes durable, as an
+/// operating system writes back in time.
 const WRITE_BACK: usize = 16;
 
 /// One server's disk. Clones share it.
@@ -40,8 +41,8 @@ pub(super) struct Image {
     /// Operations that no completed sync covers, in order.
     pub(super) pending: Vec<Recorded>,
     pub(super) current: Option<Job>,
-    /// Jobs in progress. Their operations up to this number have certainly happened, because a sync of another job
-    /// covered them.
+    /// Jobs in progress. Their operations up to this number have certainly happened, because a sync of
+    /// another job covered them.
     pub(super) open: BTreeMap<Job, u64>,
     pub(super) recorded: u64,
     jobs: Job,
@@ -134,7 +135,8 @@ impl Image {
         self.of_job(job).any(|recorded| matches!(recorded.operation, Allocate { .. }))
     }
 
-    /// Whether a job in progress has overwritten data with zeros. A recovery does so with a torn end of the log.
+    /// Whether a job in progress has overwritten data with zeros. A recovery does so with a torn end of the
+    /// log.
     pub(super) fn has_zeroed(&self, job: Job) -> bool {
         let zeroes = |done: &_| matches!(done, Write { data, .. } if data.iter().all(|byte| *byte == 0));
         self.of_job(job).any(|recorded| zeroes(&recorded.operation))

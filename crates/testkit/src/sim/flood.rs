@@ -40,7 +40,8 @@ impl World {
         self.operate_after(0, move |world| world.flood(flood));
     }
 
-    /// Continues the flood during the transfer. The fault counts if the log grew and was compacted afterwards.
+    /// Continues the flood during the transfer. The fault counts if the log grew and was compacted
+    /// afterwards.
     fn flood(&mut self, mut flood: Flood) -> Check {
         let receives = self.is_installing(flood.receiver) && flood.times > 0;
         if flood.grew || receives {

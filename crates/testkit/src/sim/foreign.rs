@@ -1,9 +1,9 @@
-//! A server gets the data directory of another cluster. The members must not send it any messages of consensus. It
-//! must stop when it notices the error. Later it gets its own directory back.
+//! A server gets the data directory of another cluster. The members must not send it any messages of
+//! consensus. It must stop when it notices the error. Later it gets its own directory back.
 //!
-//! Two similar faults are not simulated here. Servers refuse a copy of a running member's directory by its boot nonce,
-//! which `impostor` tests. No server can detect an old backup of its own directory. Therefore an operator must empty
-//! the directory and let the server join again.
+//! Two similar faults are not simulated here. Servers refuse a copy of a running member's directory by its
+//! boot nonce, which `impostor` tests. No server can detect an old backup of its own directory. Therefore an
+//! operator must empty the directory and let the server join again.
 
 use atomix_protocol::{ClusterId, Configuration, HardState, Identity, Incarnation, WriteBatch};
 use atomix_storage::Storage;

@@ -1,7 +1,7 @@
 //! Damaged, truncated and joined frames. A receiver must reject them and close the connection.
 //!
-//! Damage that a transport detects by its checksum is a broken connection, which is another fault. Damage that results
-//! in another valid frame is not simulated, because only that checksum could detect it.
+//! Damage that a transport detects by its checksum is a broken connection, which is another fault. Damage
+//! that results in another valid frame is not simulated, because only that checksum could detect it.
 
 use atomix_protocol::codec::Frame;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -40,7 +40,8 @@ impl World {
         if strikes { damaged(&mut self.randoms.frames, frame) } else { None }
     }
 
-    /// Delivers a frame to a server or a client, perhaps damaged. The receiver must then close the connection.
+    /// Delivers a frame to a server or a client, perhaps damaged. The receiver must then close the
+    /// connection.
     pub(super) fn deliver(&mut self, node: Node, mut told: Told) -> Check {
         let mut broken = None;
         if let Told::Frame(link, frame) = &mut told

@@ -1,5 +1,5 @@
-//! A file outside of the cluster that locks guard. It stores the highest token of each lock and refuses writes with
-//! lower ones.
+//! A file outside of the cluster that locks guard. It stores the highest token of each lock and refuses
+//! writes with lower ones.
 //!
 //! It uses the same steps as the product's fence file, and loses its power now and then.
 

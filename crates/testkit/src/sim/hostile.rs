@@ -1,8 +1,8 @@
 //! A process that pretends to be a stopped member and sends invalid messages.
 //!
-//! Raft does not tolerate servers that lie. So these messages contain no false acknowledgements, and no votes or
-//! entries of the current term or the next ones. All else is possible: extreme terms and indexes, replies without a
-//! request, chunks after the end, and messages of earlier terms.
+//! Raft does not tolerate servers that lie. So these messages contain no false acknowledgements, and no votes
+//! or entries of the current term or the next ones. All else is possible: extreme terms and indexes, replies
+//! without a request, chunks after the end, and messages of earlier terms.
 
 use atomix_protocol::peer::{
     AppendEntries, AppendEntriesReply, AppendOutcome, Configure, InstallOutcome, InstallSnapshot,

@@ -1,8 +1,9 @@
 //! A node that connects to whole servers with a false identity and then sends invalid messages.
 //!
-//! It pretends to be a stopped member, a running member, a server of another cluster, or a client. Of two processes with one identity,
-//! the first one must win while it is reachable. So the checks watch the real member, the rival, while this node uses its identity.
-//! As a running member, the node disconnects if a server accepts it.
+//! It pretends to be a stopped member, a running member, a server of another cluster, or a client. Of two
+//! processes with one identity, the first one must win while it is reachable. So the checks watch the real
+//! member, the rival, while this node uses its identity. As a running member, the node disconnects if a
+//! server accepts it.
 
 use atomix_protocol::change::Change;
 use atomix_protocol::client::{
@@ -124,8 +125,8 @@ impl World {
                 self.say_absurd(visit);
             }
             Ok(Frame::Hello(answer)) => {
-                // A server without a cluster accepts any peer, but only to form a cluster. By now it may belong to
-                // one.
+                // A server without a cluster accepts any peer, but only to form a cluster. By now it may
+                // belong to one.
                 let allowed = same_cluster || answer.cluster.is_none();
                 check!("I14", allowed, "server {server} lets in a server of another cluster")?;
                 self.say_absurd(visit);
@@ -173,8 +174,8 @@ impl World {
         Rival { real, id, epochs, faults: (self.next_ending, self.network.resets), configuration }
     }
 
-    /// Whether both servers run, reach each other, and have a working connection. Then the real member can answer
-    /// within the second that it has, even if packets are lost.
+    /// Whether both servers run, reach each other, and have a working connection. Then the real member can
+    /// answer within the second that it has, even if packets are lost.
     fn can_answer(&self, server: Node, rival: &Rival) -> bool {
         let real = rival.real;
         let runs = |node: Node| self.servers[node].is_running() && !self.servers[node].faults.broken;

@@ -16,8 +16,8 @@ use super::world::World;
 const STANDSTILL: f64 = 0.02;
 
 impl World {
-    /// Whether the machine pauses between the read of the state and the next look at the clock. Only reads by lease
-    /// depend on that.
+    /// Whether the machine pauses between the read of the state and the next look at the clock. Only reads by
+    /// lease depend on that.
     pub(super) fn stands_still(&mut self, emitted: &[Emitted]) -> bool {
         let by_lease = |one: &Emitted| {
             matches!(one, Emitted::Common(Output::Answer { .. }) | Emitted::ReadsReady(_, _, Some(_)))

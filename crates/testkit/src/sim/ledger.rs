@@ -52,8 +52,8 @@ impl LogImage {
         self.entries.push((term, chain));
     }
 
-    /// Truncates the log after this entry. Returns the number of removed entries. If the log lacks the entry, it
-    /// begins anew after it with `base_chain`.
+    /// Truncates the log after this entry. Returns the number of removed entries. If the log lacks the entry,
+    /// it begins anew after it with `base_chain`.
     pub(super) fn truncate_after(&mut self, id: EntryId, base_chain: Chain) -> usize {
         let before = self.entries.len();
         if self.at(id.index).is_some_and(|(term, _)| term == id.term) {
@@ -162,8 +162,8 @@ pub(super) struct Shadow {
     pub(super) durable_hard_state: HardState,
     /// Requested writes that may not be durable.
     pub(super) in_flight: Vec<Write>,
-    /// Writes that the full disk has refused, without their entries. Parts of them may be stored until the next write
-    /// completes.
+    /// Writes that the full disk has refused, without their entries. Parts of them may be stored until the
+    /// next write completes.
     pub(super) refused: Vec<Write>,
     /// The newest published snapshot.
     pub(super) snapshot: EntryId,
@@ -171,8 +171,8 @@ pub(super) struct Shadow {
     pub(super) durable_configuration: Option<Configuration>,
     /// The index through which the server must repair its log before it votes.
     pub(super) repair_until: Option<Index>,
-    /// Snapshot and log before each loss of data, while the server is repairing its log. Its copies still count,
-    /// because it gives no votes.
+    /// Snapshot and log before each loss of data, while the server is repairing its log. Its copies still
+    /// count, because it gives no votes.
     pub(super) lost: Vec<(EntryId, LogImage)>,
     /// Whether data may be damaged since the last start.
     pub(super) harmed: bool,
@@ -248,8 +248,8 @@ impl Shadow {
         held(self.snapshot, &self.durable, index, chain)
     }
 
-    /// Whether a copy of the entry counts for a quorum. It does even after a loss, while the server withholds its
-    /// votes.
+    /// Whether a copy of the entry counts for a quorum. It does even after a loss, while the server withholds
+    /// its votes.
     pub(super) fn answers_for(&self, index: Index, chain: Chain) -> bool {
         self.holds(index, chain) || self.lost.iter().any(|(snapshot, log)| held(*snapshot, log, index, chain))
     }

@@ -61,7 +61,8 @@ impl Image {
         damage
     }
 
-    /// A crash interrupts a job after a random operation, but not before number `floor`. Returns whether any is missing.
+    /// A crash interrupts a job after a random operation, but not before number `floor`. Returns whether any
+    /// is missing.
     fn cut(&mut self, job: Job, floor: u64, random: &mut Random) -> bool {
         // If one copy of the manifest is damaged, the other one is written nevertheless.
         let copy = self.other_copy();

@@ -39,7 +39,8 @@ impl World {
         }
     }
 
-    /// A server has become leader. After an interrupted expiry all disks hang, so for a while it can't commit its log.
+    /// A server has become leader. After an interrupted expiry all disks hang, so for a while it can't commit
+    /// its log.
     pub(super) fn after_lost_leader(&mut self) {
         let Some(seed) = self.lost_leader.take().filter(|_| self.faults_on) else { return };
         let lasts = Random::of(seed).range(0, 3 * self.settings.longest_election());

@@ -53,8 +53,8 @@ impl World {
         self.servers.iter().any(|server| server.process.is_some() && server.engine().is_none_or(has_all))
     }
 
-    /// Whether clients can be served. Before the first resource, all members must report their operations. A member
-    /// that has lost its data can't do so.
+    /// Whether clients can be served. Before the first resource, all members must report their operations. A
+    /// member that has lost its data can't do so.
     pub(super) fn can_serve(&self) -> bool {
         let Some(configuration) = self.checker.membership.latest() else { return false };
         let mut members = configuration.members.iter().filter(|member| holds_log(member));
@@ -95,9 +95,9 @@ impl World {
         plan.refused.is_none().then_some(plan.configuration)
     }
 
-    /// Whether these servers can elect one of them. A new configuration may need the vote of a server with a longer
-    /// log, which is no voter in its own configuration. Then the loss of another voter prevents the election, although
-    /// a majority is left.
+    /// Whether these servers can elect one of them. A new configuration may need the vote of a server with a
+    /// longer log, which is no voter in its own configuration. Then the loss of another voter prevents the
+    /// election, although a majority is left.
     pub(super) fn can_elect(&self, kept: &[Node]) -> bool {
         let rafts = || self.sound_rafts(kept);
         let counts = |raft: &Raft| {

@@ -54,8 +54,8 @@ impl World {
             || self.is_whole(member) && self.is_sound(member)
     }
 
-    /// Whether a server may lose its data directory. A quorum must remain, and all members must have reported their
-    /// operations.
+    /// Whether a server may lose its data directory. A quorum must remain, and all members must have reported
+    /// their operations.
     pub(super) fn may_lose(&self, server: Node) -> bool {
         self.has_levels() && !self.has_foreign() && self.may_do_without(server)
     }

@@ -52,8 +52,8 @@ impl World {
         check!("I17", bytes <= limit, "sends {bytes} bytes in {message:?}")
     }
 
-    /// Whether a server accepts another one under its id. Two leaders may give the same id to different servers. The
-    /// handshake then refuses the wrong one.
+    /// Whether a server accepts another one under its id. Two leaders may give the same id to different
+    /// servers. The handshake then refuses the wrong one.
     fn is_expected(&self, server: Node, other: Node) -> bool {
         let configuration = self.servers[server].configuration();
         let member = configuration.zip(self.servers[other].id).and_then(|(known, id)| known.member(id));
@@ -73,8 +73,8 @@ impl World {
         self.faults_on && self.swarm.has(Class::M16) && Random::of(of_term).chance(0.5)
     }
 
-    /// Repeats a message soon or some terms later. Old acknowledgements and TimeoutNow messages are the most dangerous
-    /// ones.
+    /// Repeats a message soon or some terms later. Old acknowledgements and TimeoutNow messages are the most
+    /// dangerous ones.
     fn repeat(&mut self, parcel: &Parcel, message: &PeerMessage, delay: Time) {
         let rate = self.swarm.rate(Class::N2);
         let (class, rate, times, late) = match message {
@@ -113,8 +113,8 @@ impl World {
         }
         // The handshake refuses a server whose id has changed.
         let is_refused = self.servers[to].raft().is_none_or(|raft| raft.server() != receiver);
-        // A repairing server relies on a leader's knowledge of its log. Messages to an earlier process don't count,
-        // because its links have closed.
+        // A repairing server relies on a leader's knowledge of its log. Messages to an earlier process don't
+        // count, because its links have closed.
         let is_outdated = self.checker.is_repairing(to) && self.servers[to].epoch != parcel.epoch;
         if is_refused || is_outdated || self.is_damaged(&parcel) {
             return Ok(());

@@ -1,8 +1,8 @@
-//! A naive model of sessions, which applies each committed entry once. It shares no code with the product's session
-//! table.
+//! A naive model of sessions, which applies each committed entry once. It shares no code with the product's
+//! session table.
 //!
-//! The [`Reference`] copy provides the effects of commands on resources. Tests of the crates `collections` and
-//! `coordination` compare maps and locks with naive models.
+//! The [`Reference`] copy provides the effects of commands on resources. Tests of the crates `collections`
+//! and `coordination` compare maps and locks with naive models.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -102,7 +102,8 @@ pub(super) struct Model {
     /// The commands that clients have submitted.
     pub(super) submitted: BTreeMap<Request, Bytes>,
     not_done: BTreeSet<Request>,
-    /// Grants of the first release's locks, by lock and token. True if the term changed while the holder waited.
+    /// Grants of the first release's locks, by lock and token. True if the term changed while the holder
+    /// waited.
     pub(super) grants: BTreeMap<(ResourceId, Index), bool>,
     /// Term in which each request for such a lock began to wait.
     waiting: BTreeMap<Request, Term>,
@@ -142,7 +143,8 @@ impl Model {
         check!("I7", effect.is_none_or(|effect| effect.reply.is_none()), "the command has {effect:?}")
     }
 
-    /// All servers are restored to a copy. Open sessions keep their submitted commands and the results that they know.
+    /// All servers are restored to a copy. Open sessions keep their submitted commands and the results that
+    /// they know.
     pub(super) fn return_to(&mut self, copy: Model) {
         let later = std::mem::replace(self, copy);
         let applied = self.applied;
@@ -215,7 +217,8 @@ impl Model {
         Ok(())
     }
 
-    /// Adds a grant. The token is the index of the entry that has granted the lock. So the tokens of a lock ascend.
+    /// Adds a grant. The token is the index of the entry that has granted the lock. So the tokens of a lock
+    /// ascend.
     fn grant(&mut self, term: Term, request: Request, lock: ResourceId, token: Index) -> Check {
         self.grants.insert((lock, token), self.waiting.remove(&request).is_some_and(|since| since != term));
         check!("I12", token == self.applied, "{request:?} got token {token} of {lock} at {}", self.applied)
@@ -251,7 +254,8 @@ impl Model {
         Some((session, reason))
     }
 
-    /// Records the effect of a command or a skip. Returns `false` if it is not the next one of an open session.
+    /// Records the effect of a command or a skip. Returns `false` if it is not the next one of an open
+    /// session.
     fn take_sequence(&mut self, header: &CommandHeader, reply: Option<Bytes>) -> bool {
         let record = self.sessions.get_mut(&header.session);
         let Some(record) = record.filter(|record| record.ended.is_none()) else { return false };
@@ -282,7 +286,8 @@ impl Model {
         Ok(())
     }
 
-    /// Compares the answer to a query with that of the reference copy. Servers don't know a session after its end.
+    /// Compares the answer to a query with that of the reference copy. Servers don't know a session after its
+    /// end.
     pub(super) fn check_answer(
         &mut self,
         invariant: &'static str,

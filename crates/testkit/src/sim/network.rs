@@ -1,8 +1,9 @@
-//! Connections between nodes. Each one transports frames in order, as TCP does, over a network that can be cut.
+//! Connections between nodes. Each one transports frames in order, as TCP does, over a network that can be
+//! cut.
 //!
-//! If a direction is blocked, its frames wait and later arrive all at once. After a long wait the connection breaks
-//! and loses them, and perhaps only one end notices. Without whole servers, only the blocked directions matter. Single
-//! messages are then lost, duplicated and reordered.
+//! If a direction is blocked, its frames wait and later arrive all at once. After a long wait the connection
+//! breaks and loses them, and perhaps only one end notices. Without whole servers, only the blocked
+//! directions matter. Single messages are then lost, duplicated and reordered.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -260,7 +261,8 @@ impl Network {
         Some(self.connections.get(id)?.ends[1 - end].node)
     }
 
-    /// Returns the other end of a working connection. Both ends are open, and no frame is lost or delayed for long.
+    /// Returns the other end of a working connection. Both ends are open, and no frame is lost or delayed for
+    /// long.
     pub(super) fn stands(&self, node: Node, link: LinkId) -> Option<(Node, LinkId)> {
         let (id, end) = self.links[node].get(&link)?;
         let connection = self.connections.get(id)?;

@@ -1,8 +1,8 @@
-//! Operator that adds, promotes, demotes, removes and replaces servers, transfers leadership, and restarts servers one
-//! by one.
+//! Operator that adds, promotes, demotes, removes and replaces servers, transfers leadership, and restarts
+//! servers one by one.
 //!
-//! Requests are drawn from the leader's configuration. The leader may refuse them. Some faults belong to a request:
-//! the leader is lost, the target is down, or learners seem to make up for lost voters.
+//! Requests are drawn from the leader's configuration. The leader may refuse them. Some faults belong to a
+//! request: the leader is lost, the target is down, or learners seem to make up for lost voters.
 
 use atomix_protocol::MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::change::{Change, NewMember};

@@ -87,8 +87,8 @@ impl Guise {
     }
 }
 
-/// The real member, while it is reachable. The value changes whenever anything happens to the two servers or between
-/// them.
+/// The real member, while it is reachable. The value changes whenever anything happens to the two servers or
+/// between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Rival {
     pub(super) real: Node,

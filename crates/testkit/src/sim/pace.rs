@@ -1,7 +1,7 @@
 //! Checks that no deadline fires early by true time.
 //!
-//! Every deadline of every resource is a cluster time, counted from the entry that set it. So no deadline is early if cluster time is
-//! never faster than the fastest clock, between any two committed entries.
+//! Every deadline of every resource is a cluster time, counted from the entry that set it. So no deadline is
+//! early if cluster time is never faster than the fastest clock, between any two committed entries.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,8 @@ const RESOLUTION: Time = MILLISECOND + 1;
 pub(super) struct Pace {
     /// True time at which a leader stamped each entry.
     stamped: BTreeMap<EntryId, Time>,
-    /// The committed entry whose cluster time is furthest behind the fastest clock. A deadline from this entry would be the earliest.
+    /// The committed entry whose cluster time is furthest behind the fastest clock. A deadline from this
+    /// entry would be the earliest.
     slowest: Option<Stamp>,
 }
 

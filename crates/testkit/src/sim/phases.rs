@@ -1,4 +1,5 @@
-//! The phases of a run: faults, a majority alone, liveness without faults, a check of all data, a power cut of all, and another check.
+//! The phases of a run: faults, a majority alone, liveness without faults, a check of all data, a power cut
+//! of all, and another check.
 
 use std::fmt::Debug;
 
@@ -164,7 +165,8 @@ impl World {
         self.now + 20 * self.settings.longest_election() + self.slack()
     }
 
-    /// Runs until a condition holds. The invariant is violated if that takes too long. `problem` describes it.
+    /// Runs until a condition holds. The invariant is violated if that takes too long. `problem` describes
+    /// it.
     pub(super) fn expect(
         &mut self,
         invariant: &'static str,
@@ -175,7 +177,8 @@ impl World {
         check!(invariant, self.run(deadline, condition)?, "{problem}; {}", self.describe())
     }
 
-    /// Runs until `find` finds nothing any more. If that takes too long, the violation names what it still finds.
+    /// Runs until `find` finds nothing any more. If that takes too long, the violation names what it still
+    /// finds.
     pub(super) fn expect_none<T: Debug>(
         &mut self,
         invariant: &'static str,
@@ -236,7 +239,8 @@ impl World {
         self.expect_none("I11", self.progress_deadline() + self.session_end(), "an event is missing", missing)
     }
 
-    /// Programs with real handles know the content of the map. When they drop their guards, no lock is left behind.
+    /// Programs with real handles know the content of the map. When they drop their guards, no lock is left
+    /// behind.
     fn expect_applications(&mut self) -> Check {
         let owes = |at: &Client, model: &Model| at.application.is_some() && at.served(model).is_some();
         for number in 0..self.clients.len() {

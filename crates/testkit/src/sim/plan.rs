@@ -1,8 +1,9 @@
-//! What a run does: the options of its caller, and its faults as a list, which can be written, reduced and repeated.
+//! What a run does: the options of its caller, and its faults as a list, which can be written, reduced and
+//! repeated.
 //!
-//! The text is a [`Plan`] in RON, a notation like Rust's, with one line for each setting and fault. All other decisions
-//! depend on the seed. A plan keeps its meaning even if seeds draw other settings later. Lines that begin with `#` are ignored.
-//! Times are in microseconds.
+//! The text is a [`Plan`] in RON, a notation like Rust's, with one line for each setting and fault. All other
+//! decisions depend on the seed. A plan keeps its meaning even if seeds draw other settings later. Lines that
+//! begin with `#` are ignored. Times are in microseconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -14,9 +14,9 @@ use super::workload::Program;
 
 /// Runs a resource in simulated clusters, one for each seed. Servers, disks, networks and clients fail.
 ///
-/// Clients call `act` repeatedly and sometimes drop its future early. All replies, answers and events must fit a
-/// single order of commands that agrees with real time. So this test needs no model of the resource. All servers must
-/// have the same state, too.
+/// Clients call `act` repeatedly and sometimes drop its future early. All replies, answers and events must
+/// fit a single order of commands that agrees with real time. So this test needs no model of the resource.
+/// All servers must have the same state, too.
 ///
 /// # Panics
 /// If a check fails, or if an operation was never executed.
@@ -36,8 +36,8 @@ where
     }
 }
 
-/// Simulates a resource with wrong copies on some servers, while everything else fails too. Finally all servers must
-/// have equal states.
+/// Simulates a resource with wrong copies on some servers, while everything else fails too. Finally all
+/// servers must have equal states.
 ///
 /// # Errors
 /// If the states differ, or if another check fails.

@@ -21,8 +21,8 @@ impl Client {
     fn is_promised(&self, now: Time, model: &Model) -> bool {
         let Some(until) = self.session.id.and(self.ask_core(Core::valid_until)) else { return false };
         let taken_over = self.end_reason(model) == Some(EndReason::TakenOver);
-        // A client that takes over a session confirms that its last process is dead. After a restore, the grants of
-        // the undone history are unknown.
+        // A client that takes over a session confirms that its last process is dead. After a restore, the
+        // grants of the undone history are unknown.
         self.clock.read(now) < until && !taken_over && !self.session.ahead && !self.is_over()
     }
 

@@ -1,8 +1,8 @@
 //! Decides which disks may be damaged, so that the cluster can always recover.
 //!
-//! A data directory is *sound* if it has all that its server acknowledged. It is not sound after damage until the next
-//! start, nor while the server is repairing its log. In every configuration that a server may use, a majority of voters
-//! stays sound. Faults that would break this are skipped, and so are changes by operators.
+//! A data directory is *sound* if it has all that its server acknowledged. It is not sound after damage until
+//! the next start, nor while the server is repairing its log. In every configuration that a server may use, a
+//! majority of voters stays sound. Faults that would break this are skipped, and so are changes by operators.
 //!
 //! A few seeds ignore this rule. If such a run loses too much data, only safety is checked.
 
@@ -59,7 +59,8 @@ impl World {
         used.chain(self.checker.membership.latest()).all(enough) && self.can_elect(&all)
     }
 
-    /// Ends the run with checks of safety only, if too much data is lost to elect a leader. Returns whether it did.
+    /// Ends the run with checks of safety only, if too much data is lost to elect a leader. Returns whether
+    /// it did.
     pub(super) fn end_without_recovery(&mut self, events: u64) -> Result<bool, Broken> {
         if !self.settings.reckless || self.is_recoverable() {
             return Ok(false);
@@ -79,8 +80,8 @@ impl World {
         let is_cured = |world: &World| world.servers.iter().all(|server| world.problem_of(server).is_none());
         let mut cured = self.run(self.progress_deadline(), is_cured)?;
         if !cured {
-            // If the leader sends only one small message at a time, users may write as fast as it sends. The server
-            // catches up when they pause.
+            // If the leader sends only one small message at a time, users may write as fast as it sends. The
+            // server catches up when they pause.
             let active: Vec<bool> =
                 self.clients.iter_mut().map(|client| mem::take(&mut client.active)).collect();
             // The leader may send one entry at a time.

@@ -1,9 +1,9 @@
 //! Checks that a server reads from its disk what was written, and checks its behaviour after a loss of data.
 //!
 //! A server that has lost acknowledged data must notice, and must not vote until it has the data again. Its
-//! lost copies still count for committed entries. A committed entry was on a quorum, and each new leader has the votes
-//! of a quorum. Both have a server in common. That server has its copy, or has recovered it before it voted again, or
-//! gives no vote.
+//! lost copies still count for committed entries. A committed entry was on a quorum, and each new leader has
+//! the votes of a quorum. Both have a server in common. That server has its copy, or has recovered it before
+//! it voted again, or gives no vote.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -176,8 +176,8 @@ impl Checker {
 }
 
 impl Start<'_> {
-    /// Checks vote, identity and configuration. Two files have them, so neither a crash nor the damage of one file
-    /// loses them.
+    /// Checks vote, identity and configuration. Two files have them, so neither a crash nor the damage of one
+    /// file loses them.
     fn check_settings(&self, shadow: &Shadow) -> Check {
         if shadow.is_harmed_at_birth() {
             return Ok(());
@@ -194,8 +194,9 @@ impl Start<'_> {
         self.is_prefix_of_write(shadow) && self.base >= shadow.snapshot
     }
 
-    /// Checks the log. It has only written entries, and all acknowledged ones unless data was damaged. A repairing
-    /// server may find lost data again: an old snapshot leads to it, or a power cut undoes a misplaced write.
+    /// Checks the log. It has only written entries, and all acknowledged ones unless data was damaged. A
+    /// repairing server may find lost data again: an old snapshot leads to it, or a power cut undoes a
+    /// misplaced write.
     fn check_log(&self, shadow: &Shadow, missing: Option<Index>) -> Check {
         let log = &self.log;
         let written = log.last() == self.base || shadow.ends.contains(&log.last_chain());

@@ -1,8 +1,8 @@
-//! The reference copy: the product's own session table and resources, which apply each committed entry once without
-//! faults. All replies, events, answers and states of servers must be equal to it.
+//! The reference copy: the product's own session table and resources, which apply each committed entry once
+//! without faults. All replies, events, answers and states of servers must be equal to it.
 //!
-//! The copy can't detect a bug of a state machine. Unit tests with naive models do that, and workloads check the
-//! promises of resources.
+//! The copy can't detect a bug of a state machine. Unit tests with naive models do that, and workloads check
+//! the promises of resources.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -127,8 +127,8 @@ impl Reference {
         answer
     }
 
-    /// A server sends events to a client. Counts them if another server has sent them before. Returns whether one
-    /// of them is rare in this run.
+    /// A server sends events to a client. Counts them if another server has sent them before. Returns whether
+    /// one of them is rare in this run.
     pub(super) fn sent(&mut self, server: Node, client: Node, header: EventHeader, bodies: &[u8]) -> bool {
         let again = *self.senders.entry((client, header.index)).or_insert(server) != server;
         let mut rare = false;

@@ -36,8 +36,8 @@ impl World {
         })
     }
 
-    /// Restores all disks and restarts the servers. A session that has seen a later state ends before it gets an
-    /// answer.
+    /// Restores all disks and restarts the servers. A session that has seen a later state ends before it gets
+    /// an answer.
     pub(super) fn put_back(&mut self, copy: Copy) -> Check {
         let mut random = Random::stream(self.seed, Component::End, 2);
         self.stop_everywhere(Loss::Process, &mut random)?;

@@ -97,7 +97,8 @@ pub fn run(seed: u64, options: &Options) -> Report {
 }
 
 impl World {
-    /// Handles events until the condition holds or the deadline has passed. Returns whether the condition holds.
+    /// Handles events until the condition holds or the deadline has passed. Returns whether the condition
+    /// holds.
     pub(super) fn run(&mut self, deadline: Time, done: impl Fn(&World) -> bool) -> Result<bool, Broken> {
         while !done(self) {
             let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= deadline) else {

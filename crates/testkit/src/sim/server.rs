@@ -372,8 +372,8 @@ impl Machine {
         }
     }
 
-    /// Handles all inputs. `asleep` is the time at which the machine was suspended. The engine reads that time before
-    /// it takes the first input.
+    /// Handles all inputs. `asleep` is the time at which the machine was suspended. The engine reads that
+    /// time before it takes the first input.
     pub(super) fn turn(
         &mut self,
         now: LocalTime,

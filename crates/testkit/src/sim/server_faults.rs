@@ -1,6 +1,8 @@
-//! Faults of single servers: failing and full disks, panics, restarted clocks, higher terms, and frequent snapshots.
+//! Faults of single servers: failing and full disks, panics, restarted clocks, higher terms, and frequent
+//! snapshots.
 //!
-//! As in a real server, the storage threads return or delay a task that finds no room, and try it again later.
+//! As in a real server, the storage threads return or delay a task that finds no room, and try it again
+//! later.
 
 use atomix_engine::{Input as EngineInput, Output};
 use atomix_protocol::{HardState, Term, WriteBatch};

@@ -146,8 +146,8 @@ impl Demand {
         }
     }
 
-    /// Visitors check all resources after the faults. They watch nothing, because a session with too many events can
-    /// be given up.
+    /// Visitors check all resources after the faults. They watch nothing, because a session with too many
+    /// events can be given up.
     pub(super) fn role(&self, client: usize) -> Role {
         let visitor = Role { writes: true, contends: true, watches: false, slow: false };
         self.roles.get(client).copied().unwrap_or(visitor)

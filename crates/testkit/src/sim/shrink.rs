@@ -1,12 +1,12 @@
-//! Reduces a failing plan: first classes of faults, then single faults by delta debugging, then servers, clients and
-//! time.
+//! Reduces a failing plan: first classes of faults, then single faults by delta debugging, then servers,
+//! clients and time.
 
 use super::faults::Class;
 use super::plan::Plan;
 use super::settings::MILLISECOND;
 
-/// Returns the smallest failing plan. `fails` runs a plan and returns whether the same check fails. It returns `None`
-/// to stop the search.
+/// Returns the smallest failing plan. `fails` runs a plan and returns whether the same check fails. It
+/// returns `None` to stop the search.
 pub fn shrink(plan: &Plan, mut fails: impl FnMut(&Plan) -> Option<bool>) -> Plan {
     let mut search = Search { best: plan.clone(), fails: &mut fails };
     // The last reduction may make an earlier one possible.

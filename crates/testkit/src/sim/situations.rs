@@ -22,8 +22,8 @@ const CLIENT_FAULT: f64 = 0.02;
 const MANY: usize = 48;
 
 impl World {
-    /// A client has sent a frame. The connection may break before the next one, or the leader may be paused during a
-    /// read.
+    /// A client has sent a frame. The connection may break before the next one, or the leader may be paused
+    /// during a read.
     pub(super) fn after_client_frame(&mut self, client: usize, link: LinkId, kind: Option<u8>) {
         if kind == Some(COMMAND) && self.clients[client].outstanding() > 1 && self.side_fault(Class::S6, CUT)
         {
@@ -53,7 +53,8 @@ impl World {
         self.strike_from(class, fault)
     }
 
-    /// A server has sent an event. The connection may break, so that another leader must send the event again.
+    /// A server has sent an event. The connection may break, so that another leader must send the event
+    /// again.
     pub(super) fn after_event(&mut self, server: Node, link: LinkId, rare: bool) {
         let current = self.settings.demand.current;
         let usual = if current { 6.0 * CUT } else { CUT };

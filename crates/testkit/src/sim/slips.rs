@@ -47,7 +47,8 @@ impl Slippery {
     }
 }
 
-/// Runs a step of a server, which adds `slip` at each command. Other servers and the reference copy are not affected.
+/// Runs a step of a server, which adds `slip` at each command. Other servers and the reference copy are not
+/// affected.
 pub(super) fn with_slip<T>(slip: u64, step: impl FnOnce() -> T) -> T {
     SLIP.set(slip);
     let result = step();

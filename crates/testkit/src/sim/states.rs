@@ -21,8 +21,8 @@ impl World {
         if sampled || self.profile == Profile::Core { self.force_compare(server, applied) } else { Ok(()) }
     }
 
-    /// The state of a server is equal to that of the reference copy and of the other servers. The server has exactly
-    /// the open sessions and the levels of the committed log.
+    /// The state of a server is equal to that of the reference copy and of the other servers. The server has
+    /// exactly the open sessions and the levels of the committed log.
     pub(super) fn force_compare(&mut self, server: Node, applied: Index) -> Check {
         let Some(process) = &self.servers[server].process else { return Ok(()) };
         let table = self.compare_table(&process.machine, applied);

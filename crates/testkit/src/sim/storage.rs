@@ -127,7 +127,8 @@ pub(super) struct Found {
 }
 
 impl Threads {
-    /// Opens the disk and recovers. The operations belong to a job until the disk completes the job, or a crash.
+    /// Opens the disk and recovers. The operations belong to a job until the disk completes the job, or a
+    /// crash.
     pub(super) fn open(disk: &SimDisk, segment_bytes: u64) -> Result<(Self, Found, Job), StorageError> {
         let job = disk.lock().begin();
         let (mut storage, mut found) = recover(disk, segment_bytes)?;

@@ -59,8 +59,8 @@ impl World {
         self.unreadable(server, "assert", said(panic.as_ref()))
     }
 
-    /// A server can't read a state. That is only allowed if it lacks an operation. Then the server stops before its
-    /// state differs from the others, and is upgraded later.
+    /// A server can't read a state. That is only allowed if it lacks an operation. Then the server stops
+    /// before its state differs from the others, and is upgraded later.
     pub(super) fn unreadable(&mut self, server: Node, name: &'static str, detail: String) -> Check {
         check!(name, detail.contains(LACKS) && self.is_outrun(server), "{detail}")?;
         self.trace.change(self.now, || format!("server {} stops for its version: {detail}", id_of(server)));

@@ -69,7 +69,8 @@ impl World {
         self.drain_client(number)
     }
 
-    /// The driver of a real client does the same. `receives` decides whether the core gets the waiting inputs.
+    /// The driver of a real client does the same. `receives` decides whether the core gets the waiting
+    /// inputs.
     fn turn_client(&mut self, number: usize, receives: bool) -> Check {
         let Some(core) = self.client_and_shared(number).0.core.clone() else { return Ok(()) };
         loop {

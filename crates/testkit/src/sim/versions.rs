@@ -36,8 +36,8 @@ impl Version {
         if version == Version::NEWEST { Version { map: 35, lock } } else { version }
     }
 
-    /// The highest operation of a kind. Only the newest version has the kinds that came after the first release, except that the
-    /// later ones of the others have plain queues.
+    /// The highest operation of a kind. Only the newest version has the kinds that came after the first
+    /// release, except that the later ones of the others have plain queues.
     pub(super) fn level(self, kind: &str) -> u16 {
         match kind {
             MapState::KIND => self.map,

@@ -1,5 +1,5 @@
-//! A user that watches the map. Its events go through the same stream as those of a handle. Some users take them too
-//! slowly.
+//! A user that watches the map. Its events go through the same stream as those of a handle. Some users take
+//! them too slowly.
 
 use atomix_protocol::Sequence;
 use atomix_resource::stream::{EventStream, Feed, StreamEnd, stream};

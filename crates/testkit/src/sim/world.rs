@@ -37,7 +37,8 @@ pub(super) enum Event {
     Boot(Node),
     /// The next fault of a source.
     Fault(usize, Planned),
-    /// Any other work, such as a timer, a message, a completed disk task, the end of a fault, or a step of a user or the operator.
+    /// Any other work, such as a timer, a message, a completed disk task, the end of a fault, or a step of a
+    /// user or the operator.
     Call(Box<dyn Later>),
 }
 
@@ -121,7 +122,8 @@ impl World {
         };
         let all = settings.servers + settings.operator.spares;
         let servers = (0..all).map(|n| Server::new(seed, n, clock(), &settings)).collect();
-        // Three additional clients check the cluster: after the faults, at the end, and while a majority works alone.
+        // Three additional clients check the cluster: after the faults, at the end, and while a majority
+        // works alone.
         let clients = if profile == Profile::Full { settings.clients + 3 } else { 0 };
         let clients: Vec<Client> = (0..clients).map(|n| Client::new(seed, n, clock(), &settings)).collect();
         // Plus the operator's console and the node with false identities.

@@ -1,7 +1,8 @@
 //! Ids: numbers that are given out once.
 //!
 //! No two calls get the same id, in any client and from any generator of the cluster, also after a restart or
-//! a restored backup. The ids that one client gets from one generator ascend, through all its handles. There are gaps.
+//! a restored backup. The ids that one client gets from one generator ascend, through all its handles. There
+//! are gaps.
 //!
 //! A client reserves 4,096 ids with one entry of the log, and gives them out without asking the cluster.
 #![doc = example!(r#"

@@ -1,4 +1,5 @@
-//! The operations of an id generator. Wire format: a released operation never changes, and a new one gets the next number.
+//! The operations of an id generator. Wire format: a released operation never changes, and a new one gets the
+//! next number.
 
 use atomix_resource::operations;
 

@@ -25,7 +25,8 @@ impl DistributedLong {
     /// Opens the number at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which the program can open it again.
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,
@@ -45,8 +46,8 @@ impl DistributedLong {
         DistributedLong { consistency, ..self.clone() }
     }
 
-    /// Returns the same number, but with writes that carry the fencing token of a lock's guard. Once the lock has a later holder, they
-    /// fail with [`ResourceError::Fenced`]. See [`Handle::fenced`].
+    /// Returns the same number, but with writes that carry the fencing token of a lock's guard. Once the lock
+    /// has a later holder, they fail with [`ResourceError::Fenced`]. See [`Handle::fenced`].
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
         DistributedLong { writer: self.writer.fenced(guard), ..self.clone() }

@@ -1,4 +1,5 @@
-//! The operations and events of a number. Wire format: a released operation never changes, and a new one gets the next number.
+//! The operations and events of a number. Wire format: a released operation never changes, and a new one gets
+//! the next number.
 
 use atomix_resource::{Effect, HasEffect, Sequence, operations};
 use serde::{Deserialize, Serialize};

@@ -16,8 +16,8 @@ pub enum ValueError {
     /// The servers refused the token of a fenced write. Nothing changed.
     #[error("refused: {0}")]
     Fenced(FenceRefusal),
-    /// The value does not decode as the type of this handle. [`HasEffect::effect`] tells whether the call has written:
-    /// only [`DistributedValue::get_and_set`] has.
+    /// The value does not decode as the type of this handle. [`HasEffect::effect`] tells whether the call has
+    /// written: only [`DistributedValue::get_and_set`] has.
     #[error("the value can't be read: {0}")]
     Unreadable(EncodingError),
     /// The stream of values has ended.

@@ -45,7 +45,8 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// Opens the value at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which the program can open it again.
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,
@@ -76,16 +77,18 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
 
     /// Returns the same value, but what it writes lives at least this long. Then the servers remove it.
     ///
-    /// A later write ends the earlier deadline, unless its handle is [`keeping_ttl`](DistributedValue::keeping_ttl).
+    /// A later write ends the earlier deadline, unless its handle is
+    /// [`keeping_ttl`](DistributedValue::keeping_ttl).
     #[must_use]
     pub fn with_ttl(&self, ttl: Duration) -> Self {
         DistributedValue { lifetime: self.lifetime.with_ttl(ttl), ..self.clone() }
     }
 
-    /// Returns the same value, but with writes that leave the deadline of an existing value as it is, or its lack of one.
-    /// Only a new value gets the time to live of [`with_ttl`](DistributedValue::with_ttl).
+    /// Returns the same value, but with writes that leave the deadline of an existing value as it is, or its
+    /// lack of one. Only a new value gets the time to live of [`with_ttl`](DistributedValue::with_ttl).
     ///
-    /// While a server has an earlier version, writes that may replace a value fail with [`ResourceError::NotUnderstood`].
+    /// While a server has an earlier version, writes that may replace a value fail with
+    /// [`ResourceError::NotUnderstood`].
     #[doc = example!(r#"
 let calls: DistributedValue<u32> = DistributedValue::open(&session, "/calls").await?;
 let this_minute = calls.with_ttl(std::time::Duration::from_secs(60)).keeping_ttl();
@@ -105,7 +108,8 @@ assert_eq!(this_minute.update(|calls| Some(calls.unwrap_or(0) + 1)).await?, Some
         async move { read(get.await?.1.as_ref().map(|held| &held.value)) }
     }
 
-    /// Returns the value with its version, for [`DistributedValue::replace_if`] and [`DistributedValue::remove_if`].
+    /// Returns the value with its version, for [`DistributedValue::replace_if`] and
+    /// [`DistributedValue::remove_if`].
     #[doc = example!(r#"
 let owner: DistributedValue<String> = DistributedValue::open(&session, "/owner").await?;
 owner.set("ada").await?;
@@ -125,7 +129,8 @@ assert!(!owner.remove_if(seen.version).await?); // seen is out of date
         }
     }
 
-    /// Sets the value if it still has this `version`. Returns the new version, or `None` if it was written or removed since.
+    /// Sets the value if it still has this `version`. Returns the new version, or `None` if it was written or
+    /// removed since.
     ///
     /// # Errors
     /// As [`DistributedValue::set`].
@@ -170,7 +175,8 @@ assert!(!owner.remove_if(seen.version).await?); // seen is out of date
         async move { set.await.map(drop) }
     }
 
-    /// Sets the value. The servers remove it when at least this much time has passed, unless it was written again.
+    /// Sets the value. The servers remove it when at least this much time has passed, unless it was written
+    /// again.
     ///
     /// # Errors
     /// As [`DistributedValue::set`].
@@ -188,7 +194,8 @@ assert!(!owner.remove_if(seen.version).await?); // seen is out of date
 
     /// Returns how long the value will still live.
     ///
-    /// Only log entries carry the cluster's time, so this costs as much as a write. It needs only the right to read.
+    /// Only log entries carry the cluster's time, so this costs as much as a write. It needs only the right
+    /// to read.
     ///
     /// # Errors
     /// [`ResourceError::NotUnderstood`] while a server has an earlier version; *not done*; *unknown*.
@@ -254,7 +261,8 @@ assert_eq!(code.ttl().await?, Ttl::Unlimited);
 
     /// Sets the value if it is `old`. `None` stands for no value. Returns whether it was.
     ///
-    /// Values are equal if their encodings are. If the program has changed its type, the present value is first read as the type of today.
+    /// Values are equal if their encodings are. If the program has changed its type, the present value is
+    /// first read as the type of today.
     ///
     /// # Errors
     /// As [`DistributedValue::update`].
@@ -276,13 +284,15 @@ assert_eq!(code.ttl().await?, Ttl::Unlimited);
         .await
     }
 
-    /// Changes the value: `change` gets the present one, and returns the new one. `None` stands for no value. Returns the new value.
+    /// Changes the value: `change` gets the present one, and returns the new one. `None` stands for no value.
+    /// Returns the new value.
     ///
-    /// If another client writes in between, `change` is called again. The write sets the deadline as `set` does:
-    /// see [`DistributedValue::keeping_ttl`].
+    /// If another client writes in between, `change` is called again. The write sets the deadline as `set`
+    /// does: see [`DistributedValue::keeping_ttl`].
     ///
     /// # Errors
-    /// [`ValueError::Unreadable`] if the present value does not decode: nothing changed. Otherwise as [`DistributedValue::set`].
+    /// [`ValueError::Unreadable`] if the present value does not decode: nothing changed. Otherwise as
+    /// [`DistributedValue::set`].
     pub async fn update(
         &self,
         mut change: impl FnMut(Option<T>) -> Option<T>,
@@ -291,7 +301,8 @@ assert_eq!(code.ttl().await?, Ttl::Unlimited);
         Ok(new)
     }
 
-    /// As [`DistributedValue::update`], but `change` can refuse. Then nothing is written, and the inner result is its error.
+    /// As [`DistributedValue::update`], but `change` can refuse. Then nothing is written, and the inner
+    /// result is its error.
     #[doc = example!(r#"
 let seats: DistributedValue<u32> = DistributedValue::open(&session, "/seats").await?;
 let book = |free: Option<u32>| free.unwrap_or(0).checked_sub(1).map(Some).ok_or("sold out");

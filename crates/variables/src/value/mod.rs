@@ -1,7 +1,8 @@
 //! A value: one variable of any serde type, which all clients share.
 //!
-//! A variable has a value or none. It belongs to no session, and stays until it is cleared, its time is up, or the resource is deleted.
-//! A resource that never had a value goes with its last handle. A client that recovers creates it again.
+//! A variable has a value or none. It belongs to no session, and stays until it is cleared, its time is up,
+//! or the resource is deleted. A resource that never had a value goes with its last handle. A client that
+//! recovers creates it again.
 #![doc = example!(r#"
 let leader: DistributedValue<String> = DistributedValue::open(&session, "/leader").await?;
 let mut values = leader.watch().await?;
@@ -13,12 +14,13 @@ assert_eq!(leader.get().await?, None);
 "#)]
 //!
 //! **Writes** are linearizable, and take effect in the order of the calls. [`DistributedValue::update`] and
-//! [`DistributedValue::compare_and_set`] read first, and write if no other client has written meanwhile. If several clients do so at a time,
-//! they take turns in their order of arrival. So each needs about two attempts at most.
+//! [`DistributedValue::compare_and_set`] read first, and write if no other client has written meanwhile. If
+//! several clients do so at a time, they take turns in their order of arrival. So each needs about two
+//! attempts at most.
 //!
-//! **Time to live.** [`DistributedValue::with_ttl`] and [`DistributedValue::set_for`] give the value a deadline.
-//! [`DistributedValue::keeping_ttl`] keeps it, [`DistributedValue::ttl`] reads it, [`DistributedValue::renew`] moves it, and
-//! [`DistributedValue::persist`] ends it.
+//! **Time to live.** [`DistributedValue::with_ttl`] and [`DistributedValue::set_for`] give the value a
+//! deadline. [`DistributedValue::keeping_ttl`] keeps it, [`DistributedValue::ttl`] reads it,
+//! [`DistributedValue::renew`] moves it, and [`DistributedValue::persist`] ends it.
 //!
 //! **Watching.** [`Values`] begins with the present value, and then returns each later one, once and in
 //! order. A program that is too slow gets an error, and never a gap.

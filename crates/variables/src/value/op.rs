@@ -1,4 +1,5 @@
-//! The operations and events of a value. Wire format: a released operation never changes, and a new one gets the next number.
+//! The operations and events of a value. Wire format: a released operation never changes, and a new one gets
+//! the next number.
 
 use atomix_resource::turns::{Turn, TurnRequest};
 use atomix_resource::{Bytes, Index, Sequence, Ttl, operations};
@@ -18,7 +19,8 @@ operations! {
         7: SetKeeping(value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Written,
         /// Replaces the deadline of the value, or ends it. Replies whether there is a value.
         8: Renew(keep_ms: Option<u64>) -> bool,
-        /// Replies how long the value will live. It is a command, because a query knows only the time of the last log entry.
+        /// Replies how long the value will live. It is a command, because a query knows only the time of the
+        /// last log entry.
         9: TimeLeft() -> Ttl,
         /// Asks for a turn to update the value.
         10: TakeTurn(request: TurnRequest) -> Turn,

@@ -28,15 +28,18 @@ impl<T> Values<T> {
 }
 
 impl<T: DeserializeOwned> Values<T> {
-    /// Waits for the next value. `None` if there is none any more. If the future is dropped, no value is lost.
+    /// Waits for the next value. `None` if there is none any more. If the future is dropped, no value is
+    /// lost.
     ///
     /// # Errors
-    /// [`ValueError::Ended`] once the stream has ended, on this call and every later one. After [`ValueError::Unreadable`], it goes on.
+    /// [`ValueError::Ended`] once the stream has ended, on this call and every later one. After
+    /// [`ValueError::Unreadable`], it goes on.
     pub async fn next(&mut self) -> Result<Option<T>, ValueError> {
         read(self.values.next().await?.as_ref())
     }
 
-    /// Makes the stream watch again after its client has recovered, or after it has lagged. The present value follows each gap.
+    /// Makes the stream watch again after its client has recovered, or after it has lagged. The present value
+    /// follows each gap.
     #[doc = example!(r#"
 # use atomix_resource::StreamItem;
 let leader: DistributedValue<String> = DistributedValue::open(&session, "/leader").await?;

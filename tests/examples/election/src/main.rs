@@ -1,5 +1,5 @@
-//! A leader election among four clients. Each has a runtime of its own, as if it were another machine: one closes its session, one is killed,
-//! one freezes. Then a lock.
+//! A leader election among four clients. Each has a runtime of its own, as if it were another machine: one
+//! closes its session, one is killed, one freezes. Then a lock.
 //!
 //! ```text
 //! cargo run -p example-election
@@ -83,7 +83,8 @@ async fn main() -> Result<()> {
     assert!(leadership.epoch() < next.epoch());
     assert!(!first.election.is_leader(leadership.epoch()).await?);
 
-    // A leader's machine stops: it sends nothing any more, and the next client leads after the session timeout.
+    // A leader's machine stops: it sends nothing any more, and the next client leads after the session
+    // timeout.
     let epoch = next.epoch();
     second.runtime.spawn(stop());
     let next = third.elected().await?;

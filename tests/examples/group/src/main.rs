@@ -1,5 +1,5 @@
-//! A membership group of three clients. They follow who joins and leaves, and run tasks for each other, at once and after 10 seconds. One is
-//! killed: the others hear of it.
+//! A membership group of three clients. They follow who joins and leaves, and run tasks for each other, at
+//! once and after 10 seconds. One is killed: the others hear of it.
 //!
 //! ```text
 //! cargo run -p example-group

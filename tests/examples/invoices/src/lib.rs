@@ -1,4 +1,5 @@
-//! A job that numbers invoices under a lock. It knows nothing of the simulator, in which the tests of this crate run it.
+//! A job that numbers invoices under a lock. It knows nothing of the simulator, in which the tests of this
+//! crate run it.
 
 use std::error::Error;
 

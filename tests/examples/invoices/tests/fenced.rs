@@ -24,7 +24,8 @@ impl Table {
 struct Fake(Service<Table>);
 
 impl Database for Fake {
-    /// Reads need the token too. Otherwise an old holder could insert between the new holder's read and its write.
+    /// Reads need the token too. Otherwise an old holder could insert between the new holder's read and its
+    /// write.
     async fn last_number(&self, token: Token) -> Result<usize> {
         Ok(self.0.call(move |table| table.check(token).map(|()| table.numbers.len())).await?)
     }

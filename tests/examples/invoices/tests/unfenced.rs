@@ -1,4 +1,5 @@
-//! The simulator catches a job without fencing. `cargo test -p example-invoices -- --nocapture` shows the timeline.
+//! The simulator catches a job without fencing. `cargo test -p example-invoices -- --nocapture` shows the
+//! timeline.
 
 use atomix_sim::{Simulation, tokio::time::sleep, tracing::info};
 use std::{collections::HashSet, time::Duration};

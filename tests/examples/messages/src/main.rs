@@ -1,4 +1,5 @@
-//! A topic with two subscribers: each message goes to both, in one order. Then one client sends a request to the other over a message bus.
+//! A topic with two subscribers: each message goes to both, in one order. Then one client sends a request to
+//! the other over a message bus.
 //!
 //! ```text
 //! cargo run -p example-messages

@@ -1,12 +1,12 @@
-//! Another storage in place of the file log: three replicas in this process that keep everything in redb. They are stopped, and find it
-//! again.
+//! Another storage in place of the file log: three replicas in this process that keep everything in redb.
+//! They are stopped, and find it again.
 //!
 //! ```text
 //! cargo run -p example-own-storage
 //! ```
 //!
-//! The storage is chosen where a replica is built. Whoever writes one of their own implements `atomix_storage::Storage`, and runs
-//! `atomix_testkit::conformance::storage` against it.
+//! The storage is chosen where a replica is built. Whoever writes one of their own implements
+//! `atomix_storage::Storage`, and runs `atomix_testkit::conformance::storage` against it.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! An HTTP service that hands out ticket numbers. It knows nothing of the simulator, in which the test of this crate runs it.
+//! An HTTP service that hands out ticket numbers. It knows nothing of the simulator, in which the test of
+//! this crate runs it.
 
 use atomix::{Atomix, DistributedLong};
 use axum::Router;

@@ -1,4 +1,5 @@
-//! Compares the tables with the source files: each public method of a handle has a row, or a reason to have none.
+//! Compares the tables with the source files: each public method of a handle has a row, or a reason to have
+//! none.
 
 use std::collections::BTreeSet;
 use std::fs;

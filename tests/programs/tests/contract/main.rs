@@ -10,8 +10,8 @@
 //! | `known_failures` | the rows that break a line today |
 //! | `frame` | what tables and lines are made of |
 //!
-//! `ROWS=DistributedMap::put cargo test -p atomix-programs --test contract` runs only the rows whose names contain that text.
-//! Commas separate several texts.
+//! `ROWS=DistributedMap::put cargo test -p atomix-programs --test contract` runs only the rows whose names
+//! contain that text. Commas separate several texts.
 
 #[macro_use]
 mod frame;

@@ -188,7 +188,8 @@ async fn be_member(client: &Client, model: &Model, group: &Group) -> Result {
     Ok(())
 }
 
-/// Tries to change the data, also during a recovery. Returns the new version, or `None` if the client is no member.
+/// Tries to change the data, also during a recovery. Returns the new version, or `None` if the client is no
+/// member.
 async fn set_data(model: &Model, group: &Group) -> Option<u64> {
     loop {
         let version = model.next_version();
@@ -353,7 +354,8 @@ async fn ask(client: &Client, model: &Model, group: &Group) -> Result {
     Ok(outcome?)
 }
 
-/// Sometimes fills a drawn member with tasks that hang, and gives them up. They must give way to those of the auditor.
+/// Sometimes fills a drawn member with tasks that hang, and gives them up. They must give way to those of the
+/// auditor.
 async fn flood(client: &Client, group: &Group) -> Result {
     if client.one_in(120) {
         let member = client.choose(group.members().await?).ok_or("the group has no member")?;

@@ -15,7 +15,8 @@ const MARKS: &[&str] = &[
     "more held than permits", "too many", "permit.run", "permit.release",
 ];
 const PATH: &str = "/semaphore";
-/// The number with which the semaphore is created. No program sets it, so it shows a semaphore that has lost its number.
+/// The number with which the semaphore is created. No program sets it, so it shows a semaphore that has lost
+/// its number.
 const INITIAL: u32 = 5;
 /// Greatest number that programs set.
 const MOST: u32 = 4;

@@ -1,4 +1,5 @@
-//! Calls of a map that take several steps. Each round has maps of its own, so the program knows their content.
+//! Calls of a map that take several steps. Each round has maps of its own, so the program knows their
+//! content.
 
 use std::collections::BTreeMap;
 

@@ -42,7 +42,8 @@ struct Record {
     attempts: BTreeSet<u32>,
     /// The present holder surely has the item until then.
     held_until: Duration,
-    /// How often a worker has begun the task. A run that is cancelled, or whose report is refused, uses up no attempt.
+    /// How often a worker has begun the task. A run that is cancelled, or whose report is refused, uses up no
+    /// attempt.
     runs: u32,
     /// How often a program has tried to revive the task.
     revivals: u32,

@@ -136,7 +136,8 @@ impl Resources {
         })
     }
 
-    /// Ends the deadline of an entry, or writes it again without one. Returns whether it stays: `add` keeps an entry as it is.
+    /// Ends the deadline of an entry, or writes it again without one. Returns whether it stays: `add` keeps
+    /// an entry as it is.
     async fn keep(&self, key: i64) -> Step<bool> {
         Ok(match key % 10 {
             0 | 1 => self.map.put(&key, &1).await.map(|_| true)?,

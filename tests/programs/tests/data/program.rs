@@ -70,7 +70,8 @@ impl Program {
     }
 }
 
-/// Returns whether a client reports its end. A task of the client reports it, just after the calls have ended.
+/// Returns whether a client reports its end. A task of the client reports it, just after the calls have
+/// ended.
 pub(crate) async fn ends(atomix: &Atomix) -> bool {
     let mut states = atomix.states();
     let ended = timeout(PATIENCE, states.wait_for(|state| *state == ClientState::Ended)).await;

@@ -11,7 +11,8 @@ use crate::{SECOND, script};
 /// Bytes of a request that is larger than the window of a connection.
 const LARGE: usize = 300_000;
 
-/// Starts a cluster, and a consumer on the machine `bob`. It answers each request with the number of earlier ones.
+/// Starts a cluster, and a consumer on the machine `bob`. It answers each request with the number of earlier
+/// ones.
 fn serve(world: &mut World) {
     world.cluster(1);
     world.processes(["bob"], async |process| {

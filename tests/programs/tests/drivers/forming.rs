@@ -5,7 +5,8 @@ use std::time::Duration;
 use atomix_programs::simulate;
 use atomix_sim::{Fault, mark, now};
 
-/// Until the lost server has reported its kinds, the cluster has no level for the present map, and none for that of the first release.
+/// Until the lost server has reported its kinds, the cluster has no level for the present map, and none for
+/// that of the first release.
 #[test]
 fn a_new_cluster_creates_no_map_of_the_first_release() {
     simulate(&["waits for the levels"], 30, |world| {

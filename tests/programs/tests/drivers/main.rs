@@ -1,4 +1,5 @@
-//! Short scripted faults for the drivers: the code between the pure cores and the disk, the network and the clock.
+//! Short scripted faults for the drivers: the code between the pure cores and the disk, the network and the
+//! clock.
 //!
 //! A few seeds of drawn faults rarely reach these situations. They catch the planted bugs in the drivers.
 //!

@@ -1,6 +1,7 @@
 //! Situations of applications, each with one input: a burst, a large value, a stuck handler, a second handle.
 //!
-//! The suite in `../contract` runs every method against every line of the contract. These tests go deeper for single resources.
+//! The suite in `../contract` runs every method against every line of the contract. These tests go deeper for
+//! single resources.
 
 mod bus;
 mod clients;

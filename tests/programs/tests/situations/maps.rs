@@ -19,7 +19,8 @@ fn raise(count: Option<u32>) -> Option<u32> {
     Some(count.unwrap_or(0) + 1)
 }
 
-/// Lets each client raise a key and a value in this many tasks, three times each. Returns the most attempts of one update.
+/// Lets each client raise a key and a value in this many tasks, three times each. Returns the most attempts
+/// of one update.
 async fn most_attempts(clients: &[Atomix], tasks: u32) -> Result<u32> {
     let (most, mut running) = (Arc::new(AtomicU32::new(0)), JoinSet::new());
     for client in clients {

@@ -1,7 +1,9 @@
-//! Runs a service with every kind of handle against real servers, and checks that its memory and theirs stay flat.
+//! Runs a service with every kind of handle against real servers, and checks that its memory and theirs stay
+//! flat.
 //!
-//! Usage: `soak BINARY MINUTES`. The service makes bursts of calls, and cancels calls at any moment. Every half minute, the leader is
-//! killed. A restart would hide a leak, so one server is never killed: it leads in turn, and hands over.
+//! Usage: `soak BINARY MINUTES`. The service makes bursts of calls, and cancels calls at any moment. Every
+//! half minute, the leader is killed. A restart would hide a leak, so one server is never killed: it leads in
+//! turn, and hands over.
 
 #![forbid(unsafe_code)]
 
@@ -69,7 +71,8 @@ async fn soak(binary: &Path, steps: usize) -> Result {
     check_flat(&samples)
 }
 
-/// Kills the leader and starts it again, or moves the leadership to or from the spared server. Returns whether it has killed.
+/// Kills the leader and starts it again, or moves the leadership to or from the spared server. Returns
+/// whether it has killed.
 async fn change_leader(cluster: &mut Cluster, binary: &Path, step: usize) -> Result<bool> {
     let leader = cluster.leader(STEP).await.map_err(|error| error.to_string())?;
     if leader != SPARED && !step.is_multiple_of(4) {

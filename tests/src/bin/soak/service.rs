@@ -1,4 +1,5 @@
-//! The service: two clients, and a job for each kind of handle. Each job runs again and again, and every second run is cancelled.
+//! The service: two clients, and a job for each kind of handle. Each job runs again and again, and every
+//! second run is cancelled.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -80,7 +81,8 @@ impl Service {
         tokio::spawn(async move {
             let mut usual = Duration::ZERO;
             for run in 0_u64.. {
-                // The cancelled runs end after 0, 1, 2 and up to 16 seventeenths of the time that the last whole run took.
+                // The cancelled runs end after 0, 1, 2 and up to 16 seventeenths of the time that the last
+                // whole run took.
                 let limit = if run % 2 == 0 { PATIENCE } else { usual.mul_f64((run / 2 % 17) as f64 / 17.0) };
                 let begun = Instant::now();
                 let ended = timeout(limit, job(service.ada.clone(), service.bob.clone(), run)).await;

@@ -1,7 +1,7 @@
 //! Links between openraft members.
 //!
-//! A call on a member's handle sends to the channel of that member's task. So direct calls already join the members by
-//! channels, and this module adds no channel or task.
+//! A call on a member's handle sends to the channel of that member's task. So direct calls already join the
+//! members by channels, and this module adds no channel or task.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,4 +1,5 @@
-//! Small states of all kinds of resources, and the calls that made them. They are the seeds of snapshots, backups and operations.
+//! Small states of all kinds of resources, and the calls that made them. They are the seeds of snapshots,
+//! backups and operations.
 
 mod recorder;
 
@@ -34,7 +35,8 @@ const PATH: &str = "/r";
 type Sessions = [Arc<dyn Session>; 2];
 type Played = Result<(), Box<dyn Error>>;
 
-/// The scenes with handles, and then one scene for each kind. Findings name a scene by its position, so add new ones at the end.
+/// The scenes with handles, and then one scene for each kind. Findings name a scene by its position, so add
+/// new ones at the end.
 pub(crate) static SCENES: LazyLock<Vec<Scene>> = LazyLock::new(|| {
     let mut scenes = vec![
         Scene::of(map),
@@ -208,7 +210,8 @@ async fn own([session, _]: &Sessions) -> Played {
     Ok(())
 }
 
-/// Tries each command of a kind with a few short bodies. This reaches the kinds that no handle creates, such as those of the first release.
+/// Tries each command of a kind with a few short bodies. This reaches the kinds that no handle creates, such
+/// as those of the first release.
 async fn guessed(sessions: &Sessions, kind: &KindLevel) -> Played {
     const BODIES: [&[u8]; 6] = [b"", b"\0", b"\x01a", b"\x01a\x01b", b"\x01a\x01b\0", b"\0\0\0"];
     let (path, configuration) = (PATH.to_owned(), Bytes::new());

@@ -33,7 +33,8 @@ pub(crate) trait Client: Sized + Send + Sync + 'static {
     /// Watches a key. Returns once the server has confirmed the watch.
     fn watch(&self, key: &str) -> impl Future<Output = Result<Self::Watch>> + Send;
 
-    /// Sends a message to the subscribers of a topic. A system without topics overwrites the key of that name.
+    /// Sends a message to the subscribers of a topic. A system without topics overwrites the key of that
+    /// name.
     fn publish(&self, topic: &str, message: &Bytes) -> impl Future<Output = Result<()>> + Send {
         self.put(topic, message)
     }

@@ -62,7 +62,8 @@ impl Client for ZooKeeper {
         Ok(())
     }
 
-    /// Pipelines a sync and a read. That is slightly weaker than linearizable, because a sync needs no quorum.
+    /// Pipelines a sync and a read. That is slightly weaker than linearizable, because a sync needs no
+    /// quorum.
     async fn get(&self, key: &str) -> Result<usize> {
         let path = format!("{KEYS}/{key}");
         let ((), (value, _)) = tokio::try_join!(self.0.sync(&path), self.0.get_data(&path))?;
@@ -80,7 +81,8 @@ impl Client for ZooKeeper {
         }
     }
 
-    /// Follows the standard recipe: the lowest sequential node holds the lock, and each waiter watches its predecessor.
+    /// Follows the standard recipe: the lowest sequential node holds the lock, and each waiter watches its
+    /// predecessor.
     async fn cycle_lock(&self) -> Result<()> {
         let own = format!("l-{}", self.create(LOCK, "l-", &[], CreateMode::EphemeralSequential).await?);
         while let Some(before) =

@@ -35,7 +35,8 @@ pub(crate) struct Options {
     /// Keys of the row `million`
     #[arg(long, default_value_t = row::MILLION, value_name = "KEYS")]
     million_keys: usize,
-    /// Server binary [default: beside this program]. Repeat it for more columns; ratios and targets refer to the last
+    /// Server binary [default: beside this program]. Repeat it for more columns; ratios and targets refer to
+    /// the last
     #[arg(long, value_name = "PATH")]
     atomix: Vec<PathBuf>,
     /// Binary of etcd. It must be the server itself, because a wrapper would get the signals

@@ -1,8 +1,8 @@
 //! `cargo xtask killpoints --eio`: a write, sync or rename of one server of three fails once, under load.
 //!
-//! The server names the file whose call failed first. It stays up to report that, and does not use its disk any more, although the next
-//! call would succeed. On SIGTERM it ends with its own exit code. If it led, another server leads. No acknowledged write is lost, also not
-//! at the server itself after its next start.
+//! The server names the file whose call failed first. It stays up to report that, and does not use its disk
+//! any more, although the next call would succeed. On SIGTERM it ends with its own exit code. If it led,
+//! another server leads. No acknowledged write is lost, also not at the server itself after its next start.
 
 use std::path::Path;
 use std::time::Instant;
@@ -74,7 +74,8 @@ async fn rounds(site: &mut Site) -> Result<()> {
     Ok(())
 }
 
-/// Lets the n-th call on a file fail. Returns that file, and how long no write was acknowledged, in milliseconds.
+/// Lets the n-th call on a file fail. Returns that file, and how long no write was acknowledged, in
+/// milliseconds.
 async fn fail(site: &mut Site, victim: usize, call: &str, of: Of, nth: u32) -> Result<(String, u128)> {
     let Site { cluster, load } = site;
     // Without load the server would not make the call.
@@ -122,7 +123,8 @@ impl Of {
     }
 }
 
-/// Waits until the server reports its failed disk and the others go on. Returns how long no write was acknowledged, in milliseconds.
+/// Waits until the server reports its failed disk and the others go on. Returns how long no write was
+/// acknowledged, in milliseconds.
 async fn watched(cluster: &Cluster, load: &Load, victim: usize, strace: &mut Child) -> Result<u128> {
     let goes_on = async {
         load.figures().await?;
@@ -138,8 +140,8 @@ async fn watched(cluster: &Cluster, load: &Load, victim: usize, strace: &mut Chi
     }
 }
 
-/// Checks that the server still answers, names one of the files whose call failed, has logged that once, and leaves its disk as it is.
-/// Returns the name of the file.
+/// Checks that the server still answers, names one of the files whose call failed, has logged that once, and
+/// leaves its disk as it is. Returns the name of the file.
 async fn still_reports(cluster: &Cluster, load: &Load, victim: usize, failed: &[String]) -> Result<String> {
     let before = files(&cluster.directory(victim))?;
     load.progress(ON).await?;

@@ -1,8 +1,10 @@
-//! `cargo xtask killpoints`: a server killed right before its n-th write, sync, rename, removal or creation of a file.
+//! `cargo xtask killpoints`: a server killed right before its n-th write, sync, rename, removal or creation
+//! of a file.
 //!
-//! The points are spread over a first start, a run under load, its snapshots, and a start after such an end. The server is alone in its
-//! cluster, so that no other server replaces what its disk lacks. First, strace records the calls of a server. Each point is one of these
-//! calls, tried on a data directory of its own. Then the server starts again. It must lead, and have all acknowledged writes.
+//! The points are spread over a first start, a run under load, its snapshots, and a start after such an end.
+//! The server is alone in its cluster, so that no other server replaces what its disk lacks. First, strace
+//! records the calls of a server. Each point is one of these calls, tried on a data directory of its own.
+//! Then the server starts again. It must lead, and have all acknowledged writes.
 
 mod failing;
 
@@ -144,7 +146,8 @@ async fn attempts(site: &mut Site, points: &RefCell<Points>) -> Result<u64> {
     }
 }
 
-/// Tries a point, and returns whether the server reached it. Afterwards the server must start and have all acknowledged writes.
+/// Tries a point, and returns whether the server reached it. Afterwards the server must start and have all
+/// acknowledged writes.
 async fn attempt(site: &mut Site, when: When, point: &Point) -> Result<bool> {
     site.cluster.kill_all().await?;
     if when != When::Again {
@@ -168,7 +171,8 @@ fn empty(site: &mut Site) -> std::io::Result<()> {
     if directory.exists() { std::fs::remove_dir_all(directory) } else { Ok(()) }
 }
 
-/// Records the calls of a first start, of a run with its snapshots, and of a start after that. The site begins without writers.
+/// Records the calls of a first start, of a run with its snapshots, and of a start after that. The site
+/// begins without writers.
 async fn candidates(site: &mut Site) -> Result<[BTreeSet<Point>; 4]> {
     let (start, _) = look(site, Duration::ZERO).await?;
     let (_, again) = look(site, Duration::ZERO).await?;
@@ -181,7 +185,8 @@ async fn candidates(site: &mut Site) -> Result<[BTreeSet<Point>; 4]> {
     Ok([start, run, snapshots, again])
 }
 
-/// Starts the server, and returns its calls on its data directory until a while after it leads: counted by file, and over all files.
+/// Starts the server, and returns its calls on its data directory until a while after it leads: counted by
+/// file, and over all files.
 async fn look(site: &mut Site, after: Duration) -> Result<(BTreeSet<Point>, BTreeSet<Point>)> {
     let trace = site.cluster.log(0).with_extension("trace");
     site.start(&strace::looking(&trace))?;

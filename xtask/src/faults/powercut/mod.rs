@@ -1,11 +1,12 @@
 //! `cargo xtask powercut`: forced shutdowns of a file system under running servers, again and again.
 //!
-//! Two clusters keep their data on the file system, each under load: one of three servers, and one of a single server, whose lost data
-//! no other server could replace. A cut hits all of them at any moment: under load, during a snapshot, during a start, and during the
-//! recovery from the cut before. The file system keeps what was synced, and of the rest what it has written by chance.
+//! Two clusters keep their data on the file system, each under load: one of three servers, and one of a
+//! single server, whose lost data no other server could replace. A cut hits all of them at any moment: under
+//! load, during a snapshot, during a start, and during the recovery from the cut before. The file system
+//! keeps what was synced, and of the rest what it has written by chance.
 //!
-//! A disk in memory writes all of a batch or nothing. So in every other round syncs begin late, and only some sectors of what was not
-//! synced reach the disk (`tearing`).
+//! A disk in memory writes all of a batch or nothing. So in every other round syncs begin late, and only some
+//! sectors of what was not synced reach the disk (`tearing`).
 
 mod tearing;
 
@@ -65,7 +66,8 @@ pub(crate) async fn run(asked: &Asked) -> Result<End> {
     ended
 }
 
-/// Kills the process group of each server. If strace alone is killed while it starts, it leaves a stopped child behind.
+/// Kills the process group of each server. If strace alone is killed while it starts, it leaves a stopped
+/// child behind.
 async fn kill_with_strace(site: &mut Site) -> Result<()> {
     for group in site.cluster.pids().into_iter().filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
         kill_process_group(group, Signal::KILL)?;

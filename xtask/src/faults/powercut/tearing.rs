@@ -1,7 +1,8 @@
 //! Batches of which only a part reaches the disk before the power fails.
 //!
-//! A disk writes a request sector by sector, and may have written any of them when its power fails. Right before the cut, the task reads
-//! the last batch that a server has written and not synced. Right after the cut, it writes some sectors of the batch to the disk.
+//! A disk writes a request sector by sector, and may have written any of them when its power fails. Right
+//! before the cut, the task reads the last batch that a server has written and not synced. Right after the
+//! cut, it writes some sectors of the batch to the disk.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -73,7 +74,7 @@ pub(super) fn inspect(directory: &Path) -> Result<Option<(Report, Inspection)>> 
 
 /// Returns where each run of a file's sectors begins: in the file, and on the disk.
 ///
-/// Reads the output of filefrag: `   0:        0..     127:     272384..    272511:    128:             last,eof`.
+/// Reads the output of filefrag: ` 0: 0.. 127: 272384.. 272511: 128: last,eof`.
 fn runs(output: &str) -> BTreeMap<u64, u64> {
     let runs = output.lines().filter_map(|line| {
         let mut columns = line.split(':');

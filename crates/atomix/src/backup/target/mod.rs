@@ -1,7 +1,7 @@
 //! Replaces a backup file, while other processes may do the same.
 //!
-//! Each run writes a draft of its own beside the file. It syncs the draft and reads it back. Then it compares the draft
-//! with the file and renames it, both under a lock.
+//! Each run writes a draft of its own beside the file. It syncs the draft and reads it back. Then it compares
+//! the draft with the file and renames it, both under a lock.
 
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
@@ -38,14 +38,15 @@ impl Saved {
         self.index
     }
 
-    /// Returns whether another run wrote a later backup of the cluster to the file meanwhile. That backup stays.
+    /// Returns whether another run wrote a later backup of the cluster to the file meanwhile. That backup
+    /// stays.
     #[must_use]
     pub fn is_overtaken(&self) -> bool {
         self.is_overtaken
     }
 
-    /// Returns the new name of the file's earlier backup, if that reaches further than the cluster's log. The cluster
-    /// has then lost its state or is another one, so the earlier backup may be the only copy.
+    /// Returns the new name of the file's earlier backup, if that reaches further than the cluster's log. The
+    /// cluster has then lost its state or is another one, so the earlier backup may be the only copy.
     #[must_use]
     pub fn set_aside(&self) -> Option<&Path> {
         self.set_aside.as_deref()
@@ -165,7 +166,8 @@ fn is_temporary(name: &str) -> bool {
     matches!(parts, Some((number, "partial" | "lock")) if number.len() == 16 && u64::from_str_radix(number, 16).is_ok())
 }
 
-/// Returns the path to which symbolic links lead, even if no file is there. The rename must not replace a link.
+/// Returns the path to which symbolic links lead, even if no file is there. The rename must not replace a
+/// link.
 fn follow_links(path: &Path) -> io::Result<PathBuf> {
     let mut path = std::path::absolute(path)?;
     for _ in 0..LINKS {

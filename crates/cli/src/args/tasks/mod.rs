@@ -103,7 +103,8 @@ The list is read in pages. So a task that changes its state meanwhile may be mis
     },
     /// Removes a task that waits; exits with 1 if it is in hand, dead or gone
     Cancel(ChosenTask),
-    /// Prints the dead tasks, whose attempts are used up, one a line: id, attempts, reason of the last return, task
+    /// Prints the dead tasks, whose attempts are used up, one a line: id, attempts, reason of the last
+    /// return, task
     Dead {
         #[command(flatten)]
         look: Look,
@@ -243,7 +244,8 @@ pub(crate) struct TaskSchedule {
     /// Time zone of --cron, such as Europe/Berlin or UTC
     #[arg(long, value_name = "ZONE", conflicts_with = "every")]
     pub(crate) time_zone: Option<String>,
-    /// Which ticks get a task if they were missed, because no process ran the schedule or the cluster was away
+    /// Which ticks get a task if they were missed, because no process ran the schedule or the cluster was
+    /// away
     #[arg(long, value_name = "POLICY", default_value = "latest")]
     pub(crate) missed: MissedTicks,
     /// A tick counts as missed when it is this late [default: 1m]

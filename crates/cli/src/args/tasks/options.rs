@@ -25,7 +25,8 @@ pub(crate) struct TaskSettings {
     /// How long an attempt may take before it is ended, even with --extend, or `none` [default: any time]
     #[arg(long, value_name = "DURATION", value_parser = |text: &str| bound(text, positive_duration))]
     pub(crate) time_limit: Option<Bound<Duration>>,
-    /// Wait after a failed attempt, which doubles up to the longest; one duration is a constant wait [default: 250ms..5m]
+    /// Wait after a failed attempt, which doubles up to the longest; one duration is a constant wait
+    /// [default: 250ms..5m]
     #[arg(long, value_name = "FIRST..LONGEST", value_parser = backoff)]
     pub(crate) backoff: Option<(Duration, Duration)>,
     /// How many tasks the queue may have, including dead ones, or `none` [default: any number]
@@ -62,7 +63,8 @@ pub(crate) struct Handler {
     /// As --retry-on, but the attempt does not count
     #[arg(long, value_name = "CODE=DURATION,...", value_delimiter = ',', value_parser = code_with_delay)]
     pub(crate) postpone_on: Vec<(u8, Duration)>,
-    /// Each time the command touches the file $ATOMIX_TASK_PROGRESS, keep its task for this long, beyond the patience
+    /// Each time the command touches the file $ATOMIX_TASK_PROGRESS, keep its task for this long, beyond the
+    /// patience
     #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
     pub(crate) extend: Option<Duration>,
     /// Keep the end of the command's standard error in the error of a failed attempt

@@ -50,7 +50,8 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     Ok(())
 }
 
-/// Returns how many tasks these members answered each other, and how many tasks ran twice, or were answered without a run.
+/// Returns how many tasks these members answered each other, and how many tasks ran twice, or were answered
+/// without a run.
 fn count(events: &BTreeMap<&str, Vec<Event>>) -> (u64, u64) {
     // A task is its caller, the member that runs it, and its number.
     let (mut runs, mut answered) = (BTreeMap::<(&str, &str, u64), u64>::new(), Vec::new());

@@ -1,4 +1,5 @@
-//! (d) to (f): holders of a lock and leaders of an election are stopped and killed. The guarded resource refuses their late writes.
+//! (d) to (f): holders of a lock and leaders of an election are stopped and killed. The guarded resource
+//! refuses their late writes.
 
 use std::time::{Duration, Instant};
 
@@ -105,7 +106,8 @@ impl<'a> Holders<'a> {
         Ok(waiter)
     }
 
-    /// Sends a signal to the holder, and waits until the waiter has the grant and has written. Returns the waiter, which is the new holder.
+    /// Sends a signal to the holder, and waits until the waiter has the grant and has written. Returns the
+    /// waiter, which is the new holder.
     async fn succeed(&mut self, old: &Holder, waiter: Process<Event>, signal: Signal) -> Result<Holder> {
         let begin = Instant::now();
         old.process.signal(signal)?;

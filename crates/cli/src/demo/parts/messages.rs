@@ -1,4 +1,5 @@
-//! (i) Three clients publish messages to a topic, and send requests over a message bus. The requests go on while no server runs.
+//! (i) Three clients publish messages to a topic, and send requests over a message bus. The requests go on
+//! while no server runs.
 
 use std::time::Duration;
 
@@ -110,7 +111,8 @@ async fn talk(id: &'static str, atomix: Atomix, log: Log<Received>) -> Result {
     }
 }
 
-/// Returns how many messages two subscribers have in common. They began and ended at different times. `None` if they differ in between.
+/// Returns how many messages two subscribers have in common. They began and ended at different times. `None`
+/// if they differ in between.
 fn in_common<T: PartialEq>(one: &[T], other: &[T]) -> Option<usize> {
     let first = |of: &[T], wanted: &T| of.iter().position(|message| message == wanted);
     let (one, other) = match (first(one, other.first()?), first(other, one.first()?)) {

@@ -21,7 +21,8 @@ const ADDITIONS: &str = "/demo/additions";
 const OUTSTANDING: usize = 64;
 /// Acknowledgements before a leader is killed, and again before it is restarted.
 const STRETCH: usize = 300;
-/// The leader is killed until a repeated command is answered from the table of replies, but at most this many times.
+/// The leader is killed until a repeated command is answered from the table of replies, but at most this many
+/// times.
 const ROUNDS: usize = 20;
 
 type Map = DistributedMap<String, String>;
@@ -128,7 +129,8 @@ async fn write(log: Log<Outcome<Write>>, keys: Map, additions: DistributedLong, 
     Ok(())
 }
 
-/// Checks that every acknowledged key is there, that the other keys have an unknown outcome, and that the sum of the additions is right.
+/// Checks that every acknowledged key is there, that the other keys have an unknown outcome, and that the sum
+/// of the additions is right.
 async fn check_written(stage: &mut Stage, when: &str, writes: &[Outcome<Write>]) -> Result {
     let found = entries(at(KEYS, stage.cluster.addresses())).await?;
     let found: Vec<Write> = found.into_keys().map(Write::Key).collect();

@@ -44,7 +44,8 @@ pub(super) enum End {
         code: u8,
         error: Option<String>,
     },
-    /// A signal has prevented a result, and the attempt does not count. Has the exit code, unless this process has ended the command.
+    /// A signal has prevented a result, and the attempt does not count. Has the exit code, unless this
+    /// process has ended the command.
     GivenBack(Option<u8>),
     /// The command can't be started, and the attempt does not count. Has the exit code of the supervisor.
     NotStarted(u8),
@@ -72,7 +73,8 @@ impl<'a> Attempts<'a> {
         })
     }
 
-    /// Runs the command for a task. Fails, and gives the task back, if the system refuses a process or a file.
+    /// Runs the command for a task. Fails, and gives the task back, if the system refuses a process or a
+    /// file.
     pub(super) async fn make(&self, task: TakenTask<Any>, mut shutdown: Shutdown) -> Result<End> {
         let (path, id) = (&self.at.path, task.attempt().id());
         let lost = |when: &str| End::Lost(failure!(LockLost, "task {id} of {path} was lost {when}"));
@@ -245,7 +247,8 @@ pub(super) fn misfit(text: &str, key: Option<&str>) -> Option<String> {
     key.is_some_and(|key| key.contains('\0')).then(|| "has a zero byte in its key".into())
 }
 
-/// Returns the variables of a command. Those without a value are removed, since this process may be the command of another task.
+/// Returns the variables of a command. Those without a value are removed, since this process may be the
+/// command of another task.
 pub(super) fn variables(
     text: String,
     number: u32,

@@ -112,12 +112,14 @@ struct Worker<'a> {
     attempts: Attempts<'a>,
     concurrency: usize,
     shutdown: Shutdown,
-    /// The settings, until the queue was opened with them. Later sessions accept what an operator has configured meanwhile.
+    /// The settings, until the queue was opened with them. Later sessions accept what an operator has
+    /// configured meanwhile.
     given: Option<&'a TaskSettings>,
 }
 
 impl Worker<'_> {
-    /// Does tasks in one session, until the shutdown or an error. In both cases, it waits for the commands that run.
+    /// Does tasks in one session, until the shutdown or an error. In both cases, it waits for the commands
+    /// that run.
     async fn serve(&mut self, atomix: &Atomix) -> Result {
         let path = &self.attempts.at.path;
         let open = async {
@@ -176,7 +178,8 @@ impl Worker<'_> {
         }
     }
 
-    /// Makes an attempt, and prints its end unless the task is done. Fails if other tasks would fare no better.
+    /// Makes an attempt, and prints its end unless the task is done. Fails if other tasks would fare no
+    /// better.
     async fn attempt(&self, task: TakenTask<Any>) -> Result {
         let (id, number) = (task.attempt().id(), task.attempt().number());
         let end = match self.attempts.make(task, self.shutdown.clone()).await? {

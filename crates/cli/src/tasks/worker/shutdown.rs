@@ -11,7 +11,8 @@ use crate::job::Interrupt;
 use crate::signals::Listening;
 use crate::stderr;
 
-/// Signals within this time count as one. `timeout` and `sudo` deliver a signal twice: to the process, and to its group.
+/// Signals within this time count as one. `timeout` and `sudo` deliver a signal twice: to the process, and to
+/// its group.
 const ECHO: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +28,8 @@ enum Phase {
 pub(super) struct Shutdown(watch::Receiver<Phase>);
 
 impl Shutdown {
-    /// Follows the signals to `tasks run`. Only SIGTERM lets its command finish: the command gets the other signals.
+    /// Follows the signals to `tasks run`. Only SIGTERM lets its command finish: the command gets the other
+    /// signals.
     pub(super) fn of_run(signals: Listening, limit: Option<Duration>) -> Self {
         Shutdown::follow(signals, limit, |signal| signal == Signal::TERM)
     }

@@ -27,8 +27,8 @@ operations! {
         1: Put(key: Bytes, value: Bytes) -> Result<Option<Entry>, MapRefusal>,
         /// Sets a key if it is absent. Otherwise nothing changes, and the reply is the key's entry.
         2: PutIfAbsent(key: Bytes, value: Bytes) -> Result<Option<Entry>, MapRefusal>,
-        /// Sets a key if it is present. Replies with its previous entry, or with `None` if the key is absent and
-        /// stays so.
+        /// Sets a key if it is present. Replies with its previous entry, or with `None` if the key is absent
+        /// and stays so.
         3: Replace(key: Bytes, value: Bytes) -> Option<Entry>,
         /// Sets a key if its entry has this version. Replies whether it had.
         4: ReplaceIf(key: Bytes, version: Index, value: Bytes) -> bool,
@@ -37,8 +37,8 @@ operations! {
         /// Removes a key if its entry has this version. Replies whether it had.
         6: RemoveIf(key: Bytes, version: Index) -> bool,
         7: Clear -> (),
-        /// Registers the instance for later changes, which it gets as [`MapEvent`]s. If the scope is one key, the
-        /// reply is the key's current entry.
+        /// Registers the instance for later changes, which it gets as [`MapEvent`]s. If the scope is one key,
+        /// the reply is the key's current entry.
         8: Watch(scope: Scope) -> Result<Option<Entry>, MapRefusal>,
         /// Ends a [`Watch`], if it exists.
         /// `watch` is the sequence number of that command, which the same instance sent.

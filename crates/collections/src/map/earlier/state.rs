@@ -85,8 +85,8 @@ impl MapState {
         Some(old)
     }
 
-    /// Publishes an event to the watchers of this key and of all keys. The first release has no optional events, so this
-    /// is not [`Watchers::tell`].
+    /// Publishes an event to the watchers of this key and of all keys. The first release has no optional
+    /// events, so this is not [`Watchers::tell`].
     fn publish(&self, cx: &mut CommandContext<'_>, key: Bytes, event: &MapEvent) {
         let watchers = self.watches.of_scope(Scope::All).chain(self.watches.of_scope(Scope::Key(key)));
         cx.publish(watchers, event);

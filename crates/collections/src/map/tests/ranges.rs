@@ -1,4 +1,5 @@
-//! What only new maps can do, against a reference model: ranges, a time to live, values that are compared, and copies.
+//! What only new maps can do, against a reference model: ranges, a time to live, values that are compared,
+//! and copies.
 
 use std::ops::{Bound, RangeBounds};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The operations and events of a queue. Wire format: a released operation never changes, and a new one gets the next number.
+//! The operations and events of a queue. Wire format: a released operation never changes, and a new one gets
+//! the next number.
 
 mod tasks;
 
@@ -26,7 +27,8 @@ operations! {
         4: Take(wait: Wait) -> Verdict<Given>,
         /// Removes the item of a [`Take`] made by the same instance. Replies whether it was still handed out.
         5: Done(request: Sequence) -> bool,
-        /// Ends a [`Take`] or [`Submit`] made by the same instance. An item that was handed out returns to its place.
+        /// Ends a [`Take`] or [`Submit`] made by the same instance. An item that was handed out returns to
+        /// its place.
         6: Leave(request: Sequence, because: Returned) -> bool,
         /// Removes the first item with this value, unless it is handed out. Replies whether there was one.
         7: Remove(value: Bytes) -> bool,
@@ -40,14 +42,15 @@ operations! {
         11: Watch() -> (),
         /// Ends a [`Watch`] made by the same instance.
         12: Unwatch(watch: Sequence) -> (),
-        /// Extends the queue. Sets the backoff and the time limit, if the other settings are the queue's and no client has set them.
-        /// Replies with the queue's settings.
+        /// Extends the queue. Sets the backoff and the time limit, if the other settings are the queue's and
+        /// no client has set them. Replies with the queue's settings.
         18: Declare(settings: Option<AllSettings>) -> AllSettings,
         /// Replaces the settings.
         19: Configure(settings: AllSettings) -> (),
         /// Adds all of the tasks whose keys are free, or none.
         20: Enqueue(tasks: Vec<NewTask>) -> Result<Vec<Submitted>, Rejected>,
-        /// As [`Take`], for a worker. The value of the item is a [`Ticket`]. [`Done`], [`Fail`] and [`Leave`] end the claim.
+        /// As [`Take`], for a worker. The value of the item is a [`Ticket`]. [`Done`], [`Fail`] and [`Leave`]
+        /// end the claim.
         21: Claim(wait: Wait, reader: Reader) -> Verdict<Given>,
         /// Lets a [`Claim`] keep its task for at least this long. Replies whether it still has the task.
         22: Extend(request: Sequence, by_ms: u64) -> bool,
@@ -55,8 +58,8 @@ operations! {
         23: Fail(request: Sequence, error: String, retry: Retry) -> bool,
         /// Removes a task that waits. Replies whether there was one.
         24: Cancel(task: Selector) -> bool,
-        /// Covers a span of a schedule. Adds the task unless the end of the span, which is its tick, was covered before.
-        /// Without a task, it also sets the schedule's text.
+        /// Covers a span of a schedule. Adds the task unless the end of the span, which is its tick, was
+        /// covered before. Without a task, it also sets the schedule's text.
         25: Tick(name: String, text: String, span: Span, task: Option<NewTask>) -> Result<ScheduleRecord, Rejected>,
         /// Removes the record of a schedule. Replies whether there was one.
         26: Unschedule(name: String) -> bool,
@@ -68,7 +71,8 @@ operations! {
         14: Contains(value: Bytes) -> bool,
         /// Returns the settings, and how many items there are.
         15: Inspect() -> Inspection,
-        /// Returns dead items behind the given one, as many as one reply holds. An empty list is the last one.
+        /// Returns dead items behind the given one, as many as one reply holds. An empty list is the last
+        /// one.
         16: Dead(after: Index) -> Vec<(Index, Item)>,
         /// As [`Inspect`], with all settings.
         27: Survey() -> Overview,
@@ -120,7 +124,8 @@ pub enum Returned {
     SessionEnded,
     /// The patience or the time limit of the queue was over.
     TooSlow,
-    /// The program stopped waiting before it saw the item, or a worker has stopped gracefully. That does not count as an attempt.
+    /// The program stopped waiting before it saw the item, or a worker has stopped gracefully. That does not
+    /// count as an attempt.
     Cancelled,
 }
 

@@ -65,7 +65,8 @@ impl HasEffect for Rejected {
     }
 }
 
-/// Stands for the type as which a worker decodes tasks. Workers that can't decode the same tasks should have the same.
+/// Stands for the type as which a worker decodes tasks. Workers that can't decode the same tasks should have
+/// the same.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Reader(pub u32);
 
@@ -74,7 +75,8 @@ impl Reader {
     pub const ANY: Reader = Reader(0);
 }
 
-/// What a [`Claim`](super::Claim) gets. It is encoded as the value of an [`Item`], so that all handles of a client can decode the event.
+/// What a [`Claim`](super::Claim) gets. It is encoded as the value of an [`Item`], so that all handles of a
+/// client can decode the event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
     /// Id of the task.

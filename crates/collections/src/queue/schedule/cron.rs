@@ -51,7 +51,8 @@ impl Cron {
         let day = if fields.len() > 5 { 3 } else { 2 };
         let needs_both =
             [day, day + 2].iter().any(|at| fields.get(*at).is_some_and(|field| field.starts_with("*/")));
-        // As in crontab, "0 2,14 * * *" has fixed times, "0/15" is a step, and "0 9 */2 * MON" needs both the day and the weekday.
+        // As in crontab, "0 2,14 * * *" has fixed times, "0/15" is a step, and "0 9 */2 * MON" needs both the
+        // day and the weekday.
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).sloppy_ranges(true);
         let parser = parser.dom_and_dow(needs_both).build();
         let pattern = parser.parse(&expression).map_err(|error| invalid(error.to_string()))?;

@@ -61,7 +61,8 @@ enum Times {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Missed {
-    /// Adds one task, for the latest of them. It adds none if a later tick is due, whose task then makes up for them.
+    /// Adds one task, for the latest of them. It adds none if a later tick is due, whose task then makes up
+    /// for them.
     #[default]
     Latest,
     /// Adds a task for each tick.
@@ -87,18 +88,21 @@ impl Schedule {
         Schedule { times, missed: Missed::default(), tolerance_ms: 60_000, options: TaskOptions::new() }
     }
 
-    /// Ticks at each multiple of an interval since 1970, so that restarts don't shift it. An hour ticks at each full hour of UTC.
-    /// The shortest interval is a millisecond.
+    /// Ticks at each multiple of an interval since 1970, so that restarts don't shift it. An hour ticks at
+    /// each full hour of UTC. The shortest interval is a millisecond.
     pub fn every(interval: Duration) -> Self {
         Schedule::new(Times::Every(milliseconds(interval).max(1)))
     }
 
-    /// Ticks when a cron expression matches the local time in a zone of the IANA database. This needs the feature `cron`.
+    /// Ticks when a cron expression matches the local time in a zone of the IANA database. This needs the
+    /// feature `cron`.
     ///
-    /// An expression has the five fields of crontab, or six with the seconds first, or is a name such as `@daily`.
+    /// An expression has the five fields of crontab, or six with the seconds first, or is a name such as
+    /// `@daily`.
     ///
-    /// When the clocks change, a fixed time ticks once: at the end of the gap that has skipped it, or at its first occurrence. An
-    /// expression with `*` or a step in its time follows the clock: it has no tick in the gap, and ticks in both repeated hours.
+    /// When the clocks change, a fixed time ticks once: at the end of the gap that has skipped it, or at its
+    /// first occurrence. An expression with `*` or a step in its time follows the clock: it has no tick in
+    /// the gap, and ticks in both repeated hours.
     ///
     /// ```
     /// let nightly = atomix_collections::queue::Schedule::cron("30 2 * * *", "Europe/Berlin")?;
@@ -118,13 +122,15 @@ impl Schedule {
         Schedule { missed, ..self }
     }
 
-    /// Sets how late a tick may be before it counts as missed. The default is a minute, which covers a change of leader, a restart, and
-    /// clocks that differ by less. The least is a second, because no tick is exactly on time.
+    /// Sets how late a tick may be before it counts as missed. The default is a minute, which covers a change
+    /// of leader, a restart, and clocks that differ by less. The least is a second, because no tick is
+    /// exactly on time.
     pub fn tolerance(self, tolerance: Duration) -> Self {
         Schedule { tolerance_ms: milliseconds(tolerance).max(1_000), ..self }
     }
 
-    /// Sets the options of the tasks. With a [key](TaskOptions::key), a tick adds no task while the last one waits or is in hand.
+    /// Sets the options of the tasks. With a [key](TaskOptions::key), a tick adds no task while the last one
+    /// waits or is in hand.
     pub fn options(self, options: TaskOptions) -> Self {
         Schedule { options, ..self }
     }
@@ -158,11 +164,13 @@ impl fmt::Display for Schedule {
 }
 
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Adds `task` at each tick of a schedule, until this future is dropped. The first tick is the next one after the schedule was first run.
+    /// Adds `task` at each tick of a schedule, until this future is dropped. The first tick is the next one
+    /// after the schedule was first run.
     ///
-    /// Run it in every instance of a service, with the same `name`. Each tick gets exactly one task, from the first client whose wall clock
-    /// reaches it. The queue remembers the ticks while no client runs the schedule: see [`Missed`]. A full queue delays a tick.
-    /// The future goes on through the recoveries of its client.
+    /// Run it in every instance of a service, with the same `name`. Each tick gets exactly one task, from the
+    /// first client whose wall clock reaches it. The queue remembers the ticks while no client runs the
+    /// schedule: see [`Missed`]. A full queue delays a tick. The future goes on through the recoveries of its
+    /// client.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -174,8 +182,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// As [`Worker::run_until`](super::Worker::run_until), and as [`DistributedTaskQueue::submit`] for a task that can't be submitted.
-    /// A queue has at most 1,000 schedules.
+    /// As [`Worker::run_until`](super::Worker::run_until), and as [`DistributedTaskQueue::submit`] for a task
+    /// that can't be submitted. A queue has at most 1,000 schedules.
     pub fn schedule<Q>(
         &self,
         name: &str,
@@ -207,7 +215,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
 
     /// Forgets the ticks of a schedule that no program runs any more. Returns whether the queue knew it.
     ///
-    /// This stops no [`DistributedTaskQueue::schedule`] future. One that still runs brings the schedule back with its next tick.
+    /// This stops no [`DistributedTaskQueue::schedule`] future. One that still runs brings the schedule back
+    /// with its next tick.
     ///
     /// # Errors
     /// *not done*; *unknown*.
@@ -234,7 +243,8 @@ async fn run(
             Step::Pass(span) => (span, None),
             Step::Wait(_) => {
                 wait(queue, schedule, &record).await?;
-                // The read returns only when the cluster serves. Then the plan decides whether the tick was missed.
+                // The read returns only when the cluster serves. Then the plan decides whether the tick was
+                // missed.
                 match read(queue, name).await? {
                     Some(present) => record = present,
                     None if schedule.is_covered_ahead(&record, wall_clock::now()) => {
@@ -277,7 +287,8 @@ async fn read(queue: &Requests<Queue>, name: &str) -> Result<Option<ScheduleReco
     Ok(found.into_iter().next().map(|(_, record)| record))
 }
 
-/// Waits until a tick is due. If the next ticks are covered by mistake, it returns earlier, because an operator may reset the schedule.
+/// Waits until a tick is due. If the next ticks are covered by mistake, it returns earlier, because an
+/// operator may reset the schedule.
 async fn wait(
     queue: &Requests<Queue>,
     schedule: &Schedule,

@@ -40,7 +40,8 @@ impl Schedule {
         }
     }
 
-    /// Returns the first step of a schedule whose times have changed. The new times have no ticks before the change.
+    /// Returns the first step of a schedule whose times have changed. The new times have no ticks before the
+    /// change.
     pub(super) fn change(&self, record: &ScheduleRecord, now: u64) -> Option<Step> {
         let from = self.last_covered(&record.covered, now).filter(|_| record.text != self.to_string())?;
         Some(Step::Pass(Span { from: from.min(now), to: now }))
@@ -55,7 +56,8 @@ impl Schedule {
         now.saturating_sub(tick) > self.tolerance_ms
     }
 
-    /// Returns the end of the span from which this client goes on. Spans far ahead come from a wrong clock, and don't count yet.
+    /// Returns the end of the span from which this client goes on. Spans far ahead come from a wrong clock,
+    /// and don't count yet.
     fn last_covered(&self, spans: &[Span], now: u64) -> Option<u64> {
         let spans =
             &spans[..spans.partition_point(|span| span.from <= now.saturating_add(self.tolerance_ms))];
@@ -66,7 +68,8 @@ impl Schedule {
         spans.windows(2).find(has_open_tick).map(|pair| &pair[0]).or(spans.last()).map(|span| span.to)
     }
 
-    /// Returns the last tick up to `now`, given one that is due. It looks back twice as far in each round, so a long gap costs little.
+    /// Returns the last tick up to `now`, given one that is due. It looks back twice as far in each round, so
+    /// a long gap costs little.
     fn latest_tick(&self, due: u64, now: u64) -> u64 {
         let due_after = |time: u64| self.tick_after(time).filter(|tick| *tick <= now);
         let starts =

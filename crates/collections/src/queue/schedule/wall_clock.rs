@@ -1,4 +1,5 @@
-//! The wall clock of this client, in milliseconds since 1970. Only clients read it: no state depends on it (T3).
+//! The wall clock of this client, in milliseconds since 1970. Only clients read it: no state depends on it
+//! (T3).
 
 #![expect(
     clippy::disallowed_methods,

@@ -1,7 +1,8 @@
 //! Handing tasks out, and taking them back.
 //!
-//! A [`Take`](crate::queue::op::Take) gets its item as released: the item returns at once, and to its old place. A
-//! [`Claim`](crate::queue::op::Claim) gets a lease: its task waits after a failure, and a late result counts until the lease is revoked.
+//! A [`Take`](crate::queue::op::Take) gets its item as released: the item returns at once, and to its old
+//! place. A [`Claim`](crate::queue::op::Claim) gets a lease: its task waits after a failure, and a late
+//! result counts until the lease is revoked.
 
 use std::time::Duration;
 
@@ -17,8 +18,8 @@ use crate::queue::settings::Timing;
 /// Pause before the queue checks again whether a congested session can get items.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(50);
 
-/// How often a task may be interrupted before that counts as an attempt. Otherwise a task that hangs would return for ever to a program
-/// that drops its worker after a timeout.
+/// How often a task may be interrupted before that counts as an attempt. Otherwise a task that hangs would
+/// return for ever to a program that drops its worker after a timeout.
 const FREE_INTERRUPTIONS: u32 = 3;
 
 /// The right of a request to a task.
@@ -60,8 +61,8 @@ impl Queue {
         claim: Option<Reader>,
     ) -> Verdict<Given> {
         let taker = cx.caller();
-        // While a task is due, others wait only if one entry could not serve them all, if their sessions are congested, or if they can't
-        // decode it.
+        // While a task is due, others wait only if one entry could not serve them all, if their sessions are
+        // congested, or if they can't decode it.
         let is_first = self.takers.first(cx).is_none()
             || self.has_task(cx) && !cx.is_congested(taker.session) && self.next_taker(cx).is_none();
         if is_first && let Some(item) = self.hand_out(cx, taker, claim) {
@@ -231,7 +232,8 @@ impl Queue {
         }
     }
 
-    /// Lets a worker keep its task for at least this long, within its time limit. Returns whether it still owns the task.
+    /// Lets a worker keep its task for at least this long, within its time limit. Returns whether it still
+    /// owns the task.
     pub(super) fn prolong(&mut self, cx: &mut Context<'_>, owner: Caller, by: Duration) -> bool {
         let Some(Grant { task: id, lease: Some(lease) }) = self.grants.get(&owner).copied() else {
             return false;

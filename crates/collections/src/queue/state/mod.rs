@@ -1,7 +1,8 @@
 //! The replicated state of a queue.
 //!
-//! A queue is *extended* from its first operation of task queues on. Until then it behaves exactly as in released servers, and its snapshot
-//! has their bytes. No earlier server applies such an operation, so none can differ afterwards.
+//! A queue is *extended* from its first operation of task queues on. Until then it behaves exactly as in
+//! released servers, and its snapshot has their bytes. No earlier server applies such an operation, so none
+//! can differ afterwards.
 //!
 //! | file | content |
 //! |---|---|
@@ -60,9 +61,11 @@ pub struct Queue {
     tokens: OrdSet<Index>,
     /// The task of each key. Invariant: derived from `waiting` and `in_hand`.
     keys: OrdMap<String, Index>,
-    /// Requests for an item. Invariant: none waits while it can get an item, unless `rest` or the alarm is set.
+    /// Requests for an item. Invariant: none waits while it can get an item, unless `rest` or the alarm is
+    /// set.
     takers: WaitQueue<()>,
-    /// Set if more items can be handed out than one entry does, or only to congested sessions. Fires to go on.
+    /// Set if more items can be handed out than one entry does, or only to congested sessions. Fires to go
+    /// on.
     rest: Option<TimerId>,
     /// Deadlines of the grants: the end of the patience, or the time limit.
     late: Deadlines<Caller>,
@@ -217,7 +220,8 @@ impl Queue {
         self.extension.last_number.get_or_insert(Index::ZERO);
     }
 
-    /// Returns the next id or fencing token. It follows from the index, so a later queue at the same path does not repeat it.
+    /// Returns the next id or fencing token. It follows from the index, so a later queue at the same path
+    /// does not repeat it.
     fn next_number(&mut self, cx: &Context<'_>) -> Index {
         let Some(last) = &mut self.extension.last_number else { return cx.index() };
         *last = last.plus(1).max(Index(cx.index().0.saturating_mul(BATCH_TASKS as u64)));
@@ -254,7 +258,8 @@ impl Queue {
         self.watchers.tell(cx, [()], &QueueEvent::Removed(task.item.value));
     }
 
-    /// Ends what refers to a task that will not run again: its key, a late owner, and the wait for its outcome.
+    /// Ends what refers to a task that will not run again: its key, a late owner, and the wait for its
+    /// outcome.
     fn settle(&mut self, cx: &mut Context<'_>, id: Index, task: &Task, outcome: Outcome) {
         if let Some(key) = task.key().filter(|key| self.keys.get(*key) == Some(&id)) {
             self.keys.remove(key);

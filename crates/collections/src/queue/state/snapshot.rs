@@ -1,4 +1,5 @@
-//! A queue in a snapshot: the fields that released servers write, and a last field that only an extended queue has.
+//! A queue in a snapshot: the fields that released servers write, and a last field that only an extended
+//! queue has.
 
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
 use atomix_resource::{Caller, Index, TimerId, ordered};
@@ -43,8 +44,8 @@ struct Extended<D> {
     details: [D; 3],
 }
 
-/// Reads the last field, which a snapshot may have left out. Damaged bytes are still refused, because a restored state must give the same
-/// bytes again.
+/// Reads the last field, which a snapshot may have left out. Damaged bytes are still refused, because a
+/// restored state must give the same bytes again.
 fn read_last<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
     Ok(Option::deserialize(deserializer).unwrap_or_default())
 }

@@ -15,7 +15,8 @@ pub(super) struct Task {
     pub(super) details: Details,
 }
 
-/// What released versions don't keep of an item. It has its default if the item was added before the queue was extended.
+/// What released versions don't keep of an item. It has its default if the item was added before the queue
+/// was extended.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Details {
     pub(super) added: Option<ClusterTime>,
@@ -48,8 +49,8 @@ impl Decliners {
         self == Decliners::default()
     }
 
-    /// Returns whether a reader gets the task before it is due, because only other readers have failed. Once all places are used, each
-    /// reader that has failed at any task may have failed at this one.
+    /// Returns whether a reader gets the task before it is due, because only other readers have failed. Once
+    /// all places are used, each reader that has failed at any task may have failed at this one.
     pub(super) fn welcomes(self, reader: Reader) -> bool {
         let is_full = !self.0.contains(&Reader::ANY);
         !self.is_empty() && (reader == Reader::ANY || !is_full && !self.0.contains(&reader))
@@ -105,7 +106,8 @@ impl Task {
         self.item.value.len() + self.key().map_or(0, str::len) + errors + 64
     }
 
-    /// Records why the present attempt has ended. This replaces an earlier end of the same attempt, if that was the last error.
+    /// Records why the present attempt has ended. This replaces an earlier end of the same attempt, if that
+    /// was the last error.
     pub(super) fn record(&mut self, now: ClusterTime, reason: Returned, mut text: String) {
         text.truncate(text.floor_char_boundary(ERROR_BYTES));
         text.shrink_to_fit();

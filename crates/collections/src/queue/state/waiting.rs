@@ -1,7 +1,8 @@
 //! The tasks that wait, and the order in which they are handed out.
 //!
-//! Tasks with the same priority and the same decliners form a *lane*, which is ordered by the time at which they are due. So only the first
-//! task of each lane is a candidate, and a delay ends without any change of the state.
+//! Tasks with the same priority and the same decliners form a *lane*, which is ordered by the time at which
+//! they are due. So only the first task of each lane is a candidate, and a delay ends without any change of
+//! the state.
 
 use std::cmp::Reverse;
 use std::iter::successors;
@@ -95,7 +96,8 @@ impl Waiting {
         self.heads().map(|head| head.due).filter(|due| *due > now).min()
     }
 
-    /// Counts the tasks that are delayed, and those that a worker could not decode. The cost grows with both numbers.
+    /// Counts the tasks that are delayed, and those that a worker could not decode. The cost grows with both
+    /// numbers.
     pub(super) fn held_back(&self, now: ClusterTime) -> (usize, usize) {
         let (mut delayed, mut unreadable) = (0, 0);
         for head in self.heads() {

@@ -102,7 +102,8 @@ impl<T: DeserializeOwned> TaskInfo<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Returns one page of the tasks in a state, by their ids. For the next page, pass the last id as `after`. An empty page is the last.
+    /// Returns one page of the tasks in a state, by their ids. For the next page, pass the last id as
+    /// `after`. An empty page is the last.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -155,8 +156,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.find(Selector::Key(key.into()))
     }
 
-    /// Counts the tasks by what they wait for. The cost grows with the number of delayed and unreadable tasks.
-    /// [`DistributedTaskQueue::inspect`] costs the same for any queue.
+    /// Counts the tasks by what they wait for. The cost grows with the number of delayed and unreadable
+    /// tasks. [`DistributedTaskQueue::inspect`] costs the same for any queue.
     ///
     /// # Errors
     /// *not done*.

@@ -48,12 +48,13 @@ pub struct DeadTask<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Opens the task queue at a path, and creates it with these settings if there is none. They also replace those of a queue that is
-    /// empty, and that no client has open.
+    /// Opens the task queue at a path, and creates it with these settings if there is none. They also replace
+    /// those of a queue that is empty, and that no client has open.
     ///
     /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if it has other settings (see [`DistributedTaskQueue::configure`]); [`ResourceError::WrongKind`] if the
-    /// path holds something else; *not done* or *unknown*, after which the program can open it again.
+    /// [`ResourceError::OtherConfiguration`] if it has other settings (see
+    /// [`DistributedTaskQueue::configure`]); [`ResourceError::WrongKind`] if the path holds something else;
+    /// *not done* or *unknown*, after which the program can open it again.
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,
@@ -83,8 +84,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Adds a task, and waits for its outcome. If the future is dropped, the task stays.
     ///
     /// # Errors
-    /// As [`DistributedQueue::push`]. If the session ends meanwhile, the outcome is *unknown*, and the task stays.
-    /// If the queue is deleted meanwhile, it is *unknown* whether a worker has done the task.
+    /// As [`DistributedQueue::push`]. If the session ends meanwhile, the outcome is *unknown*, and the task
+    /// stays. If the queue is deleted meanwhile, it is *unknown* whether a worker has done the task.
     pub fn submit_and_wait<Q>(
         &self,
         task: &Q,
@@ -109,18 +110,21 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         }
     }
 
-    /// Does tasks, one after the other, until this future is dropped. [`DistributedTaskQueue::worker`] does several at a time, can stop
-    /// gracefully, and tells the handler about its attempt.
+    /// Does tasks, one after the other, until this future is dropped. [`DistributedTaskQueue::worker`] does
+    /// several at a time, can stop gracefully, and tells the handler about its attempt.
     ///
-    /// A task is done when `worker` has returned `Ok`. After an error or a panic, the task waits for its next attempt, and this worker goes
-    /// on. The handler is dropped when its task is lost. If this future is dropped, the task returns: see [the module](crate::queue).
-    /// A client that recovers goes on with the next task. While the client or the servers have no room, the worker waits.
+    /// A task is done when `worker` has returned `Ok`. After an error or a panic, the task waits for its next
+    /// attempt, and this worker goes on. The handler is dropped when its task is lost. If this future is
+    /// dropped, the task returns: see [the module](crate::queue). A client that recovers goes on with the
+    /// next task. While the client or the servers have no room, the worker waits.
     ///
-    /// The error may have any type. The task keeps the text of a [`Failure`](super::Failure), a string, an `io::Error`, a `Box<dyn Error>` or an error of this crate.
-    /// Of other errors it keeps the name of their type.
+    /// The error may have any type. The task keeps the text of a [`Failure`](super::Failure), a string, an
+    /// `io::Error`, a `Box<dyn Error>` or an error of this crate. Of other errors it keeps the name of their
+    /// type.
     ///
     /// # Errors
-    /// [`ResourceError::Deleted`]; [`ResourceError::NotDone`] if the session has ended and the client opens no other.
+    /// [`ResourceError::Deleted`]; [`ResourceError::NotDone`] if the session has ended and the client opens
+    /// no other.
     #[track_caller]
     pub fn work<E>(
         &self,
@@ -135,9 +139,10 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         Worker::new(self.clone(), Location::caller())
     }
 
-    /// Replaces the settings while the queue is in use. Handles that were opened with other settings go on, and later openings with
-    /// other settings succeed with a warning in the log. They still replace the settings of a queue that is empty and unused.
-    /// An attempt that is under way keeps its patience and its time limit, and a task that waits keeps its time.
+    /// Replaces the settings while the queue is in use. Handles that were opened with other settings go on,
+    /// and later openings with other settings succeed with a warning in the log. They still replace the
+    /// settings of a queue that is empty and unused. An attempt that is under way keeps its patience and its
+    /// time limit, and a task that waits keeps its time.
     ///
     /// A new release with other settings opens the queue without any, and then calls this:
     ///
@@ -183,8 +188,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         }
     }
 
-    /// Returns a dead task to its place, with all its attempts. Returns `false` if there is none with this id, or if another task with its
-    /// key waits or is in hand.
+    /// Returns a dead task to its place, with all its attempts. Returns `false` if there is none with this
+    /// id, or if another task with its key waits or is in hand.
     ///
     /// # Errors
     /// *not done*; *unknown*.

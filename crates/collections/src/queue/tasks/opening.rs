@@ -48,7 +48,8 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
     Ok(())
 }
 
-/// Extends the queue, and tells it the settings that an opening can't carry. Returns the settings that the queue has afterwards.
+/// Extends the queue, and tells it the settings that an opening can't carry. Returns the settings that the
+/// queue has afterwards.
 async fn declare(
     handle: &Handle<Queue>,
     wanted: Option<QueueSettings>,
@@ -60,7 +61,8 @@ async fn declare(
     }
     match handle.command(&Declare { settings: wanted.map(Into::into) }).await {
         Ok((_, settings)) => Ok(settings.into()),
-        // Earlier servers, a client that may only read, and a full disk: all can open a queue that has the wanted settings.
+        // Earlier servers, a client that may only read, and a full disk: all can open a queue that has the
+        // wanted settings.
         Err(
             error @ (ResourceError::NotUnderstood { .. }
             | ResourceError::NotDone(NotDone::Forbidden | NotDone::Full)),

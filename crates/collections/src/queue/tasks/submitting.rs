@@ -36,17 +36,20 @@ impl TaskOptions {
         Self::default()
     }
 
-    /// No worker gets the task before this much time has passed. The time does not pass while the cluster has no leader.
+    /// No worker gets the task before this much time has passed. The time does not pass while the cluster has
+    /// no leader.
     pub fn delay(self, delay: Duration) -> Self {
         TaskOptions { delay, ..self }
     }
 
-    /// Of the tasks that are due, workers get those with the highest priority first. Among these, they get the one that was due first.
+    /// Of the tasks that are due, workers get those with the highest priority first. Among these, they get
+    /// the one that was due first.
     pub fn priority(self, priority: i8) -> Self {
         TaskOptions { priority, ..self }
     }
 
-    /// The task is not added while another one with this key waits or is in hand. A key has at most 1,024 bytes.
+    /// The task is not added while another one with this key waits or is in hand. A key has at most 1,024
+    /// bytes.
     pub fn key(self, key: impl Into<String>) -> Self {
         TaskOptions { key: Some(key.into()), ..self }
     }
@@ -97,10 +100,12 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
 
     /// Adds many tasks, in their order. Returns their ids.
     ///
-    /// Up to 1,000 tasks with up to 512 KiB in all are one command, so the queue adds all of them or none. More take several commands.
+    /// Up to 1,000 tasks with up to 512 KiB in all are one command, so the queue adds all of them or none.
+    /// More take several commands.
     ///
     /// # Errors
-    /// As [`DistributedTaskQueue::submit`]. [`ResourceError::PartlyDone`] if only some of several commands have failed.
+    /// As [`DistributedTaskQueue::submit`]. [`ResourceError::PartlyDone`] if only some of several commands
+    /// have failed.
     pub fn submit_all<I>(
         &self,
         tasks: I,

@@ -17,8 +17,9 @@ use crate::queue::state::Queue;
 
 /// One attempt at a task. Clones are cheap, and do not keep the task.
 ///
-/// An attempt has a fencing token ([`Fencing`]). Writes through `map.fenced(&attempt)` are refused as soon as the attempt has ended or
-/// has lost its task. Each later attempt at the task has a greater token, which a store outside Atomix can compare.
+/// An attempt has a fencing token ([`Fencing`]). Writes through `map.fenced(&attempt)` are refused as soon as
+/// the attempt has ended or has lost its task. Each later attempt at the task has a greater token, which a
+/// store outside Atomix can compare.
 ///
 /// ```
 /// # use std::time::Duration;
@@ -62,7 +63,8 @@ impl Attempt {
         self.0.ticket.id
     }
 
-    /// Returns the number of this attempt, from 1. An attempt that was given back or postponed leaves its number to the next one.
+    /// Returns the number of this attempt, from 1. An attempt that was given back or postponed leaves its
+    /// number to the next one.
     #[must_use]
     pub fn number(&self) -> u32 {
         self.0.number
@@ -74,8 +76,9 @@ impl Attempt {
         self.0.ticket.is_last
     }
 
-    /// Returns whether the sessions of the last two attempts have expired, so that the task may have ended their processes. A program with
-    /// a loop of its own should begin no other task for a while, as a [`Worker`](super::Worker) does.
+    /// Returns whether the sessions of the last two attempts have expired, so that the task may have ended
+    /// their processes. A program with a loop of its own should begin no other task for a while, as a
+    /// [`Worker`](super::Worker) does.
     #[must_use]
     pub fn is_suspect(&self) -> bool {
         self.0.ticket.is_suspect
@@ -93,8 +96,10 @@ impl Attempt {
         self.0.ticket.tick.map(from_millis)
     }
 
-    /// Keeps the task for at least this long from now, beyond the [patience](crate::queue::QueueSettings::patience) of the queue. The
-    /// [time limit](crate::queue::QueueSettings::time_limit) still holds. Returns `false` if the attempt has ended or has lost its task.
+    /// Keeps the task for at least this long from now, beyond the
+    /// [patience](crate::queue::QueueSettings::patience) of the queue. The [time
+    /// limit](crate::queue::QueueSettings::time_limit) still holds. Returns `false` if the attempt has ended
+    /// or has lost its task.
     ///
     /// # Errors
     /// *not done*; *unknown*.

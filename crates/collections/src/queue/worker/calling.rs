@@ -1,7 +1,8 @@
 //! Calling a handler, so that the worker can be spawned and survives a panic.
 //!
-//! The compiler can't prove that a call through `AsyncFn` or `AsyncFnMut` is `Send` if the closure captures a reference. It can for a call
-//! of the same closure through `AsyncFnOnce`. So that call stands in for the real one.
+//! The compiler can't prove that a call through `AsyncFn` or `AsyncFnMut` is `Send` if the closure captures a
+//! reference. It can for a call of the same closure through `AsyncFnOnce`. So that call stands in for the
+//! real one.
 
 use std::any::Any;
 use std::future::poll_fn;
@@ -23,10 +24,11 @@ pin_project! {
     }
 }
 
-// SAFETY: only the functions below create a `Call`. `W` holds the handler, and the same locals across the same awaits as `F`. Beyond these,
-// `F` only refers to what the handler owns or borrows. For `call_mut`, that borrow is exclusive, so it is as `Send` as `&mut H`. For
-// `call_shared`, `W` also holds a `&H`, so the handler must be `Sync`. On stable Rust only closures, functions and pointers to them
-// implement the `AsyncFn` traits, so no handler has two different bodies.
+// SAFETY: only the functions below create a `Call`. `W` holds the handler, and the same locals across the
+// same awaits as `F`. Beyond these, `F` only refers to what the handler owns or borrows. For `call_mut`, that
+// borrow is exclusive, so it is as `Send` as `&mut H`. For `call_shared`, `W` also holds a `&H`, so the
+// handler must be `Sync`. On stable Rust only closures, functions and pointers to them implement the
+// `AsyncFn` traits, so no handler has two different bodies.
 #[expect(unsafe_code, reason = "no bound can name the future of an async closure")]
 unsafe impl<F, W: Send> Send for Call<F, W> {}
 

@@ -82,8 +82,8 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
     }
 }
 
-/// Returns a number that follows the name, the fields and the variants of a type. If two different types have the same, a task that only one
-/// of them decodes just waits longer.
+/// Returns a number that follows the name, the fields and the variants of a type. If two different types have
+/// the same, a task that only one of them decodes just waits longer.
 fn reader_of<T: DeserializeOwned>() -> Reader {
     // The program's code gets made-up values here, and may panic.
     let outline = catch_unwind(|| Outline::default().with::<T>().lines()).unwrap_or_default();

@@ -16,8 +16,8 @@ use crate::queue::settings::milliseconds;
 
 /// Why a handler has not done its task, and when the task should run again.
 ///
-/// `?` converts errors and texts to a `Failure`, with the texts of their sources. The task then runs again after the
-/// [backoff](crate::queue::QueueSettings::backoff) of its queue, if it has attempts left.
+/// `?` converts errors and texts to a `Failure`, with the texts of their sources. The task then runs again
+/// after the [backoff](crate::queue::QueueSettings::backoff) of its queue, if it has attempts left.
 ///
 /// ```
 /// use std::time::Duration;
@@ -60,7 +60,8 @@ impl Failure {
         Failure { retry: Retry::After(milliseconds(delay)), ..error.into() }
     }
 
-    /// The task runs again after this time, and the attempt does not count. Use it if the task is fine, but has come too early.
+    /// The task runs again after this time, and the attempt does not count. Use it if the task is fine, but
+    /// has come too early.
     #[must_use]
     pub fn postpone(delay: Duration, reason: impl Into<Failure>) -> Self {
         Failure { retry: Retry::Postponed(milliseconds(delay)), ..reason.into() }
@@ -78,15 +79,16 @@ impl Failure {
         Failure::new(text)
     }
 
-    /// Converts the error of [`work`](crate::DistributedTaskQueue::work). That method was released without a bound on the error's type, so
-    /// this can only recognise common types.
+    /// Converts the error of [`work`](crate::DistributedTaskQueue::work). That method was released without a
+    /// bound on the error's type, so this can only recognise common types.
     #[expect(
         unsafe_code,
         reason = "`Any` needs a `'static` type, and a further bound would break released programs"
     )]
     pub(super) fn of_any<E>(error: &E) -> Self {
         /// # Safety
-        /// The lifetimes in `E` may be shorter than those in `K`. So `convert` must keep nothing that it borrows.
+        /// The lifetimes in `E` may be shorter than those in `K`. So `convert` must keep nothing that it
+        /// borrows.
         unsafe fn if_is<E, K: 'static>(error: &E, convert: fn(&K) -> Failure) -> Option<Failure> {
             // SAFETY: `E` and `K` differ at most in lifetimes, which all last for this call.
             (typeid::of::<E>() == TypeId::of::<K>())

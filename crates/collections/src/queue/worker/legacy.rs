@@ -1,4 +1,5 @@
-//! The worker of [`work`](crate::DistributedTaskQueue::work) while a server has an earlier version. It uses the released operations.
+//! The worker of [`work`](crate::DistributedTaskQueue::work) while a server has an earlier version. It uses
+//! the released operations.
 
 use std::panic::Location;
 
@@ -12,7 +13,8 @@ use crate::queue::error::QueueError;
 use crate::queue::handle::{DistributedQueue, read};
 use crate::queue::op::Returned;
 
-/// When a task has failed this often, its worker pauses after each further attempt. Otherwise one bad task would fill the log.
+/// When a task has failed this often, its worker pauses after each further attempt. Otherwise one bad task
+/// would fill the log.
 const QUICK_ATTEMPTS: u32 = 10;
 
 /// Waits for one task, and makes one attempt at it. `location` is the program's call.

@@ -49,7 +49,8 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
     let claimant = Claimant { location, phase: None };
     let mut report = None;
     loop {
-        // The report and the next request share one round trip. If the report fails, that request shows whether the client can go on.
+        // The report and the next request share one round trip. If the report fails, that request shows
+        // whether the client can go on.
         let claimed = match join(OptionFuture::from(report.take()), tasks.next_claim(&claimant)).await.1 {
             Err(QueueError::Resource(ResourceError::NotUnderstood { .. })) => {
                 legacy::attempt(&tasks.queue, location, &mut handler).await?;
@@ -68,15 +69,17 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
 
 /// Runs a handler for the tasks of a queue, several at a time. [`DistributedTaskQueue::worker`] creates it.
 ///
-/// A task is done when the handler returns `Ok`. A [`Failure`] or a panic is a failed attempt. The worker drops a handler as soon as it
-/// has lost the task: see [the module](crate::queue). It goes on through the recoveries of its client.
+/// A task is done when the handler returns `Ok`. A [`Failure`] or a panic is a failed attempt. The worker
+/// drops a handler as soon as it has lost the task: see [the module](crate::queue). It goes on through the
+/// recoveries of its client.
 ///
-/// All handlers run within the worker's future, as with `join!`. So they may borrow, and the future can be spawned if they are `Send`.
-/// A handler that computes for long passes that work to `spawn_blocking`, because it would hold up the others, and the tasks
-/// that the worker has requested.
+/// All handlers run within the worker's future, as with `join!`. So they may borrow, and the future can be
+/// spawned if they are `Send`. A handler that computes for long passes that work to `spawn_blocking`, because
+/// it would hold up the others, and the tasks that the worker has requested.
 ///
-/// If a task was in hand at two crashes in a row, it may have caused them. Its worker then begins no other task until this one has ended, for
-/// 30 s at most. So a task that ends its process does not use up all attempts of the tasks beside it.
+/// If a task was in hand at two crashes in a row, it may have caused them. Its worker then begins no other
+/// task until this one has ended, for 30 s at most. So a task that ends its process does not use up all
+/// attempts of the tasks beside it.
 ///
 /// ```
 /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -112,13 +115,14 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         Worker { concurrency: handlers.max(1), ..self }
     }
 
-    /// Waits at most this long for its handlers when it stops. Then it cancels them, and gives their tasks back without using up an
-    /// attempt. By default it waits for all.
+    /// Waits at most this long for its handlers when it stops. Then it cancels them, and gives their tasks
+    /// back without using up an attempt. By default it waits for all.
     pub fn grace(self, grace: Duration) -> Self {
         Worker { grace, ..self }
     }
 
-    /// Does tasks until this future is dropped. The tasks that are under way then return: see [the module](crate::queue).
+    /// Does tasks until this future is dropped. The tasks that are under way then return: see [the
+    /// module](crate::queue).
     ///
     /// # Errors
     /// As [`Worker::run_until`].
@@ -130,13 +134,15 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         unreachable!("only an error ends a worker that is never stopped")
     }
 
-    /// Does tasks until `stop` resolves, and then stops gracefully. The worker takes no new task, and finishes those that it has begun.
-    /// When this returns `Ok`, the cluster has their results. It waits for that until a second after the grace period.
+    /// Does tasks until `stop` resolves, and then stops gracefully. The worker takes no new task, and
+    /// finishes those that it has begun. When this returns `Ok`, the cluster has their results. It waits for
+    /// that until a second after the grace period.
     ///
     /// # Errors
     /// *unknown* if a last result may not have reached the cluster; [`ResourceError::Deleted`];
     /// [`ResourceError::NotDone`] if the session has ended and the client opens no other;
-    /// [`ResourceError::NotUnderstood`] while a server has an earlier version. The worker stops gracefully before it returns an error.
+    /// [`ResourceError::NotUnderstood`] while a server has an earlier version. The worker stops gracefully
+    /// before it returns an error.
     pub async fn run_until(
         self,
         stop: impl Future,
@@ -177,7 +183,8 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         end.and(has_reported)
     }
 
-    /// Waits for the handlers within the grace period, and until the cluster knows what has become of each task.
+    /// Waits for the handlers within the grace period, and until the cluster knows what has become of each
+    /// task.
     async fn wind_down<H: Future<Output = Option<Report>>>(
         &self,
         mut running: Running<H>,
@@ -223,12 +230,13 @@ async fn handle<T: DeserializeOwned, H: AsyncFn(T, Attempt) -> Result<(), Failur
     claimed.run(handling).await
 }
 
-/// The handlers of a worker, and the reports of those that have ended. A report holds no place, so that it shares one round trip with the
-/// next request.
+/// The handlers of a worker, and the reports of those that have ended. A report holds no place, so that it
+/// shares one round trip with the next request.
 struct Running<H> {
     handlers: FuturesUnordered<H>,
     reports: FuturesUnordered<Report>,
-    /// The error of the last report that has failed. While the worker runs, its next request shows whether the client can go on.
+    /// The error of the last report that has failed. While the worker runs, its next request shows whether
+    /// the client can go on.
     failed_report: Option<QueueError>,
 }
 
@@ -253,7 +261,8 @@ impl<H: Future<Output = Option<Report>>> Running<H> {
     }
 }
 
-/// How many requests a worker keeps open. An idle worker has one, so that tasks which arrive singly spread over all workers.
+/// How many requests a worker keeps open. An idle worker has one, so that tasks which arrive singly spread
+/// over all workers.
 struct Window {
     size: usize,
     most: usize,

@@ -50,9 +50,11 @@ impl Drop for Unreported {
 }
 
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Waits for a task, and takes it. This is for a program with a loop of its own: most use [`DistributedTaskQueue::worker`].
+    /// Waits for a task, and takes it. This is for a program with a loop of its own: most use
+    /// [`DistributedTaskQueue::worker`].
     ///
-    /// A task that does not decode stays for another client, and this call goes on waiting. If the future is dropped, no attempt is used up.
+    /// A task that does not decode stays for another client, and this call goes on waiting. If the future is
+    /// dropped, no attempt is used up.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -131,7 +133,8 @@ impl<T> TakenTask<T> {
         &self.claim.get().attempt
     }
 
-    /// Removes the task from the queue. Returns `false` if this client had lost it. The report takes effect even if the future is dropped.
+    /// Removes the task from the queue. Returns `false` if this client had lost it. The report takes effect
+    /// even if the future is dropped.
     ///
     /// # Errors
     /// *not done*: the task returns. *unknown*: it was removed, or returns.
@@ -150,7 +153,8 @@ impl<T> TakenTask<T> {
         self.claim.take().report(Err(failure.into()))
     }
 
-    /// Returns the task to its place. The attempt does not count. Returns `false` if this client had lost the task.
+    /// Returns the task to its place. The attempt does not count. Returns `false` if this client had lost the
+    /// task.
     ///
     /// # Errors
     /// *not done* or *unknown*. The task returns all the same.
@@ -158,15 +162,15 @@ impl<T> TakenTask<T> {
         self.claim.take().give_back()
     }
 
-    /// Returns how much longer the session surely keeps the task, if nothing more is heard from the cluster. The patience and the time
-    /// limit of the queue do not count. Zero after the task is lost.
+    /// Returns how much longer the session surely keeps the task, if nothing more is heard from the cluster.
+    /// The patience and the time limit of the queue do not count. Zero after the task is lost.
     #[must_use]
     pub fn valid_for(&self) -> Duration {
         self.claim.get().hold.valid_for()
     }
 
-    /// Resolves when the task is lost: another worker has got it, it is dead or removed, its time limit has passed, or the session may
-    /// have ended.
+    /// Resolves when the task is lost: another worker has got it, it is dead or removed, its time limit has
+    /// passed, or the session may have ended.
     pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
         self.claim.get().hold.lost()
     }

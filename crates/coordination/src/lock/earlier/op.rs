@@ -16,8 +16,8 @@ operations! {
         1: Acquire(wait: Wait) -> Acquired,
         /// Gives the grant with this token back. Replies whether there was such a grant.
         2: Release(token: Index) -> bool,
-        /// Ends a request: takes it out of the queue, or takes its grant back. `contender` is the sequence number of the
-        /// [`Acquire`], which the same instance sent.
+        /// Ends a request: takes it out of the queue, or takes its grant back. `contender` is the sequence
+        /// number of the [`Acquire`], which the same instance sent.
         3: Cancel(contender: Sequence) -> (),
     }
     queries {

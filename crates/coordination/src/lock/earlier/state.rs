@@ -17,7 +17,8 @@ use super::op::{Acquire, Acquired, Cancel, Inspect, Inspection, LockEvent, LockO
 /// The holder of a lock, and the requests that wait. A request is named by the command that made it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LockState {
-    /// The holder and its token. Invariant: without a holder no request waits, and the lock is not being deleted.
+    /// The holder and its token. Invariant: without a holder no request waits, and the lock is not being
+    /// deleted.
     holder: Option<(Caller, Index)>,
     queue: WaitQueue<()>,
     /// Set by a forced deletion: the lock is deleted when its holder has given it back.

@@ -1,4 +1,5 @@
-//! A lock against its naive model, and the bytes that it promises. What its users see of it is tested in the crate's `tests/`.
+//! A lock against its naive model, and the bytes that it promises. What its users see of it is tested in the
+//! crate's `tests/`.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -26,7 +27,8 @@ fn step() -> impl Strategy<Value = Step> {
 /// Client, contender, and when its time is up.
 type Name = (usize, Sequence, u64);
 
-/// A naive model of a lock: the first in the queue holds it with the token. It also notes the events of each client.
+/// A naive model of a lock: the first in the queue holds it with the token. It also notes the events of each
+/// client.
 #[derive(Default)]
 struct Model {
     queue: Vec<Name>,

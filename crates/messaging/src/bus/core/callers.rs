@@ -8,7 +8,8 @@ use super::{Asker, Notice, Output};
 use crate::bus::frame::{Body, End, Frame};
 use crate::bus::limits::UNREAD_BYTES;
 
-/// Messages below this length are copied out of their frame. A slice would keep the connection's whole buffer in memory.
+/// Messages below this length are copied out of their frame. A slice would keep the connection's whole buffer
+/// in memory.
 const COPIED_BYTES: usize = 64 << 10;
 
 /// A client that has connected, and sends requests.

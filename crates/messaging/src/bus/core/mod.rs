@@ -1,5 +1,5 @@
-//! Decides to which client each request goes, and how it ends. Does no I/O. A request goes to a second client only
-//! after the first has reported that no consumer has seen it. So it is handled at most once.
+//! Decides to which client each request goes, and how it ends. Does no I/O. A request goes to a second client
+//! only after the first has reported that no consumer has seen it. So it is handled at most once.
 //!
 //! This file has the connections. `routing` has the requests of this client, and `callers` those of others.
 
@@ -131,7 +131,8 @@ struct Open {
     is_current: bool,
     /// Bytes of replies that this client has not confirmed.
     unconfirmed: usize,
-    /// Names of the requests that have ended without a reply. A late answer shows that their consumers work again.
+    /// Names of the requests that have ended without a reply. A late answer shows that their consumers work
+    /// again.
     owing: BTreeSet<Arc<str>>,
 }
 
@@ -297,7 +298,8 @@ impl Core {
         }
     }
 
-    /// Handles a frame of a place that this client has dialled. Returns false if consumers send no such frame.
+    /// Handles a frame of a place that this client has dialled. Returns false if consumers send no such
+    /// frame.
     fn consumer_frame(&mut self, now: Duration, link: u64, frame: Frame<'_>, bytes: &Bytes) -> bool {
         let Some(open) = self.connections.open(link) else { return false };
         open.heard = now;

@@ -16,7 +16,8 @@ use crate::bus::limits::charge;
 
 /// No request takes longer.
 const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// Longest time without an answer before a consumer counts as stalled. It is also the longest wait for a window.
+/// Longest time without an answer before a consumer counts as stalled. It is also the longest wait for a
+/// window.
 const PATIENCE: Duration = Duration::from_millis(100);
 /// A one-way request that still waits for room at its time limit gets this much more time, again and again.
 const EXTENSION: Duration = Duration::from_secs(10);
@@ -126,7 +127,8 @@ impl Core {
         }
     }
 
-    /// Informs the consumer that may have a request: with `notice` in this client, and with `frame` in another.
+    /// Informs the consumer that may have a request: with `notice` in this client, and with `frame` in
+    /// another.
     fn notify(&mut self, number: u64, notice: fn(Asker) -> Notice, frame: Frame<'_>) {
         match self.requests.get(&number).map(|request| request.stage) {
             Some(Stage::Sent { link: None, .. }) => {
@@ -192,7 +194,8 @@ impl Core {
         }
     }
 
-    /// Probes the consumers of a name that have stalled or are full. Returns whether requests have come back at once.
+    /// Probes the consumers of a name that have stalled or are full. Returns whether requests have come back
+    /// at once.
     fn probe(&mut self, now: Duration, name: &Arc<str>) -> bool {
         let Some(service) = self.names.get_mut(name) else { return false };
         let mut returned = Vec::new();
@@ -341,7 +344,8 @@ impl Core {
         }
     }
 
-    /// Lets a request that no consumer has seen wait again, ahead of later ones. `judge` gets the share that has had it.
+    /// Lets a request that no consumer has seen wait again, ahead of later ones. `judge` gets the share that
+    /// has had it.
     fn take_back(&mut self, number: u64, judge: impl FnOnce(&mut Share)) {
         if let Some((name, place)) = self.release(number) {
             self.update(&name, place, judge);

@@ -43,7 +43,8 @@ pub(super) enum Peer {
 pub(super) struct Share {
     pub(super) place: u64,
     pub(super) address: Arc<str>,
-    /// The unanswered requests, each with its bytes. They are zero once the consumer is known to have taken it.
+    /// The unanswered requests, each with its bytes. They are zero once the consumer is known to have taken
+    /// it.
     unanswered: BTreeMap<u64, usize>,
     /// Invariant: the sum of `unanswered`.
     bytes: usize,
@@ -215,10 +216,11 @@ impl Service {
         connected.min_by_key(|share| share.health(now, Peer::Current)).map(|share| share.place)
     }
 
-    /// Chooses among the healthiest consumers the one with the fewest unanswered requests. Equal ones take turns.
+    /// Chooses among the healthiest consumers the one with the fewest unanswered requests. Equal ones take
+    /// turns.
     ///
-    /// Windows limit the requests that a consumer takes with it if it stops. They hold back no request that `is_overdue`, unless the
-    /// consumer has yet to answer.
+    /// Windows limit the requests that a consumer takes with it if it stops. They hold back no request that
+    /// `is_overdue`, unless the consumer has yet to answer.
     pub(super) fn choose(
         &mut self,
         now: Duration,

@@ -18,7 +18,8 @@ async fn handle(world: &World) -> Handle<Bus> {
     Handle::open(&world.loopback.session(), "bus", &(), Sharing::Own).await.unwrap()
 }
 
-/// Starts a legacy consumer of `greet` with one connection. Each millisecond it answers so many requests with their arrival's number.
+/// Starts a legacy consumer of `greet` with one connection. Each millisecond it answers so many requests with
+/// their arrival's number.
 async fn legacy_consumer(world: &World, pace: usize) -> Handle<Bus> {
     let mut listener = world.network.listen("legacy").await.unwrap();
     tokio::spawn(async move {

@@ -1,7 +1,8 @@
 //! Postcard with limits.
 //!
-//! Postcard itself follows any depth until the stack overflows, and counts through any claimed number of items without bytes.
-//! The writer and the reader here leave scalars to postcard, and handle all that nests. The bytes are the same.
+//! Postcard itself follows any depth until the stack overflows, and counts through any claimed number of
+//! items without bytes. The writer and the reader here leave scalars to postcard, and handle all that nests.
+//! The bytes are the same.
 
 mod reader;
 mod writer;
@@ -32,12 +33,12 @@ impl Bounds {
     pub(crate) const REQUEST: Bounds =
         Bounds { levels: limits::NESTING, empty_items: limits::EMPTY_ITEMS, stack: MOST_ROOM };
 
-    /// For what a client reads. The program drops the value on the stack of its own thread. That takes a small part of the
-    /// stack that decoding takes.
+    /// For what a client reads. The program drops the value on the stack of its own thread. That takes a
+    /// small part of the stack that decoding takes.
     pub(crate) const REPLY: Bounds = Bounds { stack: 8 << 20, ..Bounds::REQUEST };
 
-    /// For what is in the log or in a snapshot. Earlier releases had no limits, and an entry keeps its result. So only a number of
-    /// empty items is refused at which those servers stood still.
+    /// For what is in the log or in a snapshot. Earlier releases had no limits, and an entry keeps its
+    /// result. So only a number of empty items is refused at which those servers stood still.
     pub(crate) const STORED: Bounds = Bounds { levels: usize::MAX, empty_items: 1 << 32, stack: MOST_ROOM };
 }
 

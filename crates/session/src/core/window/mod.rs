@@ -58,8 +58,8 @@ struct Command {
     sent: bool,
     /// Why the server refused it before logging it. From then on it is sent as a skip.
     refused: Option<NotLogged>,
-    /// Whether the library has submitted it by itself. It is sent again as it is when a server is busy or full, because no caller
-    /// could submit it again.
+    /// Whether the library has submitted it by itself. It is sent again as it is when a server is busy or
+    /// full, because no caller could submit it again.
     is_reserved: bool,
     /// Whether its result was reported to the caller.
     reported: bool,
@@ -141,7 +141,8 @@ impl Window {
         self.commands.is_empty()
     }
 
-    /// Returns the lowest sequence whose result was not reported. The servers must keep replies from there on.
+    /// Returns the lowest sequence whose result was not reported. The servers must keep replies from there
+    /// on.
     pub(super) fn lowest_unanswered(&self) -> Sequence {
         self.lowest
     }
@@ -210,8 +211,8 @@ impl Window {
         entries
     }
 
-    /// Takes the answer to a command. Returns the results that can be reported now, in order of submission per stream.
-    /// None is reported before the events up to `event` have been delivered.
+    /// Takes the answer to a command. Returns the results that can be reported now, in order of submission
+    /// per stream. None is reported before the events up to `event` have been delivered.
     pub(super) fn answer(
         &mut self,
         sequence: Sequence,
@@ -278,8 +279,8 @@ impl Window {
         )
     }
 
-    /// Ends commands whose deadline has passed as unknown for their callers. They stay in the window until they are
-    /// answered. If the answer has arrived, it is reported, unless its event is still missing.
+    /// Ends commands whose deadline has passed as unknown for their callers. They stay in the window until
+    /// they are answered. If the answer has arrived, it is reported, unless its event is still missing.
     ///
     /// A caller's command that still waits for its turn is not done. A skip takes its sequence.
     pub(super) fn pass_deadlines(&mut self, now: LocalTime) -> Vec<Ending> {
@@ -382,7 +383,8 @@ impl Window {
     }
 }
 
-/// Returns whether the refusal has a temporary cause: the server is busy, its disk is full, or the client sends too much.
+/// Returns whether the refusal has a temporary cause: the server is busy, its disk is full, or the client
+/// sends too much.
 pub(super) fn is_temporary(reason: NotLogged) -> bool {
     matches!(
         reason,

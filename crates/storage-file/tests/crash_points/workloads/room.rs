@@ -59,8 +59,8 @@ fn twice() -> Vec<Act> {
     ]
 }
 
-/// The older snapshot is deleted, and the segment that only it needed becomes the reserve. The server does not request
-/// another compaction before there is room.
+/// The older snapshot is deleted, and the segment that only it needed becomes the reserve. The server does
+/// not request another compaction before there is room.
 fn older_snapshot() -> Vec<Act> {
     vec![
         Act::Do(identify()),

@@ -59,8 +59,8 @@ fn torn_segment(fate: Fate) -> Begin {
     begin
 }
 
-/// A copy of the manifest that was being written after this many operations of a vote. There are a write and a sync
-/// for each copy.
+/// A copy of the manifest that was being written after this many operations of a vote. There are a write and
+/// a sync for each copy.
 fn torn_copy(operations: usize) -> Begin {
     let disk = after(&Begin::default(), &log());
     let before = disk.operations().len();

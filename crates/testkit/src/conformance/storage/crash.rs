@@ -14,8 +14,8 @@ pub trait Recorded {
     /// Starts the recording. All earlier operations are durable.
     fn watch(&mut self);
 
-    /// Calls `state` for every state, or very many, in which a crash since [`Recorded::watch`] may have left the
-    /// device. A crash can happen at each operation. Unsynced writes are kept, lost or torn.
+    /// Calls `state` for every state, or very many, in which a crash since [`Recorded::watch`] may have left
+    /// the device. A crash can happen at each operation. Unsynced writes are kept, lost or torn.
     fn crashes(&mut self, at: Moment, state: &mut dyn FnMut(Place));
 }
 
@@ -65,7 +65,8 @@ pub fn crashes(fresh: &mut dyn FnMut() -> Box<dyn Recorded>) -> u64 {
     played
 }
 
-/// Checks that a start after the crash finds one of the allowed states, and that the next start finds the same.
+/// Checks that a start after the crash finds one of the allowed states, and that the next start finds the
+/// same.
 fn check(mut place: Place, allowed: &[Model], at: Moment) {
     let first = recover(&mut place);
     let fits = allowed.iter().any(|model| {

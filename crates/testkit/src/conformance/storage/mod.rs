@@ -1,5 +1,5 @@
-//! Conformance suite for storages. [`suite`] is for all storages. [`exclusive`] is for storages that another process
-//! could open too. [`crashes`] is for storages whose device can be recorded.
+//! Conformance suite for storages. [`suite`] is for all storages. [`exclusive`] is for storages that another
+//! process could open too. [`crashes`] is for storages whose device can be recorded.
 
 mod crash;
 mod exclusive;

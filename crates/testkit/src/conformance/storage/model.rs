@@ -36,7 +36,8 @@ impl Model {
         self.entries.iter().filter(wanted).cloned().collect()
     }
 
-    /// Returns each state in which a crash may leave a batch: after no field, after each field, and after each entry.
+    /// Returns each state in which a crash may leave a batch: after no field, after each field, and after
+    /// each entry.
     pub(super) fn prefixes(&self, batch: &WriteBatch) -> Vec<Model> {
         let (mut model, mut states) = (self.clone(), vec![self.clone()]);
         model.recovered.identity = batch.identity.or(model.recovered.identity);

@@ -161,8 +161,8 @@ pub(super) fn writer_beside_log(mut server: Server) {
     assert_eq!(server.recovered.snapshot, Some(meta));
 }
 
-/// Readers and snapshot writers may exist longer than the storage. They work or fail. A later start does not find what
-/// they write.
+/// Readers and snapshot writers may exist longer than the storage. They work or fail. A later start does not
+/// find what they write.
 pub(super) fn side_objects_outlive(mut server: Server) {
     server.begin_log(9);
     let meta = server.snapshot(id(1, 2), b"two");

@@ -7,8 +7,8 @@ use atomix_protocol::{
 };
 use atomix_storage::{Recovered, SnapshotWriter, Storage, StorageError, StorageReader};
 
-/// Data of one server. Each call opens the data, as a process does that starts. The caller has dropped the storage of
-/// the last call, with its readers and writers.
+/// Data of one server. Each call opens the data, as a process does that starts. The caller has dropped the
+/// storage of the last call, with its readers and writers.
 pub type Place = Box<dyn FnMut() -> Box<dyn Storage>>;
 
 /// The storage of one server, and what its last start has found.

@@ -35,7 +35,8 @@ macro_rules! classes {
 classes! {
     /// Lost, delayed and reordered messages.
     N1 "loss, delay, reordering" BOTH Rate;
-    /// Duplicate and very late messages. Links of whole servers keep the order, so there only events are repeated.
+    /// Duplicate and very late messages. Links of whole servers keep the order, so there only events are
+    /// repeated.
     N2 "duplicates, late messages" BOTH Rate;
     /// Symmetric partitions. One server is isolated, or the cluster is split.
     N3 "symmetric partitions" BOTH Single;
@@ -163,8 +164,8 @@ classes! {
     D5 "rotten snapshot" BOTH Single;
     /// A write is lost, misplaced or incomplete.
     D6 "misdirected, lost and partial writes" BOTH Single;
-    /// One copy of the manifest is damaged, sometimes both. Without a whole copy, the server has no vote and joins
-    /// again.
+    /// One copy of the manifest is damaged, sometimes both. Without a whole copy, the server has no vote and
+    /// joins again.
     D7 "rotten manifest" BOTH Single;
     /// A file is missing.
     D8 "lost file" BOTH Single;

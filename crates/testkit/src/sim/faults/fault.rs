@@ -24,8 +24,8 @@ pub(in crate::sim) enum Shape {
     Isolate,
     /// There are two sides.
     Split,
-    /// The victim and a few others are cut off, without a majority. Later, one of them is cut off alone, and the
-    /// leader of the rest is paused.
+    /// The victim and a few others are cut off, without a majority. Later, one of them is cut off alone, and
+    /// the leader of the rest is paused.
     Moving,
     /// All messages of the victim are lost.
     Mute,

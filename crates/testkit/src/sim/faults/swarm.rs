@@ -8,7 +8,8 @@ use super::super::settings::{DRIFT, MILLISECOND, Settings, Time};
 use super::draw::draw;
 use super::{Class, Planned};
 
-/// Probability of upgrades if servers begin with an earlier version, and of lost events if there are workloads.
+/// Probability of upgrades if servers begin with an earlier version, and of lost events if there are
+/// workloads.
 const WANTED: f64 = 0.7;
 
 /// The faults of a seed.
@@ -37,7 +38,8 @@ impl Swarm {
                 classes.retain(|class| Some(*class) == only);
             }
             draw => {
-                // If many classes occur together, they hide the effects of a few. A few alone miss some combinations.
+                // If many classes occur together, they hide the effects of a few. A few alone miss some
+                // combinations.
                 let share: f64 = [0.1, 0.25, 0.5][draw as usize % 3];
                 // Servers that begin with an earlier version are there to be upgraded.
                 let chance = |class: Class| match class {

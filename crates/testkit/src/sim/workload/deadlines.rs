@@ -98,7 +98,8 @@ impl User {
         Ok(())
     }
 
-    /// A deadline has fired. Its delay has passed since the call, even if the leader's clock is fast and the client's clock is slow.
+    /// A deadline has fired. Its delay has passed since the call, even if the leader's clock is fast and the
+    /// client's clock is slow.
     pub(super) fn check_not_early(&self, what: &str, delay: Duration, called: LocalTime) -> Check {
         let resolution = Duration::from_micros(MILLISECOND);
         let least = delay.saturating_sub(resolution).mul_f64((1.0 - DRIFT) / (1.0 + DRIFT));

@@ -1,4 +1,5 @@
-//! Workload of an election. Candidates lead, resign, are evicted and promoted. Other clients watch the leader.
+//! Workload of an election. Candidates lead, resign, are evicted and promoted. Other clients watch the
+//! leader.
 
 use atomix_coordination::election::Leader;
 use atomix_coordination::{DistributedLeaderElection, Leadership};

@@ -1,5 +1,5 @@
-//! Workload that causes the events of a resource's whole life at once, through its deletion. Other workloads cause them too seldom for
-//! faults to meet them. The reference copy checks the events.
+//! Workload that causes the events of a resource's whole life at once, through its deletion. Other workloads
+//! cause them too seldom for faults to meet them. The reference copy checks the events.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Workload of fenced writes. A client gets a lock twice, so it knows that its first token has had a later holder.
+//! Workload of fenced writes. A client gets a lock twice, so it knows that its first token has had a later
+//! holder.
 
 use atomix_collections::{DistributedMap, MapError};
 use atomix_coordination::{DistributedLock, LockGuard};
@@ -40,7 +41,8 @@ impl User {
         };
         let guard = self.get_lock(&lock).await?;
         let token = guard.fencing_token();
-        // This write shows that the servers ask locks, and that the entry behind the grant has granted nothing.
+        // This write shows that the servers ask locks, and that the entry behind the grant has granted
+        // nothing.
         guarded.long.fenced(&token).set(0).await?;
 
         let forged = FencingToken { token: Index(token.token.0 + 1), ..token };

@@ -1,8 +1,8 @@
-//! Workloads: programs that use the real handles like an application. They know only what the handles return, and drop
-//! some futures early.
+//! Workloads: programs that use the real handles like an application. They know only what the handles return,
+//! and drop some futures early.
 //!
-//! Their futures are polled in a fixed order after each step of the client, without a runtime. So a seed repeats them
-//! exactly.
+//! Their futures are polled in a fixed order after each step of the client, without a runtime. So a seed
+//! repeats them exactly.
 
 mod bus;
 mod calls;
@@ -291,8 +291,8 @@ impl User {
         before(end, self.sleep(span)).await;
     }
 
-    /// Holds a lock for a while, or until it is lost. The program of a recovering client may then keep the guard
-    /// without using it.
+    /// Holds a lock for a while, or until it is lost. The program of a recovering client may then keep the
+    /// guard without using it.
     async fn count_on(&mut self, token: FencingToken, lost: impl Future<Output = ()>) {
         self.board.borrow_mut().held.push(token);
         self.work_until(lost).await;

@@ -1,5 +1,5 @@
-//! Workload of sets, multimaps, values, numbers and ids. Most entries belong to one client, which therefore knows the
-//! right results.
+//! Workload of sets, multimaps, values, numbers and ids. Most entries belong to one client, which therefore
+//! knows the right results.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Workload of queues, with the operations of released clients. Clients submit, process, remove and revive tasks.
+//! Workload of queues, with the operations of released clients. Clients submit, process, remove and revive
+//! tasks.
 
 use std::time::Duration;
 

@@ -1,6 +1,8 @@
-//! Workload of a task queue: options, leases, settings and schedules. It shares its queue with released clients.
+//! Workload of a task queue: options, leases, settings and schedules. It shares its queue with released
+//! clients.
 //!
-//! While a server has an earlier version, most calls are not understood. `work` then uses the released operations.
+//! While a server has an earlier version, most calls are not understood. `work` then uses the released
+//! operations.
 
 use std::time::Duration;
 
@@ -132,7 +134,8 @@ impl User {
         Ok(check!("I12", is_right, "the queue was configured with {settings}, and has {found}")?)
     }
 
-    /// Sends a tick with a made-up time, because a real schedule reads the wall clock. Some ticks begin a schedule that is then forgotten.
+    /// Sends a tick with a made-up time, because a real schedule reads the wall clock. Some ticks begin a
+    /// schedule that is then forgotten.
     async fn tick(&mut self, tasks: &Tasks) -> Pass {
         let queue =
             Handle::<Queue>::open(&self.session, QUEUE, &Some(self.queue_settings()), Sharing::Shared)

@@ -1,4 +1,5 @@
-//! The binary `atomix` with another storage: its servers keep their data in redb. It has all commands of `atomix`, such as the demo.
+//! The binary `atomix` with another storage: its servers keep their data in redb. It has all commands of
+//! `atomix`, such as the demo.
 //!
 //! ```text
 //! cargo run -p example-own-storage --bin atomix-redb -- demo

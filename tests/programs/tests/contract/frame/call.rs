@@ -99,8 +99,8 @@ impl<T> Call<T> {
         Call { future, signal: Arc::new(Signal(Notify::new())), is_woken: true, patience }
     }
 
-    /// Takes this many steps. Polls and wake-ups alternate, so a call can also stop with a reply that it has not seen yet.
-    /// Returns `None` if the call has further steps.
+    /// Takes this many steps. Polls and wake-ups alternate, so a call can also stop with a reply that it has
+    /// not seen yet. Returns `None` if the call has further steps.
     pub(crate) async fn advance(&mut self, steps: usize) -> Option<Outcome<T>> {
         for _ in 0..steps {
             if self.is_woken {

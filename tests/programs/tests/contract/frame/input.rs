@@ -21,7 +21,8 @@ pub(crate) enum Argument {
     Time,
 }
 
-/// Gives a row its arguments, and records which ones it takes. So no table has to list the lines that apply to a row.
+/// Gives a row its arguments, and records which ones it takes. So no table has to list the lines that apply
+/// to a row.
 #[derive(Clone)]
 pub(crate) struct Input {
     /// The client that has opened the handle.
@@ -106,7 +107,8 @@ impl Input {
     }
 }
 
-/// The program's type of keys, values, messages and tasks: a number with padding. Its serde code is [`user_code`].
+/// The program's type of keys, values, messages and tasks: a number with padding. Its serde code is
+/// [`user_code`].
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Item(String);
 
@@ -154,7 +156,8 @@ impl<'de> Deserialize<'de> for Item {
 #[derive(Clone, Copy)]
 pub(crate) enum Trap {
     Off,
-    /// Lets this many calls of [`user_code`] pass on the program's runtime. The servers share the thread, and are spared.
+    /// Lets this many calls of [`user_code`] pass on the program's runtime. The servers share the thread, and
+    /// are spared.
     Set {
         passing: usize,
         runtime: runtime::Id,

@@ -101,7 +101,8 @@ impl Stage {
         Backup::begin(transport, &server, status.applied_index, PATIENCE).await.expect("a snapshot").meta.size
     }
 
-    /// Begins an [`OUTAGE`]. For its first moment, requests still reach the server, and only the replies are lost.
+    /// Begins an [`OUTAGE`]. For its first moment, requests still reach the server, and only the replies are
+    /// lost.
     pub(crate) async fn cut_off(&self) {
         self.request.set(Some(Request::CutOff));
         sleep(Duration::from_millis(2)).await;

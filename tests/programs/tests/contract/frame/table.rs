@@ -16,7 +16,8 @@ pub(crate) type Pending<T = ()> = Pin<Box<dyn Future<Output = Step<T>>>>;
 /// Code of a table, without the type of its handle.
 pub(super) type Hook<T = ()> = Rc<dyn Fn(Vec<Rc<dyn Any>>, Input) -> Pending<T>>;
 
-/// Adds the rows to a [`TableOf`], and returns the [`Table`]. A row has a [`Kind`], the name of a method, and code that calls the method.
+/// Adds the rows to a [`TableOf`], and returns the [`Table`]. A row has a [`Kind`], the name of a method, and
+/// code that calls the method.
 macro_rules! rows {
     ($table:expr, |$handle:ident, $input:ident| { $($type:ident { $($kind:ident $method:ident: $code:expr;)* })* }) => {
         $table$($(.$kind(concat!(stringify!($type), "::", stringify!($method)), async |$handle, $input| {
@@ -127,7 +128,8 @@ impl<H: 'static> TableOf<H> {
         self
     }
 
-    /// Puts the resource into the state that each row begins with. It stores [`Input::old`], under [`Input::key`] if it has keys.
+    /// Puts the resource into the state that each row begins with. It stores [`Input::old`], under
+    /// [`Input::key`] if it has keys.
     pub(crate) fn reset<T: 'static>(
         mut self,
         reset: impl AsyncFn(&Handles<H>, &Input) -> Step<T> + 'static,
@@ -145,7 +147,8 @@ impl<H: 'static> TableOf<H> {
         self
     }
 
-    /// Counts the grants, requests and subscriptions that the server has. Between two calls there must be none.
+    /// Counts the grants, requests and subscriptions that the server has. Between two calls there must be
+    /// none.
     pub(crate) fn claims(mut self, count: impl AsyncFn(&Handles<H>, &Input) -> Step<u64> + 'static) -> Self {
         self.0.claims = Some(hook(count, |count| count));
         self
@@ -157,7 +160,8 @@ impl<H: 'static> TableOf<H> {
         self
     }
 
-    /// Makes a [`burst`](super::burst) of one call. Returns for each call a number that grows in the order of the effects.
+    /// Makes a [`burst`](super::burst) of one call. Returns for each call a number that grows in the order of
+    /// the effects.
     pub(crate) fn order(
         mut self,
         burst: impl AsyncFn(&Handles<H>, &Input) -> Step<Vec<u64>> + 'static,

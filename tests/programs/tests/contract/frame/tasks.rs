@@ -33,7 +33,8 @@ impl<T> Drop for Background<T> {
     }
 }
 
-/// Starts [`BURST`] tasks that each make one call with their number, from 1. Returns their results in that order.
+/// Starts [`BURST`] tasks that each make one call with their number, from 1. Returns their results in that
+/// order.
 pub(crate) async fn burst<H: Clone + 'static, T: 'static>(
     handle: &H,
     call: impl AsyncFn(&H, u64) -> Step<T> + 'static,

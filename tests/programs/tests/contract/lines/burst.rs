@@ -36,7 +36,8 @@ async fn in_order(stage: &Stage, table: &Rc<Table>) -> Verdict {
     stage.expect_session(&atomix)
 }
 
-/// All rows share one client, whose window other tasks keep full. So each step of each row has to wait for room.
+/// All rows share one client, whose window other tasks keep full. So each step of each row has to wait for
+/// room.
 #[test]
 fn each_method_waits_in_a_crowd() {
     run_line("in_a_crowd", async |stage| {

@@ -4,7 +4,8 @@ use tokio::runtime::Handle;
 
 use crate::frame::{Stage, Trial, Verdict, run_line};
 
-/// Sweeps of the first round. A leak must show in each round, and each has twice the sweeps of the one before.
+/// Sweeps of the first round. A leak must show in each round, and each has twice the sweeps of the one
+/// before.
 const FIRST_SWEEPS: u64 = 2;
 const ROUNDS: u32 = 5;
 
@@ -42,7 +43,8 @@ async fn cancel(trial: &Trial, steps: usize) -> Verdict<bool> {
     }
 }
 
-/// Buffers grow to their size and then stay, whereas a leak grows with the calls. So one round without growth acquits a gauge.
+/// Buffers grow to their size and then stay, whereas a leak grows with the calls. So one round without growth
+/// acquits a gauge.
 async fn leaks_nothing(stage: &Stage, trial: &Trial, steps: usize) -> Verdict {
     // The name of each gauge, and its least growth in one sweep that counts.
     let gauges = [("bytes of the client's heap", 8), ("tasks", 1), ("bytes of the server's state", 2)];

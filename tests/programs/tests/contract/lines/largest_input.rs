@@ -1,4 +1,5 @@
-//! What was accepted can be delivered. The largest input ends no watch and no session, and one byte more is *not done*.
+//! What was accepted can be delivered. The largest input ends no watch and no session, and one byte more is
+//! *not done*.
 
 use crate::frame::{Argument, Background, Outcome, Stage, Trial, Verdict, run_line};
 

@@ -1,6 +1,8 @@
-//! When the session is lost, each call ends, and its error tells the truth. After a recovery, the handle works again.
+//! When the session is lost, each call ends, and its error tells the truth. After a recovery, the handle
+//! works again.
 //!
-//! One outage hits all rows at once. Each row runs many times: stopped at each of its await points, and in each kind of client.
+//! One outage hits all rows at once. Each row runs many times: stopped at each of its await points, and in
+//! each kind of client.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -74,7 +76,8 @@ fn lost_session() {
     });
 }
 
-/// Returns the cases of a table in a new client, and a task that keeps a recovering client between two sessions for a while.
+/// Returns the cases of a table in a new client, and a task that keeps a recovering client between two
+/// sessions for a while.
 async fn prepare_table(
     stage: Stage,
     table: Rc<Table>,
@@ -113,7 +116,8 @@ async fn prepare_row(
     };
     cases.push(begin().await?);
     if client == Client::WaitsForRecovery {
-        // A call that has begun may hold a guard. While the client has one, no command waits for the next session.
+        // A call that has begun may hold a guard. While the client has one, no command waits for the next
+        // session.
         return Ok(());
     }
     // After an even number of steps, the next poll sends the call's next request.

@@ -1,4 +1,5 @@
-//! The program's code harms only its own call. Each closure, future, `Serialize` and `Deserialize` of a row panics in turn.
+//! The program's code harms only its own call. Each closure, future, `Serialize` and `Deserialize` of a row
+//! panics in turn.
 
 use crate::frame::{Kind, Outcome, Trap, Trial, Verdict, run_line};
 

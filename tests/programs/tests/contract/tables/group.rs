@@ -112,7 +112,8 @@ pub(super) fn member() -> Table {
     })
 }
 
-/// A member lets an abandoned job go on until another one needs its place. That is no leak, so the reset ends such jobs.
+/// A member lets an abandoned job go on until another one needs its place. That is no leak, so the reset ends
+/// such jobs.
 pub(super) fn hanging_member() -> Table {
     let table = serving().reset(async |group, _| Ok(ada(group).await?.execute(&Job::Release).await?));
     rows!(table, |group, x| {

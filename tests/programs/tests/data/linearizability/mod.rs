@@ -7,7 +7,8 @@
 //! - A call that was *not done* is not in it. A call with an *unknown* effect is in it at most once.
 //! - The calls of one client keep their order, also if they were under way together.
 //! - A sequential or causal read may lie before its beginning, but not before its client's previous call.
-//! - A watch gets each change in order. It has a change when a later write of its client returns, or has ended.
+//! - A watch gets each change in order. It has a change when a later write of its client returns, or has
+//!   ended.
 
 mod client;
 mod history;

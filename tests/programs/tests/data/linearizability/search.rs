@@ -10,8 +10,8 @@ use super::table::{ALL_KEYS, Change, Table};
 
 /// Most states that the search visits. A history that has an order needs about as many as it has calls.
 const MOST_STATES: usize = 300_000;
-/// The search tries other orders of this many calls before it assumes that an unknown call was done. After many unknown calls,
-/// one cost can lead it astray, so it starts again with the next.
+/// The search tries other orders of this many calls before it assumes that an unknown call was done. After
+/// many unknown calls, one cost can lead it astray, so it starts again with the next.
 const COSTS_OF_UNKNOWN: [i64; 3] = [6, 40, 1];
 
 /// The result of an order of some calls.
@@ -40,7 +40,8 @@ fn search(history: &History, cost_of_unknown: i64) -> Result<(), String> {
     let first = State { next: vec![0; history.lanes.len()], table: Table::default(), watches: Vec::new() };
     let mut states = vec![Rc::new(first)];
     let mut known = HashSet::new();
-    // The most promising state comes first: score, place in `states`, lane of its last call if that is unknown.
+    // The most promising state comes first: score, place in `states`, lane of its last call if that is
+    // unknown.
     let mut open = BinaryHeap::from([(0, 0, None)]);
     let mut furthest = (0, Reverse(0));
     while let Some((score, place, unknown_lane)) = open.pop()

@@ -95,7 +95,8 @@ impl Map {
         }
     }
 
-    /// Reads an entry, and writes if it is still the same. Items are unique, so an item stands for its version.
+    /// Reads an entry, and writes if it is still the same. Items are unique, so an item stands for its
+    /// version.
     async fn exchange(&self, client: &Client<'_>, key: i64) -> Step {
         let (map, mut seen) = (&self.map, None);
         let get = async {

@@ -166,7 +166,8 @@ impl<'a> Handler<'a> {
         }
     }
 
-    /// Checks the errors of the earlier runs. Then writes with the token of the last one, as a request that was long on its way would.
+    /// Checks the errors of the earlier runs. Then writes with the token of the last one, as a request that
+    /// was long on its way would.
     async fn look_back(&self) {
         let Service { ledger, tasks, .. } = self.service;
         let (id, asked) = (ledger.of(self.serial).id(), now());
@@ -177,7 +178,8 @@ impl<'a> Handler<'a> {
         self.service.write(self.serial, last).await;
     }
 
-    /// Works for longer than the patience, and extends its time. Returns whether it has broken off, because its worker stops.
+    /// Works for longer than the patience, and extends its time. Returns whether it has broken off, because
+    /// its worker stops.
     async fn make_progress(&mut self) -> bool {
         let Some(attempt) = self.attempt.clone() else { return false };
         for _ in 0..3 {
@@ -199,7 +201,8 @@ impl<'a> Handler<'a> {
         false
     }
 
-    /// The queue has refused this run. So its worker must cancel it while the client still hears from the cluster.
+    /// The queue has refused this run. So its worker must cancel it while the client still hears from the
+    /// cluster.
     async fn expect_cancellation(&self) {
         if self.is_cancellable {
             sleep(Duration::from_secs(1)).await;

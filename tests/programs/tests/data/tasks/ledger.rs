@@ -1,7 +1,7 @@
 //! What the programs know of each task, and the rules that this must obey.
 //!
-//! A paused process learns of things late, and a reply can be lost. So each rule compares the time of a request with that of a reply, or
-//! uses the order of the fencing tokens. All times are true times.
+//! A paused process learns of things late, and a reply can be lost. So each rule compares the time of a
+//! request with that of a reply, or uses the order of the fencing tokens. All times are true times.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -152,7 +152,8 @@ impl Task {
             let is_explained = error.is_some_and(|error| match error.reason {
                 Returned::TooSlow | Returned::SessionEnded => true,
                 Returned::Failed => self.has_failed(number, &error.text),
-                // The fourth interruption counts. A worker can be interrupted before it calls its handler, so not each has a run.
+                // The fourth interruption counts. A worker can be interrupted before it calls its handler, so
+                // not each has a run.
                 Returned::GivenBack if error.text.contains("dropped or closed") => {
                     self.runs.iter().filter(|run| run.has_ended_as(End::Dropped)).count() >= 2
                 }
@@ -165,7 +166,8 @@ impl Task {
         }
     }
 
-    /// Returns whether a run explains an error. The text of a handler's error ends with the position of its run.
+    /// Returns whether a run explains an error. The text of a handler's error ends with the position of its
+    /// run.
     fn has_failed(&mut self, number: u32, text: &str) -> bool {
         let Some(position) = text.rsplit_once("run ").and_then(|(_, run)| run.parse::<usize>().ok()) else {
             let has_dropped = |run: &Run| run.number == Some(number) && run.has_ended_as(End::Dropped);
@@ -220,7 +222,8 @@ impl Task {
         }
     }
 
-    /// Checks a task that has left the queue. Only the result of its last owner, or a cancellation, may have removed it.
+    /// Checks a task that has left the queue. Only the result of its last owner, or a cancellation, may have
+    /// removed it.
     fn check_gone(&self) {
         let is_last = |run: &Run| !self.runs.iter().any(|other| other.follows(run));
         let is_done = self.runs.iter().any(|run| run.has_ended_as(End::Done) && is_last(run));

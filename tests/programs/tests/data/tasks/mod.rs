@@ -68,7 +68,8 @@ fn each_task_has_one_owner_and_one_end() {
     });
 }
 
-/// Checks what has become of each task. A straggler is one more task, which becomes due while all workers are idle.
+/// Checks what has become of each task. A straggler is one more task, which becomes due while all workers are
+/// idle.
 async fn audit(atomix: &Atomix, ledger: &Ledger, has_straggler: bool) -> Step {
     let tasks: DistributedTaskQueue<Job> = atomix.get(QUEUE).await?;
     drain(&tasks, ledger).await?;

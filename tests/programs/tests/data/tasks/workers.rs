@@ -63,7 +63,8 @@ async fn session_of(program: &Program) -> Option<u64> {
     }
 }
 
-/// Checks that a worker which has stopped owns no task any more. If its session has ended, the cluster may not know that yet.
+/// Checks that a worker which has stopped owns no task any more. If its session has ended, the cluster may
+/// not know that yet.
 async fn check_stop(service: &Service<'_>, runs: Vec<(i64, usize)>, session: Option<u64>, stopped: Duration) {
     for (serial, run) in runs {
         let (end, ended) = service.ledger.of(serial).runs[run].end.expect("a handler outlives its worker");

@@ -184,7 +184,8 @@ fn missed_ticks_follow_their_policy_after_an_outage_and_after_a_change() {
             let check = async |missed: Missed, expected: &[u64]| -> Result {
                 let tasks =
                     atomix.task_queue::<()>(&format!("/{missed:?}"), QueueSettings::default()).await?;
-                // The former times have no tick in this test. The new ones have ticks before the change, and during the outage.
+                // The former times have no tick in this test. The new ones have ticks before the change, and
+                // during the outage.
                 let _ = timeout(12 * SECOND, tasks.schedule("job", Schedule::every(1_000 * HOUR), &())).await;
                 let changed = Schedule::every(10 * SECOND).missed(missed).tolerance(SECOND);
                 let _ = timeout(43 * SECOND, tasks.schedule("job", changed, &())).await;

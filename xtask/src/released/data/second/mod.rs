@@ -47,7 +47,8 @@ pub(super) async fn check(release: &Release, binary: &Path, mirror: &Mirror) -> 
         options: ["--config", config.to_str().ok_or("the path of this tree is no UTF-8")?],
     };
     checks.offline(&["config".as_ref(), "check".as_ref(), config.as_ref()]).await?;
-    // A comparison empties the queues, so each gets its own copy of the data. The first two need the same addresses.
+    // A comparison empties the queues, so each gets its own copy of the data. The first two need the same
+    // addresses.
     let directories = async {
         checks.first_start().await.context("after the first start")?;
         checks.new_snapshots().await.context("after new snapshots and a restart")

@@ -1,4 +1,5 @@
-//! Prints all contents of the second release's data, in the form of its `expected.txt`: each command, and then its output.
+//! Prints all contents of the second release's data, in the form of its `expected.txt`: each command, and
+//! then its output.
 
 use super::HALVES;
 use crate::released::client::Client;
