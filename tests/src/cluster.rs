@@ -228,7 +228,8 @@ impl Cluster {
     fn copy_directories(&self, from: &Path, to: &Path) {
         assert!(self.replicas.iter().all(Option::is_none), "a server runs");
         for server in 0..self.addresses.len() {
-            let (from, to) = (from.join(server.to_string()), to.join(server.to_string()));
+            let from = from.join(server.to_string());
+            let to = to.join(server.to_string());
             if to.exists() {
                 std::fs::remove_dir_all(&to).expect("the old directory goes");
             }

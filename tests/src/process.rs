@@ -25,7 +25,8 @@ impl Process {
         let mut child = Command::new(env::current_exe().expect("a path"));
         child.args(["--exact", test, "--nocapture"]).env(variable, value);
         let mut child = child.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
-        let (output, input) = (child.stdout.take().expect("piped"), child.stdin.take().expect("piped"));
+        let output = child.stdout.take().expect("piped");
+        let input = child.stdin.take().expect("piped");
         let said = Arc::new(Mutex::new(Vec::new()));
         let lines = said.clone();
         thread::spawn(move || {

@@ -90,7 +90,8 @@ async fn replicas_and_clients_create_and_list_resources() -> Result<(), Error> {
     for server in 0..3 {
         cluster.replica(server).atomix().long(&format!("/app/{server}")).await?.set(7).await?;
     }
-    let (set, pairs) = (client.set::<u8>("/app/set").await?, client.multimap::<u8, u8>("/pairs").await?);
+    let set = client.set::<u8>("/app/set").await?;
+    let pairs = client.multimap::<u8, u8>("/pairs").await?;
     assert!(set.is_empty().await? && set.add(&1).await? && !set.is_empty().await?);
     assert!(pairs.put(&1, &2).await? && !pairs.is_empty().await?);
     assert_eq!(client.keys("/app").await?.len(), 4);

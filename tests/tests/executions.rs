@@ -55,7 +55,8 @@ pub(crate) fn start<F: Future<Output = ()> + Send + 'static>(
     run: impl FnOnce(Atomix) -> F + Send + 'static,
 ) -> Runtime {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
-    let (transport, addresses) = (transport.clone(), addresses.to_vec());
+    let transport = transport.clone();
+    let addresses = addresses.to_vec();
     runtime.spawn(async move {
         loop {
             let builder = Atomix::builder().transport(transport.clone()).recover();
@@ -112,7 +113,8 @@ async fn call(client: Atomix, tally: Arc<Tally>, count: u64) {
     };
     let workers: Vec<_> = (0..OUTSTANDING)
         .map(|worker| {
-            let (members, tally) = (members.clone(), tally.clone());
+            let members = members.clone();
+            let tally = tally.clone();
             tokio::spawn(async move {
                 loop {
                     let all = members.all();
@@ -162,14 +164,16 @@ async fn each_execution_ends_once_and_no_task_runs_twice() {
     };
     let mut members: Vec<Runtime> = (0..CLIENTS).map(|_| member()).collect();
     let mut callers: Vec<Runtime> = (0..CLIENTS).map(|_| caller()).collect();
-    let (began, mut kills) = (Instant::now(), [0; 3]);
+    let began = Instant::now();
+    let mut kills = [0; 3];
     for turn in 0_u64.. {
         sleep(PACE).await;
         if tally.next.load(Ordering::Relaxed) >= count {
             break;
         }
         let drawn = RandomState::new().hash_one(turn) as usize;
-        let (kind, client) = (drawn % 3, drawn / 3 % CLIENTS);
+        let kind = drawn % 3;
+        let client = drawn / 3 % CLIENTS;
         kills[kind] += 1;
         match kind {
             0 => kill(std::mem::replace(&mut members[client], member())),
@@ -191,7 +195,8 @@ async fn each_execution_ends_once_and_no_task_runs_twice() {
         }
     }
     members.into_iter().chain(callers).for_each(Runtime::shutdown_background);
-    let (runs, ends) = (tally.runs.lock().expect("no panic"), tally.ends.lock().expect("no panic"));
+    let runs = tally.runs.lock().expect("no panic");
+    let ends = tally.ends.lock().expect("no panic");
     let mut counts: BTreeMap<End, u64> = BTreeMap::new();
     for (number, end) in &*ends {
         *counts.entry(*end).or_default() += 1;

@@ -190,7 +190,8 @@ async fn a_leader_logs_no_argument_or_configuration_beyond_the_limits() {
     let scene = Scene::new().await;
     let operation =
         |number, body| Envelope::Operation(Operation { instance: scene.garden.instance(), number }, body);
-    let (path, kind) = ("/deep".into(), Garden::KIND.into());
+    let path = "/deep".into();
+    let kind = Garden::KIND.into();
     let open = OpenResource { path, kind, configuration: tree_bytes(100_000), sharing: Sharing::Own };
     let endless = atomix_protocol::codec::to_bytes(&u64::MAX);
     for envelope in
@@ -318,7 +319,9 @@ fn data_that_do_not_fit_into_a_group_are_refused_with_that_reason() {
 
     let loopback = Loopback::new(atomix::coordination::register(atomix::resource::Registry::new()));
     let open = || ready(DistributedMembershipGroup::<String>::open(&loopback.session(), "/group")).unwrap();
-    let (one, other, half) = (open(), open(), "x".repeat(600_000));
+    let one = open();
+    let other = open();
+    let half = "x".repeat(600_000);
     ready(one.join_with(&half)).unwrap();
     assert_eq!(ready(other.set_data(&half)), Err(GroupError::NoMember));
     ready(other.join()).unwrap();

@@ -259,7 +259,8 @@ fn the_token_of_an_expired_session_is_refused_once_the_waiter_has_the_lock() {
     let guard = lock(&paused);
     let waiting = opened::<DistributedLock>(&session, "/lock").lock();
     loopback.expire(paused.id());
-    let (earlier, later) = (guard.fencing_token(), ready(waiting).expect("granted"));
+    let earlier = guard.fencing_token();
+    let later = ready(waiting).expect("granted");
     check(&session, earlier, out_of_date(earlier, later.fencing_token()));
 }
 
@@ -305,7 +306,8 @@ fn a_grantor_that_does_not_tell_is_checked_by_the_guarded_resource() {
 #[test]
 fn clients_of_both_versions_exclude_each_other() {
     let session = Loopback::new(registry()).session();
-    let (_kept_open, own) = (opened::<DistributedLock>(&session, "/lock"), handle::<Pool>(&session, "/own"));
+    let _kept_open = opened::<DistributedLock>(&session, "/lock");
+    let own = handle::<Pool>(&session, "/own");
     let old_client = |token| ready(own.command(&Fenced { token, operation: Touch {} })).expect("a reply").1;
     let new_client = |token| ready(own.command_fenced(&token, Touch {})).expect("a reply").1;
     let guard = lock(&session);

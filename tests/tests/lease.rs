@@ -26,7 +26,8 @@ async fn pair(lease: Duration) -> (Replica, Replica, Map) {
         builder.election_timeout(ELECTION.0, ELECTION.1).bootstrap(["one", "two"])
     };
     let (one, two) = tokio::join!(start("one"), start("two"));
-    let (one, two) = (one.expect("it starts"), two.expect("it starts"));
+    let one = one.expect("it starts");
+    let two = two.expect("it starts");
     timeout(LIMIT, one.ready()).await.expect("in time").expect("it runs");
     let client =
         Atomix::builder().transport(transport.clone()).connect(["one", "two"]).await.expect("connected");

@@ -112,7 +112,8 @@ async fn guards_dropped_out_of_contact_are_given_back_however_many() {
         guards.push(atomix.lock(&format!("/lock-{number}")).await.unwrap().lock().await.unwrap());
     }
     // No majority: nothing is answered while they are dropped, more than there is room for.
-    let (leader, rest) = (cluster.leader().await, [0, 1, 2]);
+    let leader = cluster.leader().await;
+    let rest = [0, 1, 2];
     let down: Vec<usize> = rest.into_iter().filter(|server| *server != leader).collect();
     for server in &down {
         cluster.stop(*server).await;

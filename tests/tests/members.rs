@@ -39,8 +39,8 @@ async fn a_fourth_server_joins_a_cluster_that_is_written_to() {
     let stop = Arc::new(AtomicBool::new(false));
     let writer = tokio::spawn(write(map.clone(), stop.clone()));
 
-    let (address, folder) =
-        (free_addresses(1).expect("a port").remove(0), tempfile::tempdir().expect("a folder"));
+    let address = free_addresses(1).expect("a port").remove(0);
+    let folder = tempfile::tempdir().expect("a folder");
     let builder = || Replica::builder(address.as_str()).data_dir(folder.path()).segment_bytes(1 << 20);
     let fourth = builder().join(cluster.addresses()).await.expect("it starts");
     let status = until(&fourth, "vote", Status::is_ready).await;
@@ -82,7 +82,8 @@ async fn a_client_outlives_every_server_that_it_knew() {
     let map: Map = client.map("/numbers").await.expect("the map opens");
     map.put(&0, &0).await.expect("done");
     let folder = tempfile::tempdir().expect("a folder");
-    let (old, addresses) = (cluster.addresses().join(","), free_addresses(3).expect("ports"));
+    let old = cluster.addresses().join(",");
+    let addresses = free_addresses(3).expect("ports");
     let old: Vec<&str> = old.split(',').collect();
     let mut later = Vec::new();
     for (number, address) in addresses.iter().enumerate() {

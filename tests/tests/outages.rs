@@ -316,7 +316,8 @@ async fn many_clients_recover_once_each() {
         clients.push(builder.connect(cluster.addresses()).await.expect("connected"));
     }
     let first = sessions(&clients, &[]).await;
-    let (leader, term) = (cluster.leader().await, cluster.replica(0).status().term);
+    let leader = cluster.leader().await;
+    let term = cluster.replica(0).status().term;
     cable.cut();
     sleep(timeout * 2).await;
     cable.mend();

@@ -19,7 +19,8 @@ async fn commands_end_unknown_and_queries_not_done() {
     let client = client(&cluster).await;
     let map: DistributedMap<String, u64> = client.map("/map").await.expect("it opens");
     cluster.stop(0).await;
-    let (put, get) = (map.put("key", &1), map.get("key"));
+    let put = map.put("key", &1);
+    let get = map.get("key");
     let put = put.await.expect_err("nobody answers");
     assert!(matches!(put, MapError::Resource(ResourceError::Unknown(_))), "{put}");
     let get = get.await.expect_err("nobody answers");

@@ -37,8 +37,8 @@ struct Secured {
 
 impl Secured {
     async fn start(log_rate: u64) -> Test<Self> {
-        let (authority, network) =
-            (Authority::new("test", Validity::days(1))?, Arc::new(MemoryNetwork::new()));
+        let authority = Authority::new("test", Validity::days(1))?;
+        let network = Arc::new(MemoryNetwork::new());
         let builder =
             Replica::builder(SERVER).transport(network.clone()).storage(Box::new(MemoryStorage::new()));
         let builder = builder
@@ -74,8 +74,8 @@ async fn a_reader_follows_data_that_only_a_writer_changes() -> Test {
     let (reader, writer) = (cluster.client("read").await?, cluster.client("write").await?);
     forbidden(reader.map::<String, u32>("/a/map").await);
     forbidden(writer.map::<String, u32>("/ab").await);
-    let (written, read) =
-        (writer.map::<String, u32>("/a/map").await?, reader.map::<String, u32>("/a/map").await?);
+    let written = writer.map::<String, u32>("/a/map").await?;
+    let read = reader.map::<String, u32>("/a/map").await?;
     let mut changes = read.watch().await?;
     written.put("key", &1).await?;
     changes.next().await?;
@@ -135,7 +135,8 @@ async fn only_an_owner_holds_something() -> Test {
 #[tokio::test]
 async fn a_client_that_loses_one_right_recovers_with_the_others() -> Test {
     let cluster = Secured::start(1 << 30).await?;
-    let (permissions, token) = (cluster.replica.atomix().permissions().await?, new_token()?);
+    let permissions = cluster.replica.atomix().permissions().await?;
+    let token = new_token()?;
     let without_certificate = || cluster.builder(TlsFiles::from_pem(cluster.authority.certificate_pem()));
     assert_eq!(without_certificate().connect([SERVER]).await.err(), Some(Error::Denied(Denial::Anonymous)));
     permissions.add_token("write", &token).await?;
@@ -157,8 +158,8 @@ async fn a_client_that_loses_one_right_recovers_with_the_others() -> Test {
 async fn a_client_above_its_rate_still_releases_its_lock() -> Test {
     let cluster = Secured::start(2_000).await?;
     let client = cluster.client("manage").await?;
-    let (guard, map) =
-        (client.lock("/a/lock").await?.lock().await?, client.map::<String, String>("/a/map").await?);
+    let guard = client.lock("/a/lock").await?.lock().await?;
+    let map = client.map::<String, String>("/a/map").await?;
     map.put("key", &"x".repeat(900_000)).await?;
     let refused = map.put("key", &String::new()).await.expect_err("too fast");
     assert!(refused.is_not_done() && refused.to_string().contains(Limit::LogRate.name()), "{refused}");

@@ -139,7 +139,8 @@ fn check(killed: &Process, peers: &BTreeMap<&str, Process>) {
     }
     for (name, peer) in peers {
         let said = peer.said();
-        let (mut counts, mut longest) = (BTreeMap::new(), 0);
+        let mut counts = BTreeMap::new();
+        let mut longest = 0;
         for line in &said {
             if let ["ended", number, end, _, took] = line.split(' ').collect::<Vec<_>>()[..] {
                 let is_handled = handled.contains(&format!("{name} {number}"));

@@ -47,7 +47,8 @@ async fn clients_that_have_seen_more_learn_it_and_no_lock_has_two_holders() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_backup_of_one_client_has_all_earlier_writes() {
-    let (cluster, folder) = (Cluster::on_this_machine(1).await, tempfile::tempdir().expect("a directory"));
+    let cluster = Cluster::on_this_machine(1).await;
+    let folder = tempfile::tempdir().expect("a directory");
     let atomix = cluster.client().await.expect("connected");
     let map: DistributedMap<String, u32> = atomix.map("/map").await.expect("opens");
     let first = atomix.back_up(folder.path().join("backup")).await.expect("a backup");

@@ -51,7 +51,8 @@ async fn submit(client: Atomix, tally: Arc<Tally>, count: u64) {
     let queue = open(&client).await;
     let submitters: Vec<_> = (0..OUTSTANDING)
         .map(|_| {
-            let (queue, tally) = (queue.clone(), tally.clone());
+            let queue = queue.clone();
+            let tally = tally.clone();
             tokio::spawn(async move {
                 loop {
                     let task = tally.next.fetch_add(1, Ordering::Relaxed);
@@ -87,7 +88,8 @@ async fn work(client: Atomix, tally: Arc<Tally>) {
         }
     };
     for _ in 0..OUTSTANDING {
-        let (queue, tally) = (queue.clone(), tally.clone());
+        let queue = queue.clone();
+        let tally = tally.clone();
         tokio::spawn(async move {
             loop {
                 let Ok(task) = queue.take().await else {
@@ -122,7 +124,8 @@ async fn each_task_is_done_and_again_only_for_a_reason() {
     let client = Atomix::builder().transport(transport.clone()).recover();
     let client = client.connect(addresses.iter().map(String::as_str)).await.expect("connected");
     let queue = open(&client).await;
-    let (began, mut kills) = (Instant::now(), [0; 2]);
+    let began = Instant::now();
+    let mut kills = [0; 2];
     for turn in 0_u64.. {
         sleep(PACE).await;
         let is_empty = async || {
@@ -147,7 +150,8 @@ async fn each_task_is_done_and_again_only_for_a_reason() {
     let dead = queue.dead().await.expect("answered");
     let dead: Vec<u64> = dead.into_iter().map(|dead| dead.task.expect("a number")).collect();
     workers.into_iter().chain([submitter]).for_each(Runtime::shutdown_background);
-    let (submitted, runs) = (tally.submitted.lock().expect("no panic"), tally.runs.lock().expect("no panic"));
+    let submitted = tally.submitted.lock().expect("no panic");
+    let runs = tally.runs.lock().expect("no panic");
     let mut reasons: BTreeMap<String, u64> = BTreeMap::new();
     for (task, runs) in &*runs {
         for again in &runs[1..] {

@@ -26,7 +26,8 @@ struct Recorded {
 
 impl Recorded {
     fn has_carried(&self, token: &AccessToken) -> bool {
-        let (sent, secret) = (self.sent.lock().expect("no panic"), token.expose().as_bytes());
+        let sent = self.sent.lock().expect("no panic");
+        let secret = token.expose().as_bytes();
         assert!(!sent.is_empty(), "no connection was made");
         sent.iter().any(|frame| frame.windows(secret.len()).any(|bytes| bytes == secret))
     }
@@ -64,7 +65,8 @@ impl FrameSender for Recording {
 
 #[tokio::test]
 async fn a_token_does_not_leave_for_a_server_with_tls_when_the_ca_is_forgotten() -> Test {
-    let (network, token) = (Recorded::default(), new_token()?);
+    let network = Recorded::default();
+    let token = new_token()?;
     let files = Authority::new("test", Validity::days(1))?.server(&[SERVER], Validity::days(1))?.files();
     let _server = network.replica(SERVER).tls(files).bootstrap([SERVER]).await?;
 
@@ -81,7 +83,8 @@ async fn a_token_does_not_leave_for_a_server_with_tls_when_the_ca_is_forgotten()
 
 #[tokio::test]
 async fn a_token_does_not_leave_for_another_program() -> Test {
-    let (network, token) = (Recorded::default(), new_token()?);
+    let network = Recorded::default();
+    let token = new_token()?;
     // A client dials a host name several times, and this program answers once.
     let mut listener = network.listen("127.0.0.1:1").await?;
     let answer = async {
@@ -89,7 +92,8 @@ async fn a_token_does_not_leave_for_another_program() -> Test {
         connection.sender.send(&mut vec![Bytes::from_static(b"400 Bad Request")]).await?;
         Ok::<_, TransportError>(connection)
     };
-    let (transport, address) = (network.with_token(&token).transport()?, "127.0.0.1:1".into());
+    let transport = network.with_token(&token).transport()?;
+    let address = "127.0.0.1:1".into();
     let (status, _) =
         tokio::join!(atomix_client::status(transport, &address, Duration::from_secs(60)), answer);
     assert!(status.expect_err("no server").to_string().contains("no atomix server"));
@@ -99,8 +103,10 @@ async fn a_token_does_not_leave_for_another_program() -> Test {
 
 #[tokio::test]
 async fn an_earlier_server_without_tls_gets_the_token_first_on_a_second_connection() -> Test {
-    let (network, token) = (Recorded::default(), new_token()?);
-    let (mut listener, transport) = (network.listen(SERVER).await?, network.with_token(&token).transport()?);
+    let network = Recorded::default();
+    let token = new_token()?;
+    let mut listener = network.listen(SERVER).await?;
+    let transport = network.with_token(&token).transport()?;
     let earlier_server = async {
         let refusal = Frame::Refusal(Refusal { reason: RefusalReason::WrongRole, detail: String::new() });
         let mut first = listener.accept().await?;
@@ -116,7 +122,8 @@ async fn an_earlier_server_without_tls_gets_the_token_first_on_a_second_connecti
 
 #[tokio::test]
 async fn without_tls_a_token_serves_clients_and_joining_servers() -> Test {
-    let (network, token) = (Recorded::default(), new_token()?);
+    let network = Recorded::default();
+    let token = new_token()?;
     let first = network.replica(SERVER).bootstrap([SERVER]).await?;
     first.atomix().permissions().await?.add_token("operator", &token).await?;
     let operator =

@@ -14,7 +14,8 @@ pub(crate) fn read(folder: &Path) -> io::Result<Files> {
 
 /// Reads some files and folders below `root`.
 pub(crate) fn read_some(root: &Path, paths: &[&str]) -> io::Result<Files> {
-    let (mut files, mut unread) = (Files::new(), Vec::from_iter(paths.iter().map(PathBuf::from)));
+    let mut files = Files::new();
+    let mut unread = Vec::from_iter(paths.iter().map(PathBuf::from));
     while let Some(path) = unread.pop() {
         let place = root.join(&path);
         if place.is_dir() {

@@ -43,7 +43,8 @@ pub(crate) fn run(asked: &Asked) -> Result<End> {
     let all = <Target as clap::ValueEnum>::value_variants();
     for target in if asked.targets.is_empty() { all } else { &asked.targets } {
         let name = format!("{target:?}").to_lowercase();
-        let (corpus, findings) = (folder.join("corpus").join(&name), folder.join("findings").join(&name));
+        let corpus = folder.join("corpus").join(&name);
+        let findings = folder.join("findings").join(&name);
         fs::create_dir_all(&corpus)?;
         fs::create_dir_all(&findings)?;
         let mut command = Command::new(&fuzzer);

@@ -28,7 +28,8 @@ pub(crate) fn each_seed<T>(
     run: impl Fn(u64) -> T + Sync,
     take: impl FnMut(u64, T) -> bool + Send,
 ) -> Result<()> {
-    let (seeds, take) = (Mutex::new(seeds), Mutex::new(take));
+    let seeds = Mutex::new(seeds);
+    let take = Mutex::new(take);
     let work = || {
         for seed in std::iter::from_fn(|| seeds.lock().next()) {
             let result = run(seed);

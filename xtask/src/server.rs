@@ -113,7 +113,8 @@ async fn state(cluster: &Cluster) -> String {
         let log = std::fs::read_to_string(cluster.log(server)).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
-        let (number, size) = (server + 1, cluster.size());
+        let number = server + 1;
+        let size = cluster.size();
         text += &format!("-- server {number} of {size}: {status:?}; its log ends with\n{last}\n");
     }
     text

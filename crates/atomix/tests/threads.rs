@@ -45,7 +45,8 @@ fn a_task_that_computes_does_not_stop_the_keep_alives() -> Test {
     let addresses = cluster.addresses();
     let work = program.spawn(async move {
         let atomix = Atomix::builder().session_timeout(Duration::from_secs(3)).connect(addresses).await?;
-        let (session, count) = (atomix.session().await?, atomix.long("/count").await?);
+        let session = atomix.session().await?;
+        let count = atomix.long("/count").await?;
         // A timer has woken this task, so it runs on the thread that was polling the sockets.
         sleep(Duration::from_millis(200)).await;
         assert!(computes_through_keep_alives(&*session), "no thread polls the sockets");

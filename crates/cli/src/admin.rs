@@ -75,7 +75,8 @@ impl Admin {
     }
 
     async fn serve(self: Arc<Self>, listener: std::net::TcpListener) -> io::Result<Infallible> {
-        let (listener, mut upkeep) = (TcpListener::from_std(listener)?, interval(UPKEEP));
+        let listener = TcpListener::from_std(listener)?;
+        let mut upkeep = interval(UPKEEP);
         let mut open = VecDeque::<JoinHandle<()>>::new();
         loop {
             tokio::select! {

@@ -40,7 +40,8 @@ fn issue(
     sign: impl FnOnce(&Authority, Validity) -> Result<Issued, TlsError>,
 ) -> Result {
     let read = |name| {
-        let (path, advice) = (dir.join(name), "check --dir, or create a CA with `atomix cert init`");
+        let path = dir.join(name);
+        let advice = "check --dir, or create a CA with `atomix cert init`";
         fs::read(&path).map_err(|error| failure!(Usage, "can't read {}: {error}; {advice}", path.display()))
     };
     let ca = Authority::from_pem(read("ca.pem")?, read("ca.key")?)

@@ -99,7 +99,8 @@ impl Cluster {
         let server = |address| Server { address, entry: entry.clone(), process: None };
         let servers = addresses.into_iter().map(server).collect();
         let options = options.iter().map(|option| (*option).to_owned()).collect();
-        let (executable, data) = (executable.into(), root.clone());
+        let executable = executable.into();
+        let data = root.clone();
         Ok(Cluster { executable, options, root, data, lease, guard, servers })
     }
 

@@ -167,7 +167,8 @@ async fn stand(at: &At, job: &args::Job) -> Result<u8> {
         let request = async |atomix: &Atomix| {
             client = Some(atomix.clone());
             let leadership = atomix.election(&at.path).await?.on_election().await?.next().await?;
-            let (epoch, path) = (leadership.epoch().to_string(), at.path.clone());
+            let epoch = leadership.epoch().to_string();
+            let path = at.path.clone();
             Ok((leadership, vec![("ATOMIX_EPOCH", Some(epoch)), ("ATOMIX_ELECTION_PATH", Some(path))]))
         };
         let result = job::run_with(&mut signals, at, job, request).await;

@@ -50,7 +50,8 @@ pub(crate) async fn run(args: Group) -> Result<u8> {
                     Some(id) => group.join_as(&id, &data).await?,
                     None => group.join_with(&data).await?,
                 };
-                let (id, path) = (member.id().to_owned(), at.path.clone());
+                let id = member.id().to_owned();
+                let path = at.path.clone();
                 Ok((group, vec![("ATOMIX_MEMBER_ID", Some(id)), ("ATOMIX_GROUP_PATH", Some(path))]))
             };
             return job::run(&at, &job, request).await;
@@ -112,6 +113,7 @@ fn data(member: &GroupMember<Any>, is_json: bool) -> String {
 
 fn as_json(member: &GroupMember<Any>, status: &str, change: Option<&str>) -> String {
     let change = change.map_or_else(String::new, |change| format!(r#""change":"{change}","#));
-    let (id, data) = (json!(member.id()), data(member, true));
+    let id = json!(member.id());
+    let data = data(member, true);
     name(&format!(r#"{{{change}"id":{id},"status":"{status}","data":{data}}}"#))
 }

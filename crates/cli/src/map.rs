@@ -17,7 +17,8 @@ type AnyMap = DistributedMap<Any, Any>;
 pub(crate) async fn run(args: Map) -> Result {
     match args {
         Map::Put { key: KeyAt { at, key, json }, value, file, ttl } => {
-            let (key, value) = (typed(&key, json)?, read(value.as_deref(), file.as_deref(), json)?);
+            let key = typed(&key, json)?;
+            let value = read(value.as_deref(), file.as_deref(), json)?;
             let put = async |map: AnyMap| {
                 let map = ttl.map_or(map.clone(), |ttl| map.with_ttl(ttl));
                 Ok(print_values(map.put(&key, &value).await?.as_slice(), json))
@@ -88,7 +89,8 @@ fn line(change: &MapChange<Any, Any>, is_json: bool) -> String {
 
 /// Prints one line of a list.
 pub(crate) fn print_pair(key: &str, value: &str, json: bool) {
-    let (key, value) = (name(key), listed_value(value));
+    let key = name(key);
+    let value = listed_value(value);
     if json { say!(r#"{{"key":{key},"value":{value}}}"#) } else { say!("{key}\t{value}") }
 }
 

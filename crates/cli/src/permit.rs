@@ -140,8 +140,8 @@ fn as_json(Listing { rules, tokens }: &Listing) -> Value {
 }
 
 fn as_text(listing: &Listing) -> String {
-    let (mut rules, mut tokens) =
-        (Table::new(["client", "rights", "prefix"]), Table::new(["token", "client"]));
+    let mut rules = Table::new(["client", "rights", "prefix"]);
+    let mut tokens = Table::new(["token", "client"]);
     for same in listing.rules.chunk_by(|a, b| a.client == b.client && a.prefix == b.prefix) {
         let rights = Vec::from_iter(same.iter().map(|rule| rule.right.name())).join(",");
         rules.row([&same[0].client, &rights, &same[0].prefix]);

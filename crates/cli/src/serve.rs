@@ -28,7 +28,8 @@ pub(crate) async fn run(
 ) -> Result {
     let hangups = Hangups::listen()?;
     let log = Log::start(args.log.as_deref(), "info");
-    let (has_tls, has_token) = (tls.is_some(), token.is_some());
+    let has_tls = tls.is_some();
+    let has_token = token.is_some();
     allow_many_files();
     let admin = args.admin.as_deref().map(Admin::start).transpose()?;
     let advertised = args.advertise.as_ref().unwrap_or(&listen);

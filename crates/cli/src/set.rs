@@ -60,7 +60,8 @@ pub(crate) async fn run(args: Set) -> Result {
 pub(crate) async fn run_multimap(args: MultiMap) -> Result {
     match args {
         MultiMap::Put { key: KeyAt { at, key, json }, value, ttl } => {
-            let (key, value) = (typed(&key, json)?, typed(&value, json)?);
+            let key = typed(&key, json)?;
+            let value = typed(&value, json)?;
             let put = async |map: AnyMultiMap| {
                 Ok(ttl.map_or(map.clone(), |ttl| map.with_ttl(ttl)).put(&key, &value).await?)
             };

@@ -228,7 +228,8 @@ fn as_text(answers: &[Answer]) -> String {
             }
         };
         let Status { role, term, last_index, durable_index, commit_index, applied_index, .. } = status;
-        let (id, vote) = (or_dash(status.server), if status.votes { "yes" } else { "no" });
+        let id = or_dash(status.server);
+        let vote = if status.votes { "yes" } else { "no" };
         let state: &[&dyn Display] = &[&id, address, role, &vote, &or_dash(status.leader), term];
         let log: &[&dyn Display] = &[last_index, durable_index, commit_index, applied_index];
         servers.mixed_row(&[state, log, &[&status.snapshot_index, &status.sessions]].concat());
@@ -271,7 +272,9 @@ fn too_few_votes(answers: &[Answer]) -> Option<String> {
     let repairing = || answered(answers).filter(|status| status.abstains_until.is_some());
     let damaged = voters().filter(|voter| repairing().any(|status| status.server == Some(voter.id)));
     let addresses: Vec<&str> = damaged.map(|voter| voter.client_address.as_str()).collect();
-    let (damaged, voters, addresses) = (addresses.len(), voters().count(), addresses.join(", "));
+    let damaged = addresses.len();
+    let voters = voters().count();
+    let addresses = addresses.join(", ");
     let needed = voters / 2 + 1;
     let is_led = answered(answers).any(|status| status.role == "leader");
     // A server of a cluster that is not formed yet knows no voters.

@@ -22,7 +22,8 @@ pub(crate) async fn answers(address: &str, request: &str, status: u16, words: &s
 
 #[tokio::test]
 async fn a_server_is_ready_while_it_knows_a_leader() {
-    let (mut shell, addresses) = (Shell::new(), free_addresses(3).expect("ports"));
+    let mut shell = Shell::new();
+    let addresses = free_addresses(3).expect("ports");
     let [a, b, admin] = &addresses[..] else { unreachable!() };
     shell.export("ATOMIX_BOOTSTRAP", &format!("{a},{b}"));
     shell.write("a.toml", format!("listen = '{a}'\nadmin = '{admin}'\ndata-dir = 'a'"));
@@ -41,7 +42,8 @@ async fn a_server_is_ready_while_it_knows_a_leader() {
 
 #[tokio::test]
 async fn silent_connections_are_closed_and_keep_no_probe_out() {
-    let (mut shell, admin) = (Shell::new(), free_addresses(1).expect("a port").remove(0));
+    let mut shell = Shell::new();
+    let admin = free_addresses(1).expect("a port").remove(0);
     let _dev = shell.dev(&format!("--servers 1 --admin {admin}")).await;
     let mut silent = Vec::new();
     for _ in 0..100 {

@@ -83,7 +83,8 @@ async fn a_mistake_has_file_line_and_remedy() {
 
 #[tokio::test]
 async fn files_are_read_as_people_save_them() {
-    let (shell, windows) = (Shell::new(), format!("\u{feff}{}", FILE.replace('\n', "\r\n")));
+    let shell = Shell::new();
+    let windows = format!("\u{feff}{}", FILE.replace('\n', "\r\n"));
     shell.write("a", FILE);
     let expected = shell.out("config check a").await;
     let utf16 = |bytes: fn(u16) -> [u8; 2]| Vec::from_iter(windows.encode_utf16().flat_map(bytes));

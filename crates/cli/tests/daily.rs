@@ -58,7 +58,8 @@ async fn a_server_listens_at_one_address_and_tells_another() {
     let place = tempfile::tempdir().expect("a directory");
     let address = free_addresses(1).expect("a port").remove(0);
     let port = address.rsplit_once(':').expect("a port").1;
-    let (listen, told) = (address.clone(), format!("localhost:{port}"));
+    let listen = address.clone();
+    let told = format!("localhost:{port}");
     let more = ["--listen", &listen, "--advertise", &told];
     let _server = serve("exec \"$0\" \"$@\" 2>/dev/null", &told, &more, place.path());
     put(&address).await;

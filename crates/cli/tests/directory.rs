@@ -38,7 +38,9 @@ async fn is_used_by_one_process_until_that_is_gone_however_it_goes() {
 
 /// Modes of all that is below a folder, itself included, which are not as they should be.
 fn wrong_modes(folder: &Path) -> Vec<String> {
-    let (mut wrong, mut folders, mut files) = (Vec::new(), vec![folder.to_owned()], 0);
+    let mut wrong = Vec::new();
+    let mut folders = vec![folder.to_owned()];
+    let mut files = 0;
     while let Some(path) = folders.pop() {
         let metadata = fs::metadata(&path).expect("it is there");
         let mode = metadata.permissions().mode() & 0o7777;

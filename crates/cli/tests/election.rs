@@ -105,7 +105,8 @@ impl Race {
 
     async fn strike(&mut self, old: Leader, strike: Strike) -> Leader {
         let running = &self.candidates[old.candidate];
-        let (run, started) = (running.pid(), descendants(running.pid()));
+        let run = running.pid();
+        let started = descendants(running.pid());
         match strike {
             Strike::Kill => signal(run, Signal::KILL),
             Strike::Freeze => signal(run, Signal::STOP),

@@ -12,7 +12,8 @@ use crate::shell::Shell;
 
 #[tokio::test]
 async fn a_server_reloads_its_filter_names_what_needs_a_restart_and_survives_a_bad_file() {
-    let (shell, address) = (Shell::new(), free_addresses(1).expect("a port").remove(0));
+    let shell = Shell::new();
+    let address = free_addresses(1).expect("a port").remove(0);
     let file = |more: &str| format!("listen = '{address}'\nbootstrap = '{address}'\ndata-dir = 'd'\n{more}");
     shell.write("a.toml", file(""));
     let mut server = shell.start("serve --config a.toml");
@@ -34,7 +35,8 @@ async fn a_server_reloads_its_filter_names_what_needs_a_restart_and_survives_a_b
 
 #[tokio::test]
 async fn a_server_takes_certificates_from_other_paths() {
-    let (shell, address) = (Shell::new(), free_addresses(1).expect("a port").remove(0));
+    let shell = Shell::new();
+    let address = free_addresses(1).expect("a port").remove(0);
     for ca in ["old", "new"] {
         shell.out(&format!("cert init prod --dir {ca}")).await;
         shell.out(&format!("cert client ada --dir {ca}")).await;
@@ -65,7 +67,8 @@ async fn a_server_takes_certificates_from_other_paths() {
 
 #[tokio::test]
 async fn a_server_joins_with_a_corrected_token() {
-    let (mut shell, addresses) = (Shell::new(), free_addresses(2).expect("ports"));
+    let mut shell = Shell::new();
+    let addresses = free_addresses(2).expect("ports");
     let [address, admin] = &addresses[..] else { unreachable!() };
     let _dev = shell.dev("--servers 1").await;
     let token = shell.out("permit token add operator").await;
@@ -93,7 +96,8 @@ async fn a_development_cluster_goes_on() {
 
 #[tokio::test]
 async fn a_server_that_still_reads_its_settings_goes_on() {
-    let (shell, address) = (Shell::new(), free_addresses(1).expect("a port").remove(0));
+    let shell = Shell::new();
+    let address = free_addresses(1).expect("a port").remove(0);
     mkfifoat(CWD, shell.path("a.toml"), Mode::RWXU).expect("a pipe");
     let server = shell.start(&format!("serve --config a.toml --listen {address} --bootstrap {address}"));
     // This call returns when the server has opened the other end.

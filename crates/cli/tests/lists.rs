@@ -31,8 +31,8 @@ async fn servers_read_their_lists_as_people_write_them() {
     let addresses = free_addresses(2).expect("ports");
     let [one, other] = &addresses[..] else { panic!("two addresses") };
     let place = tempfile::tempdir().expect("a directory");
-    let (after_commas, around) =
-        ([&format!("{one},"), &format!("{other},"), one], format!(" {one} , {other} ,"));
+    let after_commas = [&format!("{one},"), &format!("{other},"), one];
+    let around = format!(" {one} , {other} ,");
     let mut servers = Vec::new();
     for (address, list) in [(one, after_commas.map(String::as_str).to_vec()), (other, vec![&around])] {
         let directory = place.path().join(servers.len().to_string());

@@ -139,7 +139,8 @@ async fn a_lost_lock_ends_the_command_and_exits_with_5() {
     let stubborn = format!("trap '' TERM{waits}");
     let mut polite = start(&lock_run(&all, "/polite", &options, &["sh", "-c", &polite, note_name]));
     let mut stubborn = start(&lock_run(&all, "/stubborn", &options, &["sh", "-c", &stubborn]));
-    let (polite_pid, stubborn_pid) = (polite.line().await, stubborn.line().await);
+    let polite_pid = polite.line().await;
+    let stubborn_pid = stubborn.line().await;
     // The whole cluster: a single server that goes on says that it has lost the others.
     for server in 0..cluster.size() {
         cluster.signal(server, Signal::STOP).expect("a signal");

@@ -33,7 +33,8 @@ fn contents(directory: &Path) -> Vec<(String, Vec<u8>, u32)> {
 }
 
 async fn put(cluster: &Cluster, keys: std::ops::Range<u32>) {
-    let (all, value) = (cluster.addresses().join(","), "v".repeat(1_000));
+    let all = cluster.addresses().join(",");
+    let value = "v".repeat(1_000);
     for key in keys {
         run(&["map", "put", "/m", &key.to_string(), &value, "--cluster", &all]).await.check(0, &[]);
     }

@@ -77,12 +77,16 @@ impl Writers {
     async fn start(cluster: &Cluster) -> Self {
         let session = Atomix::builder().connect(cluster.addresses()).await.expect("a session");
         let map: Map = session.map("/m").await.expect("a map");
-        let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let written = Arc::new(AtomicU64::new(0));
         let mut tasks = JoinSet::new();
         for writer in 0..4 {
-            let (map, stop, written) = (map.clone(), stop.clone(), written.clone());
+            let map = map.clone();
+            let stop = stop.clone();
+            let written = written.clone();
             tasks.spawn(async move {
-                let (key, mut last) = (format!("key-{writer}"), 0);
+                let key = format!("key-{writer}");
+                let mut last = 0;
                 for number in 1.. {
                     if stop.load(Ordering::Relaxed) {
                         break;

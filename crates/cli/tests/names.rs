@@ -18,7 +18,8 @@ struct Named {
 
 impl Named {
     async fn new(has_tls: bool) -> Self {
-        let (shell, free) = (Shell::new(), free_addresses(1).expect("a port").remove(0));
+        let shell = Shell::new();
+        let free = free_addresses(1).expect("a port").remove(0);
         // The resolver keeps the order of these, because they are equally near to 127.0.0.1.
         shell.write("hosts", String::from_iter((8..13).map(|host| format!("127.0.0.{host} all.test\n"))));
         shell.write("host.conf", "multi on\n");

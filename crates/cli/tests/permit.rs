@@ -9,7 +9,8 @@ use crate::shell::Shell;
 
 /// Starts a server whose manager is the user of the shell. The client `app` has its token in `app`.
 async fn managed(options: &str) -> (Shell, String, Running) {
-    let (mut shell, address) = (Shell::new(), free_addresses(1).expect("a port").remove(0));
+    let mut shell = Shell::new();
+    let address = free_addresses(1).expect("a port").remove(0);
     let server =
         shell.start(&format!("serve --listen {address} --bootstrap {address} --data-dir d {options}"));
     shell.export("ATOMIX_CLUSTER", &address);
@@ -32,7 +33,8 @@ async fn denials_exit_with_1() {
     let (mut shell, _, _server) = managed("--superuser rescue").await;
     shell.out("map put /app/m k v --token-file app").await;
     shell.out("backup b").await;
-    let (backup, token) = (std::fs::read(shell.path("b")).expect("a backup"), shell.read("app"));
+    let backup = std::fs::read(shell.path("b")).expect("a backup");
+    let token = shell.read("app");
     let backup = String::from_utf8_lossy(&backup);
     assert!(
         backup.contains("operator") && !backup.contains(token.trim()),
@@ -120,7 +122,8 @@ async fn an_open_server_warns_or_refuses() {
     // The socket reserves its port on all addresses, and lets the server listen beside it.
     let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
     socket.set_reuseaddr(true).and_then(|()| socket.bind(([0; 4], 0).into())).expect("bound");
-    let (mut shell, port) = (Shell::new(), socket.local_addr().expect("an address").port());
+    let mut shell = Shell::new();
+    let port = socket.local_addr().expect("an address").port();
     let serve = format!(
         "serve --listen 0.0.0.0:{port} --advertise 127.0.0.1:{port} --bootstrap 127.0.0.1:{port} --data-dir d"
     );

@@ -130,7 +130,8 @@ async fn a_wiped_server_that_came_back_by_itself_is_given_the_vote_of_its_old_se
     cluster.kill(victim).await.expect("killed");
     fs::remove_dir_all(cluster.directory(victim)).expect("removed");
     let address = cluster.addresses()[victim].clone();
-    let (all, directory) = (cluster.addresses().join(","), cluster.directory(victim));
+    let all = cluster.addresses().join(",");
+    let directory = cluster.directory(victim);
     let directory = directory.to_str().expect("a path");
     let arguments =
         ["serve", "--listen", &address, "--join", &all, "--as", "learner", "--data-dir", directory];

@@ -74,8 +74,8 @@ async fn a_follower_of_a_topic_prints_its_messages() {
 #[tokio::test]
 async fn a_server_serves_and_ends_cleanly() {
     for fault in FAULTS {
-        let (address, place) =
-            (free_addresses(1).expect("a port").remove(0), tempfile::tempdir().expect("a directory"));
+        let address = free_addresses(1).expect("a port").remove(0);
+        let place = tempfile::tempdir().expect("a directory");
         let line = format!(
             "serve --log trace --listen {address} --bootstrap {address} --data-dir {}",
             place.path().display()

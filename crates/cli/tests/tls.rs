@@ -50,7 +50,8 @@ async fn keys_are_private_and_a_ca_is_never_overwritten() {
 
 #[tokio::test]
 async fn certificates_are_replaced_under_load_without_a_failed_write() {
-    let (mut shell, addresses) = (Shell::new(), free_addresses(3).expect("ports"));
+    let mut shell = Shell::new();
+    let addresses = free_addresses(3).expect("ports");
     shell.export("ATOMIX_BOOTSTRAP", &addresses.join(","));
     shell.export("ATOMIX_CLUSTER", &addresses.join(","));
     for ca in ["old", "new"] {
@@ -121,7 +122,8 @@ async fn certificates_are_replaced_under_load_without_a_failed_write() {
 
 #[tokio::test]
 async fn an_expired_certificate_is_refused() {
-    let (mut shell, addresses) = (Shell::new(), free_addresses(2).expect("ports"));
+    let mut shell = Shell::new();
+    let addresses = free_addresses(2).expect("ports");
     let [address, admin] = &addresses[..] else { unreachable!() };
     shell.out("cert init prod").await;
     shell.out(&format!("cert server {address} --out s")).await;

@@ -14,7 +14,8 @@ async fn publish(all: &str, arguments: &[&str]) {
 async fn a_message_reaches_all_who_follow() {
     let (cluster, all) = cluster(1).await;
     let follow = ["topic", "follow", "/news", "--cluster", &all];
-    let (mut text, mut json) = (start(&follow), start(&[&follow[..], &["--json"]].concat()));
+    let mut text = start(&follow);
+    let mut json = start(&[&follow[..], &["--json"]].concat());
     text.says("following /news").await;
     json.says("following /news").await;
 

@@ -94,8 +94,8 @@ pub(crate) fn spawn(runtime: &Handle, driver: impl Future<Output = ()> + Send + 
 
 /// Polls a driver until it has ended, or another task has taken it over.
 async fn take_over(driver: Arc<Driver>) {
-    let (number, waker) =
-        (driver.owner.fetch_add(1, Ordering::AcqRel) + 1, Waker::from(driver.relay.clone()));
+    let number = driver.owner.fetch_add(1, Ordering::AcqRel) + 1;
+    let waker = Waker::from(driver.relay.clone());
     let mut is_first = true;
     poll_fn(|cx| {
         let mut future = driver.future.lock();

@@ -78,7 +78,9 @@ async fn who_gets_no_session_learns_why() {
         let mut frames = Vec::new();
         assert_eq!(connection.receiver.receive(&mut frames).await, Ok(true));
         let Ok(Frame::Hello(hello)) = Frame::decode(&frames[0]) else { panic!("no greeting") };
-        let (role, cluster, server) = (Role::Server, Some(ClusterId(1)), Some(ServerId(1)));
+        let role = Role::Server;
+        let cluster = Some(ClusterId(1));
+        let server = Some(ServerId(1));
         let hello = Frame::Hello(Hello { role, cluster, server, ..hello });
         let refused = Frame::Response(ClientResponse::Refused { detail: "no room".into() });
         let mut said = [hello, refused].map(|frame| frame.encode(GroupId::DEFAULT)).to_vec();

@@ -48,7 +48,8 @@ async fn publish(session: &Arc<dyn Session>, body: &'static str) {
 #[tokio::test]
 async fn e5_events_reach_the_sinks_of_their_instance_before_the_reply_behind_them() {
     let (server, client) = connected().await;
-    let (session, seen) = (client.session(), Seen::default());
+    let session = client.session();
+    let seen = Seen::default();
     let _first = session.events(InstanceId(5), sink(&seen, "first"));
     let _second = session.events(InstanceId(5), sink(&seen, "second"));
     let _other = session.events(InstanceId(6), sink(&seen, "other"));
@@ -65,7 +66,8 @@ async fn e5_events_reach_the_sinks_of_their_instance_before_the_reply_behind_the
 #[tokio::test]
 async fn e6_an_event_is_acknowledged_once_its_sinks_have_it() {
     let (mut server, client) = connected().await;
-    let (session, seen) = (client.session(), Seen::default());
+    let session = client.session();
+    let seen = Seen::default();
     let _subscription = session.events(InstanceId(5), sink(&seen, "sink"));
     server.publish_atomic(&[5], "join");
     server.acknowledged.wait_for(|index| *index == Index(SESSION.0 + 1)).await.expect("the server stands");
@@ -75,7 +77,8 @@ async fn e6_an_event_is_acknowledged_once_its_sinks_have_it() {
 #[tokio::test]
 async fn a_dropped_subscription_takes_its_sink_away() {
     let (_server, client) = connected().await;
-    let (session, seen) = (client.session(), Seen::default());
+    let session = client.session();
+    let seen = Seen::default();
     let first = session.events(InstanceId(5), sink(&seen, "first"));
     let _second = session.events(InstanceId(5), sink(&seen, "second"));
     let (watched, mut dropped) = watched_sink();
@@ -138,7 +141,8 @@ fn sinks_are_dropped_when_the_driver_is_gone() {
 #[tokio::test]
 async fn a_subscription_keeps_no_session_alive() {
     let (mut server, client) = connected().await;
-    let (session, seen) = (client.session(), Seen::default());
+    let session = client.session();
+    let seen = Seen::default();
     let subscription = session.events(InstanceId(5), sink(&seen, "sink"));
     drop((client, session));
     server.sessions.wait_for(|sessions| sessions.is_empty()).await.expect("the session was closed");

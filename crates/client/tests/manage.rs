@@ -204,7 +204,8 @@ async fn a_refusal_that_ends_soon_is_returned_only_if_it_lasts() {
         ManageOutcome::ChangeRefused(ChangeRefused::NotEstablished),
         ManageOutcome::TransferRefused(TransferRefused::Changing),
     ] {
-        let (network, refuses) = (MemoryNetwork::new(), Script::Says(refusal.clone()));
+        let network = MemoryNetwork::new();
+        let refuses = Script::Says(refusal.clone());
         let _ending = server(&network, "ending", [refuses.clone(), Script::Says(changed())]).await;
         assert_eq!(ask(&network, &["ending"], change(), LONG).await, Ok(changed()));
         let _lasting = server(&network, "lasting", [refuses]).await;

@@ -200,7 +200,8 @@ impl FenceFile {
 
     /// Replaces the file.
     fn replace(&self, token: Token) -> io::Result<()> {
-        let (new, mut file) = (beside(&self.path, "new"), None);
+        let new = beside(&self.path, "new");
+        let mut file = None;
         for step in fence_file::replace(token.into()) {
             match step {
                 Step::Clear => match std::fs::remove_file(&new) {

@@ -99,8 +99,8 @@ fn retirement(node: &Node, origin: &Origin) -> Option<String> {
 
 pub(crate) fn report_denial(node: &mut Node, id: LinkId, denial: Denial) {
     let Some(origin) = node.links.link(id).map(|link| &link.origin) else { return };
-    let (client, host) =
-        (origin.name().unwrap_or(ANONYMOUS).into(), origin.host.trim_start_matches('@').into());
+    let client = origin.name().unwrap_or(ANONYMOUS).into();
+    let host = origin.host.trim_start_matches('@').into();
     node.notice(Notice::Denied { client, host, denial });
 }
 
@@ -182,8 +182,8 @@ pub(crate) fn admits_joiner(
     // Only the leader changes the configuration. Other servers may have old rules and ids.
     let Some(configuration) = node.configuration().filter(|_| node.is_established()) else { return true };
     let added = configuration.member_by_incarnation(joining.incarnation).map(|member| member.id);
-    let (next, address) =
-        (server.or(added).unwrap_or(ServerId(configuration.next_server_id)), &joining.peer_address);
+    let next = server.or(added).unwrap_or(ServerId(configuration.next_server_id));
+    let address = &joining.peer_address;
     if node.links.link(id).is_none_or(|link| !link.origin.fits(Some(next), Some(address))) {
         let detail = format!("the certificate names neither {address} nor the server id {next}");
         refuse_certificate(node, id, &detail);

@@ -100,7 +100,8 @@ impl Agreement {
             self.next = Some(node.now + EVERY);
         }
         if let Some(link) = link {
-            let (term, through) = (raft.term(), raft.applied_index());
+            let term = raft.term();
+            let through = raft.applied_index();
             let report = self.report(node.options.program, through, waits, (term, link));
             node.send(link, &Frame::Traces(report));
         }

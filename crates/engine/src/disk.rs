@@ -23,7 +23,9 @@ const READER_BYTES: u64 = 256;
 /// and it stops.
 pub(crate) fn report_damage(node: &mut Node) {
     let Some(raft) = &node.raft else { return };
-    let (own, until, last) = (raft.server(), raft.repair_until(), raft.last().index);
+    let own = raft.server();
+    let until = raft.repair_until();
+    let last = raft.last().index;
     let configuration = raft.configuration();
     let sole = configuration.outgoing_voters.is_none() && configuration.voters().eq([own]);
     if until.is_some() || !node.disk.damage.is_empty() {

@@ -40,7 +40,8 @@ pub(crate) fn may_attach(node: &mut Node, id: LinkId, session: SessionId, info: 
 
 /// Returns the answer to a client whose link is attached.
 pub(crate) fn attached(session: SessionId, info: &SessionInfo) -> ClientResponse {
-    let (timeout_ms, last_sequence) = (millis(info.timeout), info.last_sequence);
+    let timeout_ms = millis(info.timeout);
+    let last_sequence = info.last_sequence;
     ClientResponse::Attached(Attached { session, timeout_ms, last_sequence })
 }
 

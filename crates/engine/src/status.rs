@@ -134,7 +134,8 @@ fn own_record(node: &Node) -> Option<&Member> {
 }
 
 fn notice_of_address(node: &Node) -> Option<String> {
-    let (there, here) = (&own_record(node)?.peer_address, &node.options.address);
+    let there = &own_record(node)?.peer_address;
+    let here = &node.options.address;
     (there != here).then(|| {
         format!("this server has moved from {there} to {here}: the leader updates the configuration once it reaches the new address")
     })

@@ -16,7 +16,9 @@ pub(crate) fn hash() -> u64 {
 
 fn read() -> io::Result<u64> {
     let mut file = File::open(std::env::current_exe()?)?;
-    let (mut block, mut hash, mut size) = (vec![0; BLOCK], 0, 0);
+    let mut block = vec![0; BLOCK];
+    let mut hash = 0;
+    let mut size = 0;
     loop {
         match file.read(&mut block)? {
             0 => return Ok(size << 32 | u64::from(hash)),

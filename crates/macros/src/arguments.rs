@@ -18,8 +18,12 @@ pub(crate) struct Arguments {
 const EXAMPLE: &str = "`#[resource(kind = \"theatre/hall\", handle = DistributedHall)]`";
 
 pub(crate) fn parse(input: ParseStream<'_>) -> Result<Arguments> {
-    let (mut kind, mut handle, mut event, mut revision) = (None, None, None, None);
-    let (mut right, mut readers) = (None, None);
+    let mut kind = None;
+    let mut handle = None;
+    let mut event = None;
+    let mut revision = None;
+    let mut right = None;
+    let mut readers = None;
     while !input.is_empty() {
         let name: Ident = input.parse()?;
         if !["kind", "handle", "event", "revision", "right", "readers"].iter().any(|known| name == known) {

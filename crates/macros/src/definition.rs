@@ -46,7 +46,10 @@ impl Definition {
         let mut problems = Problems::default();
         let arguments = problems.take(arguments::parse.parse2(arguments));
         let mut block = parse_block(block)?;
-        let (mut operations, mut timer_fired, mut session_ended, mut create) = (Vec::new(), None, None, None);
+        let mut operations = Vec::new();
+        let mut timer_fired = None;
+        let mut session_ended = None;
+        let mut create = None;
         let next = next_number(&block);
         for item in &mut block.items {
             let ImplItem::Fn(method) = item else { continue };

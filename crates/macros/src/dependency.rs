@@ -19,7 +19,8 @@ pub(crate) fn path() -> Result<TokenStream> {
         })
     };
     let ident = |name: &str| Ident::new(name, Span::call_site());
-    let (direct, umbrella) = (found("atomix-resource"), found("atomix"));
+    let direct = found("atomix-resource");
+    let umbrella = found("atomix");
     match (direct, umbrella) {
         (direct, Some(umbrella))
             if direct.as_ref().is_none_or(|direct| !ships(direct) && ships(&umbrella)) =>

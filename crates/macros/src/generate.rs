@@ -17,7 +17,9 @@ use crate::{dependency, list};
 pub(crate) fn all(definition: &Definition) -> Result<TokenStream> {
     let atomix = dependency::path()?;
     let writer = Writer { definition, atomix };
-    let (operations, state, handle) = (writer.operations(), writer.state(), writer.handle());
+    let operations = writer.operations();
+    let state = writer.state();
+    let handle = writer.handle();
     let block = &definition.block;
     Ok(quote! { #block #operations #state #handle })
 }
@@ -49,14 +51,16 @@ impl Writer<'_> {
 
     /// The types of the operations, their list, and how the state handles them.
     fn operations(&self) -> TokenStream {
-        let (atomix, list) = (&self.atomix, self.list_type());
+        let atomix = &self.atomix;
+        let list = self.list_type();
         let serde = quote!(#atomix::generated::serde);
         let serde_path = list::text(serde.clone());
         let all = &self.definition.operations;
         let types = all.iter().map(|operation| {
             let name = self.hidden(&operation.name);
             let fields = operation.arguments.iter().map(|argument| {
-                let (name, written) = (&argument.name, &argument.written);
+                let name = &argument.name;
+                let written = &argument.written;
                 quote!(#name: #written)
             });
             quote! {
@@ -68,7 +72,8 @@ impl Writer<'_> {
             }
         });
         let row = |operation: &&Operation| {
-            let (number, name) = (Literal::u16_unsuffixed(operation.number), self.hidden(&operation.name));
+            let number = Literal::u16_unsuffixed(operation.number);
+            let name = self.hidden(&operation.name);
             let reply = &operation.reply;
             quote!(#number: #name -> #reply)
         };
@@ -91,8 +96,11 @@ impl Writer<'_> {
 
     /// Passes an operation to the author's method.
     fn handled(&self, operation: &Operation) -> TokenStream {
-        let (atomix, state, name) = (&self.atomix, self.state_type(), self.hidden(&operation.name));
-        let (method, reply) = (&operation.name, &operation.reply);
+        let atomix = &self.atomix;
+        let state = self.state_type();
+        let name = self.hidden(&operation.name);
+        let method = &operation.name;
+        let reply = &operation.reply;
         let context = operation.takes_context.then(|| quote!(__cx,));
         let arguments = operation.arguments.iter().map(|argument| {
             let name = &argument.name;
@@ -118,8 +126,10 @@ impl Writer<'_> {
     /// What the state does besides its operations.
     fn state(&self) -> TokenStream {
         let Definition { arguments, timer_fired, session_ended, create, .. } = self.definition;
-        let (atomix, state, list, kind) =
-            (&self.atomix, self.state_type(), self.list_type(), &arguments.kind);
+        let atomix = &self.atomix;
+        let state = self.state_type();
+        let list = self.list_type();
+        let kind = &arguments.kind;
         let event =
             arguments.event.as_ref().map_or_else(|| quote!(#atomix::NoEvent), ToTokens::to_token_stream);
         let configuration = self.configuration().map_or_else(
@@ -205,8 +215,11 @@ impl Writer<'_> {
 
     /// The client's type.
     fn handle(&self) -> TokenStream {
-        let (atomix, state, arguments) = (&self.atomix, self.state_type(), &self.definition.arguments);
-        let (visibility, handle) = (&arguments.visibility, &arguments.handle);
+        let atomix = &self.atomix;
+        let state = self.state_type();
+        let arguments = &self.definition.arguments;
+        let visibility = &arguments.visibility;
+        let handle = &arguments.handle;
         let is_doc = |attribute: &&Attribute| attribute.path().is_ident("doc");
         let mut docs: Vec<_> =
             self.definition.block.attrs.iter().filter(is_doc).map(ToTokens::to_token_stream).collect();
@@ -215,7 +228,8 @@ impl Writer<'_> {
             docs.push(quote!(#[doc = #text]));
         }
         let methods = self.definition.operations.iter().map(|operation| self.method(operation));
-        let (open, events) = (self.open(), arguments.event.as_ref().map(|event| self.events(event)));
+        let open = self.open();
+        let events = arguments.event.as_ref().map(|event| self.events(event));
         let operations = list::lines(&self.definition.operations);
         let types = self.definition.operations.iter().flat_map(|operation| {
             operation.arguments.iter().map(|argument| &argument.written).chain([&operation.reply])
@@ -284,7 +298,8 @@ impl Writer<'_> {
         let argument = self.configuration().map(|written| quote!(configuration: &#written));
         let body = match self.configuration() {
             Some(written) => {
-                let (form, open) = (self.form(written), open(quote!(sent)));
+                let form = self.form(written);
+                let open = open(quote!(sent));
                 quote! {
                     let opening = #form::send(configuration, |sent| #open);
                     async move { opening?.await }
@@ -327,7 +342,8 @@ impl Writer<'_> {
 
     fn resubscribing_events(&self, event: &Type) -> TokenStream {
         let atomix = &self.atomix;
-        let (future, result) = (quote!(::core::future::Future), quote!(::core::result::Result));
+        let future = quote!(::core::future::Future);
+        let result = quote!(::core::result::Result);
         let stream = quote!(#atomix::Resubscribing<#event, #atomix::stream::StreamEnd>);
         quote! {
             /// Returns the events as a stream that outlasts a recovery and an overflow, and tells of each
@@ -358,7 +374,9 @@ impl Writer<'_> {
 
     /// The client's method for an operation.
     fn method(&self, operation: &Operation) -> TokenStream {
-        let (atomix, name, hidden) = (&self.atomix, &operation.name, self.hidden(&operation.name));
+        let atomix = &self.atomix;
+        let name = &operation.name;
+        let hidden = self.hidden(&operation.name);
         let attributes = &operation.attributes;
         let has_docs = attributes.iter().any(|attribute| attribute.path().is_ident("doc"));
         let docs = (!has_docs).then(|| {
@@ -367,7 +385,8 @@ impl Writer<'_> {
             quote!(#[doc = #text])
         });
         let arguments = operation.arguments.iter().map(|argument| {
-            let (name, written) = (&argument.name, argument.opaque.as_ref().unwrap_or(&argument.written));
+            let name = &argument.name;
+            let written = argument.opaque.as_ref().unwrap_or(&argument.written);
             quote!(#name: #written)
         });
         let fields = operation.arguments.iter().map(|argument| {

@@ -70,7 +70,8 @@ mod tests {
 
     #[test]
     fn the_longest_headers_fit() {
-        let (index, outcome) = (Index(u64::MAX), ReplyOutcome::Applied);
+        let index = Index(u64::MAX);
+        let outcome = ReplyOutcome::Applied;
         let reply = ReplyHeader { sequence: Sequence(u64::MAX), index, event_index: index, outcome };
         let answer = AnswerHeader { ticket: u64::MAX, index, event_index: index };
         for response in

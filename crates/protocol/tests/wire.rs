@@ -73,7 +73,8 @@ fn snapshot() -> SnapshotMeta {
 }
 
 fn vote_messages() -> Vec<(&'static str, PeerMessage)> {
-    let (term, round) = (Term(9), Round(8));
+    let term = Term(9);
+    let round = Round(8);
     let last = id(3, 300);
     let pre_vote_reply = PreVoteReply { asked: term, granted: true, current: Term(7), sticky: true };
     let vote_reply = RequestVoteReply { term, asked: term, granted: false };
@@ -87,7 +88,9 @@ fn vote_messages() -> Vec<(&'static str, PeerMessage)> {
 }
 
 fn append_messages() -> Vec<(&'static str, PeerMessage)> {
-    let (term, round, time) = (Term(9), Round(8), ClusterTime(1_234));
+    let term = Term(9);
+    let round = Round(8);
+    let time = ClusterTime(1_234);
     let prev = id(3, 300);
     let entry = |index, kind, payload: &'static [u8]| Entry {
         id: id(4, index),
@@ -134,7 +137,9 @@ fn append_messages() -> Vec<(&'static str, PeerMessage)> {
 }
 
 fn snapshot_messages() -> Vec<(&'static str, PeerMessage)> {
-    let (term, round, time) = (Term(9), Round(8), ClusterTime(1_234));
+    let term = Term(9);
+    let round = Round(8);
+    let time = ClusterTime(1_234);
     let data = Bytes::from_static(b"chunk");
     let install = InstallSnapshot { term, meta: snapshot(), offset: 128, data, done: true, time, round };
     let outcomes = [

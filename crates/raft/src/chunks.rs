@@ -170,7 +170,8 @@ mod tests {
 
     /// Returns a transfer of `size` bytes that began in round 5.
     fn transfer(size: u64) -> SnapshotTransfer {
-        let (last, time) = (EntryId::ZERO, ClusterTime(0));
+        let last = EntryId::ZERO;
+        let time = ClusterTime(0);
         let meta = SnapshotMeta { last, time, configuration: Configuration::default(), size, checksum: 0 };
         SnapshotTransfer::new(meta, Round(5), NOW, NOW)
     }

@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn it_runs_only_under_a_leader_and_never_back() {
-        let (mut clock, mut log) = (Clock::default(), empty());
+        let mut clock = Clock::default();
+        let mut log = empty();
         append(&mut log, 1, 100);
         clock.hear(&log, Term(1), ClusterTime(500));
         clock.hear(&log, Term(1), ClusterTime(400));
@@ -94,7 +95,8 @@ mod tests {
 
     #[test]
     fn a_leader_without_an_entry_in_the_log_changes_nothing() {
-        let (mut clock, mut log) = (Clock::default(), empty());
+        let mut clock = Clock::default();
+        let mut log = empty();
         append(&mut log, 1, 100);
         clock.hear(&log, Term(1), ClusterTime(500));
         clock.hear(&log, Term(2), ClusterTime(9_000));

@@ -84,7 +84,8 @@ impl Raft {
     /// Compacts the log after a snapshot of this server's own state was published.
     pub(crate) fn on_snapshot_published(&mut self, meta: SnapshotMeta) {
         let server = &mut self.server;
-        let (last, applied) = (meta.last.index, server.snapshots.applied.index);
+        let last = meta.last.index;
+        let applied = server.snapshots.applied.index;
         assert!(
             last <= applied,
             "server {} term {}: a snapshot through {last} was published, but entries are applied only through {applied}",

@@ -19,8 +19,10 @@ impl Raft {
     /// # Panics
     /// If an invariant is broken: to continue could lose committed entries.
     pub(crate) fn check_invariants(&mut self) {
-        let (server, checked) = (&self.server, &self.checked);
-        let (hard_state, before) = (server.hard_state, checked.hard_state);
+        let server = &self.server;
+        let checked = &self.checked;
+        let hard_state = server.hard_state;
+        let before = checked.hard_state;
         let durable = server.durability.hard_state();
         let applied = server.snapshots.applied.index;
         let last = server.log.last();

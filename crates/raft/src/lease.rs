@@ -96,7 +96,8 @@ pub(crate) struct Lease {
 
 impl Lease {
     pub(crate) fn new(config: &Config) -> Self {
-        let (length, configuration) = (lease_length(config), Index::ZERO);
+        let length = lease_length(config);
+        let configuration = Index::ZERO;
         Lease { length, begun: VecDeque::new(), until: None, configuration, given_up: Round::ZERO }
     }
 

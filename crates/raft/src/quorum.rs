@@ -57,7 +57,8 @@ pub(crate) fn tolerance(configuration: &Configuration, answers: impl Fn(ServerId
     // servers as possible.
     let both =
         incoming + outgoing - if configuration.outgoing_voters.is_some() { all.len() } else { incoming };
-    let (one, other) = (incoming / 2 + 1, outgoing / 2 + 1);
+    let one = incoming / 2 + 1;
+    let other = outgoing / 2 + 1;
     let quorum = one + other - both.min(one).min(other);
     let failures = incoming.min(outgoing).saturating_sub(1) / 2;
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);

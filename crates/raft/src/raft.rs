@@ -140,7 +140,8 @@ impl Raft {
     }
 
     fn on_message(&mut self, now: LocalTime, from: ServerId, message: PeerMessage) {
-        let (term, own) = (named_term(&message), self.server.hard_state.term);
+        let term = named_term(&message);
+        let own = self.server.hard_state.term;
         let believable = term.0 <= own.0.saturating_add(TERM_JUMP) && term.0 < u64::MAX;
         if from == self.server.id || !believable {
             self.server.stats.hostile_refused += 1;
@@ -181,7 +182,8 @@ impl Raft {
     /// There are two exceptions. The leader of this term is heard even after its removal, while it hands
     /// over. A leader also accepts replies of removed servers that it still informs of their removal.
     fn accepts(&self, from: ServerId, message: &PeerMessage) -> bool {
-        let (committed, latest) = (&self.server.committed_configuration, self.server.log.configuration());
+        let committed = &self.server.committed_configuration;
+        let latest = self.server.log.configuration();
         let replies =
             matches!(message, PeerMessage::AppendEntriesReply(_) | PeerMessage::InstallSnapshotReply(_));
         let informed = self.as_leader().is_some_and(|leader| leader.progress.contains_key(&from));

@@ -83,7 +83,8 @@ impl Raft {
         let answers = |id| leader.is_some_and(|leader| leader.answers(&self.server, now, id));
         let tolerance = |configuration: &Configuration| quorum::tolerance(configuration, answers);
         let during = joint(current, &configuration).map(|joint| tolerance(&joint));
-        let (before, after) = (tolerance(current), tolerance(&configuration));
+        let before = tolerance(current);
+        let after = tolerance(&configuration);
         Plan { configuration, before, during, after, refused }
     }
 

@@ -197,7 +197,8 @@ impl Server {
 
     /// Hands the next batch to storage, if no write is outstanding.
     pub(crate) fn write(&mut self, now: LocalTime) {
-        let (committed, repaired) = (&self.committed_configuration, self.is_repaired());
+        let committed = &self.committed_configuration;
+        let repaired = self.is_repaired();
         let write =
             self.durability.next_write(now, self.hard_state, &self.log, committed, repaired, self.room);
         if let Some((token, batch)) = write {

@@ -115,7 +115,8 @@ impl Server {
         self.snapshots.writing = self.snapshots.writing.saturating_sub(1);
         let ours = |r: &mut Receiving| r.meta.last == last && r.stage != Stage::Replacing;
         let Some(mut receiving) = self.snapshots.receiving.take_if(ours) else { return };
-        let (from, term) = (receiving.from, receiving.term);
+        let from = receiving.from;
+        let term = receiving.term;
         let left = receiving.stage == Stage::Left;
         let answer = match outcome {
             ChunkOutcome::Next(next) => {

@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn election_timeouts_stay_in_range_and_differ() {
-        let (config, mut rng) = (Config::default(), Xoshiro256PlusPlus::seed_from_u64(1));
+        let config = Config::default();
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
         let mut timers = Timers::new(LocalTime::ZERO);
         let mut seen = alloc::collections::BTreeSet::new();
         for _ in 0..100 {

@@ -552,7 +552,8 @@ fn chunk(term: u64, last: EntryId, offset: u64, data: &'static [u8], done: bool)
         checksum: 0,
     };
     let data = Bytes::from_static(data);
-    let (time, round) = (ClusterTime(80), Round(1));
+    let time = ClusterTime(80);
+    let round = Round(1);
     PeerMessage::InstallSnapshot(InstallSnapshot { term: Term(term), meta, offset, data, done, time, round })
 }
 

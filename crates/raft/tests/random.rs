@@ -42,7 +42,8 @@ impl Run {
             log_memory_bytes: pick(&mut rng, &[1, 300, 2_000, 1 << 20]),
             ..Config::default()
         };
-        let (voters, learners) = (rng.random_range(1..=5), u64::from(rng.random_range(0..5) == 0));
+        let voters = rng.random_range(1..=5);
+        let learners = u64::from(rng.random_range(0..5) == 0);
         let cluster = Cluster::new(Settings { voters, learners, config, seed, ..Settings::default() });
         let servers = cluster.all();
         Run {
@@ -72,7 +73,8 @@ impl Run {
             800..900 => self.propose(),
             900..940 => self.read(),
             940..955 => {
-                let (id, kept) = (self.any(), self.rng.random_range(0..4));
+                let id = self.any();
+                let kept = self.rng.random_range(0..4);
                 self.crash(id, kept);
             }
             955..958 => self.damage(),
@@ -170,7 +172,8 @@ impl Run {
 
     /// Damages the log of a server that restarts. A leader can still be elected as long as a quorum votes.
     fn damage(&mut self) {
-        let (id, up) = (self.any(), self.cluster.up());
+        let id = self.any();
+        let up = self.cluster.up();
         let repairing = |server: &&u64| **server <= self.voters && self.cluster.server(**server).is_damaged();
         let others = self.servers.iter().filter(|server| **server != id).filter(repairing).count() as u64;
         let last = self.cluster.checker.ledger.len() as u64 + 3;
@@ -248,10 +251,13 @@ fn add(sum: &mut Stats, more: &Stats) {
 fn random_histories_are_safe_and_end_in_agreement() {
     // `SEED=n` replays one history. `SEEDS=n` runs n of them.
     let number = |name| std::env::var(name).ok().and_then(|value: String| value.parse::<u64>().ok());
-    let (only, count) = (number("SEED"), number("SEEDS").unwrap_or(SEEDS));
+    let only = number("SEED");
+    let count = number("SEEDS").unwrap_or(SEEDS);
     let seeds = only.map_or(0..count, |seed| seed..seed + 1);
     let whole = only.is_none();
-    let (mut stats, mut committed, mut confirmed) = (Stats::default(), 0, 0);
+    let mut stats = Stats::default();
+    let mut committed = 0;
+    let mut confirmed = 0;
     for seed in seeds {
         let outcome = std::panic::catch_unwind(|| run(seed));
         let Ok((met, entries, reads)) = outcome else {

@@ -32,7 +32,8 @@ where
     T: Clone + Display + PartialEq + Send + Sync + 'static,
     Q: Operation<Reply: Send + 'static> + Clone + Send + Sync + 'static,
 {
-    let (opening, wanted) = (Handle::open(session, path, configuration, sharing), configuration.clone());
+    let opening = Handle::open(session, path, configuration, sharing);
+    let wanted = configuration.clone();
     async move {
         let Some(wanted) = wanted else {
             return opening.await.map_err(|error| match error {
@@ -44,12 +45,15 @@ where
         let present = found(&handle.query(&inspect, Consistency::Linearizable).await?.1);
         if present == wanted {
             handle.check_again(move |handle| {
-                let (present, wanted) = (handle.query(&inspect, Consistency::Linearizable), wanted.clone());
+                let present = handle.query(&inspect, Consistency::Linearizable);
+                let wanted = wanted.clone();
                 Box::pin(async move { Ok(found(&present.await?.1) == wanted) })
             });
             return Ok(handle);
         }
-        let (path, wanted, found) = (handle.path().into(), brief(wanted), brief(present));
+        let path = handle.path().into();
+        let wanted = brief(wanted);
+        let found = brief(present);
         Err(ResourceError::OtherConfiguration { path, wanted, found })
     }
 }

@@ -240,7 +240,8 @@ impl<R: Resource, P: DeserializeOwned + Send + 'static, T: Send + 'static> Recip
         &self,
         handle: &Handle<R>,
     ) -> impl Future<Output = Result<Values<T>, ResourceError>> + Send + use<R, P, T> {
-        let (read, first) = (self.read, self.first);
+        let read = self.read;
+        let first = self.first;
         let (mut feed, mut changes) = EventStream::unstarted(limits::STREAM_EVENTS);
         let events = handle.sized_events(move |index, event, bytes| match event.map(read) {
             Ok(News::Value(value)) => feed.push_sized((index, Ok(value)), bytes),

@@ -187,9 +187,12 @@ impl Kind {
         // A kind without operations has level 1, because kinds of level 0 can't be opened.
         let level = R::Operations::LEVEL.max(1);
         let revision = is_guarded(R::KIND).then_some(R::REVISION);
-        let (close, create, restore) = (R::Operations::CLOSE, create::<R>, restore::<R>);
-        let (right, for_readers, is_removed_unused) =
-            (R::RIGHT, R::COMMANDS_OF_READERS, R::IS_REMOVED_UNUSED);
+        let close = R::Operations::CLOSE;
+        let create = create::<R>;
+        let restore = restore::<R>;
+        let right = R::RIGHT;
+        let for_readers = R::COMMANDS_OF_READERS;
+        let is_removed_unused = R::IS_REMOVED_UNUSED;
         Kind {
             name: R::KIND,
             level,

@@ -119,9 +119,11 @@ pub fn list(
     session: &Arc<dyn Session>,
     under: &str,
 ) -> impl Future<Output = Result<Vec<Listed>, ResourceError>> + Send + use<> {
-    let (session, under) = (session.clone(), full_path(under).into_owned());
+    let session = session.clone();
+    let under = full_path(under).into_owned();
     async move {
-        let (mut all, mut after) = (Vec::new(), String::new());
+        let mut all = Vec::new();
+        let mut after = String::new();
         loop {
             let list = List { under: under.clone(), after }.encode();
             let outcome = session.query(list, Consistency::Linearizable).await?;

@@ -48,11 +48,13 @@ impl<R: Resource> Opening<R> {
         sharing: Sharing,
         patience: Duration,
     ) -> Self {
-        let (client, path) = (session.client(), Arc::<str>::from(full_path(path)));
+        let client = session.client();
+        let path = Arc::<str>::from(full_path(path));
         let session = client.as_ref().map_or_else(|| session.clone(), |client| client.present());
         let submitted = encoding_of::<R>().encode_request(&[], configuration, session.command_bytes()).map(
             |configuration| {
-                let (path, kind) = (path.to_string(), R::KIND.into());
+                let path = path.to_string();
+                let kind = R::KIND.into();
                 let open = OpenResource { path, kind, configuration, sharing };
                 let open = if R::IS_REMOVED_UNWRITTEN {
                     unwritten::marked(open)
@@ -63,7 +65,8 @@ impl<R: Resource> Opening<R> {
             },
         );
         let give_up = session.now() + patience;
-        let (shown, spawner) = (path.clone(), session.clone());
+        let shown = path.clone();
+        let spawner = session.clone();
         let handle = Box::pin(async move {
             let (mut reply, open) = submitted.map_err(EncodingError::of_operation)?;
             let outcome = loop {
@@ -77,7 +80,8 @@ impl<R: Resource> Opening<R> {
                 session.sleep_until(again).await;
                 reply = session.submit(open.clone(), &mut |_| ());
             };
-            let (close, is_removed_unused) = (R::Operations::CLOSE, R::IS_REMOVED_UNUSED);
+            let close = R::Operations::CLOSE;
+            let is_removed_unused = R::IS_REMOVED_UNUSED;
             let (reply, is_unwritten) =
                 unwritten::read_reply(&*session, &path, &outcome.body).ok_or(ResourceError::Undecodable)?;
             let place = Place::new(session, opened::<R>(reply, path.to_string())?, close, is_unwritten);

@@ -106,7 +106,8 @@ impl Opened {
     /// Returns whether this opening reaches the same resource as a later one, now or after the recovery that
     /// is under way.
     pub(crate) fn continues_as(&self, later: &Opened) -> bool {
-        let (place, later) = (self.place(), later.place());
+        let place = self.place();
+        let later = later.place();
         let is_created_again = matches!(self, Opened::Again(reopened) if reopened.again.is_removed_unused || place.is_unwritten)
             && !Arc::ptr_eq(&place.session, &later.session);
         place.missing.is_none() && (place.resource == later.resource || is_created_again)
@@ -185,7 +186,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 impl Reopened {
     /// Returns `None` if the client has a later session than that of `place`.
     pub(crate) fn new(client: Arc<Sessions>, place: Arc<Place>, again: Again) -> Option<Arc<Self>> {
-        let (session, again) = (place.session.clone(), Arc::new(again));
+        let session = place.session.clone();
+        let again = Arc::new(again);
         let reopened = Arc::new(Reopened { client: client.clone(), place: Mutex::new(place), again });
         let renewal: Arc<dyn Renewal> = reopened.clone();
         client.renew(&session, Arc::downgrade(&renewal)).then_some(reopened)
@@ -202,7 +204,8 @@ impl Renewal for Reopened {
     }
 
     fn renew(self: Arc<Self>, session: Arc<dyn Session>) -> Renewing {
-        let (again, last) = (self.again.clone(), self.place().clone());
+        let again = self.again.clone();
+        let last = self.place().clone();
         // The program may drop its handles meanwhile, and with them the client.
         let reopened = Arc::downgrade(&self);
         Box::pin(async move {

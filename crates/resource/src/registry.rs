@@ -129,7 +129,8 @@ impl Registry {
                 let Ok(Ok(machine)) = guarded(|| (kind.create)(&open.configuration)) else {
                     return OpenReply::BadConfiguration;
                 };
-                let (id, path) = (ResourceId(cx.index().0), Arc::from(open.path.as_str()));
+                let id = ResourceId(cx.index().0);
+                let path = Arc::from(open.path.as_str());
                 if is_traced(cx, kind.name) {
                     self.state.tracer.begin(cx.index(), cx.time(), id, &*machine);
                 }
@@ -292,7 +293,8 @@ impl Registry {
     /// Resumes a stopped resource, if all servers have later code. `None` if none has stopped at the path.
     fn resume(&mut self, cx: &mut EntryContext<'_>, resume: &Resume) -> Option<ResumeReply> {
         let resource = *self.state.paths.get(resume.path.as_str())?;
-        let (stopped, slot) = (self.state.stopped.get(&resource)?, self.state.resources.get(&resource)?);
+        let stopped = self.state.stopped.get(&resource)?;
+        let slot = self.state.resources.get(&resource)?;
         if cx.level(&revision_of(slot.kind)) <= stopped.revision {
             return Some(ResumeReply::SameCode);
         }

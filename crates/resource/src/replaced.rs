@@ -43,7 +43,8 @@ where
         // The first attempt does not wait for the level of the newer kind: the path may have a resource
         // already.
         let opening = Opening::<N>::new(session, path, &(), sharing, Duration::ZERO);
-        let (session, path) = (session.clone(), Arc::<str>::from(path));
+        let session = session.clone();
+        let path = Arc::<str>::from(path);
         async move {
             let mut current = opening.await;
             for _ in 0..ATTEMPTS {

@@ -60,7 +60,8 @@ pub(crate) fn with_room<T>(most: usize, mut attempt: impl FnMut(&Room) -> T) -> 
         let result = attempt(&room);
         (!room.is_used_up.get() || bytes >= most).then_some(result)
     };
-    let (mut bytes, mut result) = (FIRST_ROOM, try_with(FIRST_ROOM));
+    let mut bytes = FIRST_ROOM;
+    let mut result = try_with(FIRST_ROOM);
     loop {
         if let Some(result) = result {
             return result;

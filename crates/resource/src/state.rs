@@ -209,7 +209,8 @@ impl State {
         change: impl FnOnce(&mut dyn Machine, Context<'_>) -> T,
     ) -> Changed<T> {
         let Some(slot) = self.resources.get_mut(&resource) else { return Changed::Missing };
-        let (index, time) = (entry.index(), entry.time());
+        let index = entry.index();
+        let time = entry.time();
         let traced = is_traced(entry, slot.kind);
         if traced {
             self.tracer.begin(index, time, resource, &*slot.machine);
@@ -220,7 +221,8 @@ impl State {
         let before =
             is_guarded(slot.kind).then(|| (slot.machine.clone(), self.timers.clone(), entry.savepoint()));
         let allows_oversize = before.is_some() && entry.level(OVERSIZE) > 0;
-        let (mut finished, mut has_granted) = (false, false);
+        let mut finished = false;
+        let mut has_granted = false;
         let context = Context {
             entry: &mut *entry,
             encoding: slot.machine.encoding(),

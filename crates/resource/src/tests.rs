@@ -216,7 +216,8 @@ impl Bare {
     }
 
     fn query(&self, session: SessionId, query: &Bytes) -> Bytes {
-        let (index, time) = (self.index, ClusterTime(self.index.0));
+        let index = self.index;
+        let time = ClusterTime(self.index.0);
         let cx = EntryQueryContext { index, time, session, levels: &self.levels };
         self.registry.query(&cx, query)
     }
@@ -489,7 +490,8 @@ fn nothing_is_granted_to_an_ended_session_before_its_clean_up() {
     // Bob also has a seat at the first desk. It is cleaned up first, so the second desk is not called at
     // once.
     let first = bare.desk(BOB, "/first");
-    let (ada, bob) = (bare.desk(ADA, "/second"), bare.desk(BOB, "/second"));
+    let ada = bare.desk(ADA, "/second");
+    let bob = bare.desk(BOB, "/second");
     for (session, instance) in [(BOB, first), (ADA, ada), (BOB, bob), (ADA, ada)] {
         bare.command(session, &operation(instance, 1, &[]));
     }
@@ -509,7 +511,8 @@ fn a_clean_up_continues_after_a_snapshot_is_restored() {
     }
     loop {
         let mut other = bare.restored(bare.snapshot()).unwrap();
-        let (slice, restored_slice) = (bare.end(ADA), other.end(ADA));
+        let slice = bare.end(ADA);
+        let restored_slice = other.end(ADA);
         assert_eq!(slice, restored_slice);
         assert_eq!(bare.snapshot(), other.snapshot());
         if slice == Slice::Done {
@@ -674,7 +677,8 @@ fn commands_take_effect_in_the_order_of_calls_not_of_polls() {
     let desk = open_desk(&session, "/desk");
     let (first, second) = (desk.command(&Sit), desk.command(&Sit));
     drop(desk.command(&Sit));
-    let (second, first) = (ready(second).unwrap(), ready(first).unwrap());
+    let second = ready(second).unwrap();
+    let first = ready(first).unwrap();
     assert!(first.1 && !second.1);
     assert_eq!(second.0, first.0.next());
     assert_eq!(look(&desk).waiting.len(), 2, "the command of a dropped future takes effect");

@@ -204,7 +204,8 @@ mod tests {
 
     /// Uses a resource every 100 ms, and returns the entries behind which its state was hashed.
     fn hashed(size: usize, uses: std::ops::Range<u64>) -> Vec<Trace> {
-        let (mut tracer, mut blob) = (Tracer::default(), Blob(vec![0; size]));
+        let mut tracer = Tracer::default();
+        let mut blob = Blob(vec![0; size]);
         for index in uses.clone() {
             tracer.begin(Index(index), ClusterTime(index * 100), ResourceId(1), &blob);
             blob.0.fill(index as u8);
@@ -274,7 +275,8 @@ mod tests {
         IS_MENDED.set(is_mended);
         let mut registry = Registry::new().with::<Glass>();
         let levels = registry.kinds().into_iter().chain(registry.further_levels()).collect();
-        let (mut timers, mut published) = (Timers::default(), Published::default());
+        let mut timers = Timers::default();
+        let mut published = Published::default();
         let open = OpenResource {
             path: "/glass".into(),
             kind: <Glass as Resource>::KIND.into(),
@@ -284,7 +286,8 @@ mod tests {
         let fall = Operation { instance: InstanceId(1), number: 1 };
         let commands = [Envelope::Open(open), Envelope::Operation(fall, Bytes::from_static(&[0x80]))];
         for (index, command) in (1..).zip(commands) {
-            let (session, time) = (Some(SessionId(1)), ClusterTime::ZERO);
+            let session = Some(SessionId(1));
+            let time = ClusterTime::ZERO;
             let (index, sequence) = (Index(index), Sequence(index));
             let mut cx =
                 EntryContext::new(index, time, session, sequence, &levels, &mut timers, &mut published);
@@ -297,7 +300,8 @@ mod tests {
             reason: "it broke".into(),
             decided_in: Term(1),
         };
-        let (index, sequence) = (Index(3), Sequence::ZERO);
+        let index = Index(3);
+        let sequence = Sequence::ZERO;
         let cx =
             EntryContext::new(index, ClusterTime::ZERO, None, sequence, &levels, &mut timers, &mut published);
         registry.stop(&cx, &stop);

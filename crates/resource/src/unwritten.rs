@@ -179,7 +179,8 @@ pub(crate) fn read_reply(session: &dyn Session, path: &str, reply: &Bytes) -> Op
         return Some((reply, false));
     }
     if codec::from_bytes::<Note>(&rest).ok()? == Note::Unannounced {
-        let (path, kind) = (path.into(), LEVEL.into());
+        let path = path.into();
+        let kind = LEVEL.into();
         let open = OpenResource { path, kind, configuration: Bytes::new(), sharing: Sharing::Shared };
         session.submit_detached(Envelope::Open(open).encode());
     }

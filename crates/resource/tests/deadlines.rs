@@ -87,7 +87,8 @@ proptest! {
         let clocks = ready(DistributedClocks::open(&cluster.session(), "/clocks")).unwrap();
         let mut events = clocks.events();
         ready(clocks.watch(0)).unwrap();
-        let (mut now, mut model) = (0, BTreeMap::<u8, u64>::new());
+        let mut now = 0;
+        let mut model = BTreeMap::<u8, u64>::new();
         for step in steps {
             match step {
                 Step::Set(key, after) => {

@@ -90,7 +90,8 @@ fn a_logged_argument_or_configuration_of_any_depth_takes_effect() {
     let nest = |levels: usize| Bytes::from([vec![1; levels], vec![0]].concat());
     let mut registry = Registry::new().with::<Shelf>();
     let levels = registry.kinds().into_iter().collect();
-    let (mut timers, mut published) = (Timers::default(), Published::default());
+    let mut timers = Timers::default();
+    let mut published = Published::default();
     let mut apply = |index, envelope: Envelope| {
         let (index, sequence, session) = (Index(index), Sequence(index), Some(SessionId(1)));
         let mut cx = atomix_session::Context::new(
@@ -104,7 +105,8 @@ fn a_logged_argument_or_configuration_of_any_depth_takes_effect() {
         );
         registry.apply(&mut cx, &envelope.encode())
     };
-    let (path, kind) = ("/shelf".into(), Shelf::KIND.into());
+    let path = "/shelf".into();
+    let kind = Shelf::KIND.into();
     apply(
         1,
         Envelope::Open(OpenResource { path, kind, configuration: nest(100_000), sharing: Sharing::Own }),

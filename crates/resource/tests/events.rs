@@ -35,7 +35,8 @@ fn pair() -> (Loopback, Arc<dyn Session>, Arc<dyn Session>) {
 #[test]
 fn e5_all_events_after_a_registration_arrive_and_before_the_reply() {
     let (loopback, ada, bob) = pair();
-    let (hers, his) = (handle(&ada, "/desk"), handle(&bob, "/desk"));
+    let hers = handle(&ada, "/desk");
+    let his = handle(&bob, "/desk");
     ready(hers.command(&Sit)).unwrap();
     ready(hers.command(&Leave)).unwrap();
     let (seen, _subscription) = watch(&his);
@@ -96,7 +97,8 @@ fn a_dropped_subscription_gets_no_events_and_drops_its_sink() {
 #[test]
 fn acknowledged_events_are_removed_even_if_the_session_submits_nothing() {
     let (loopback, ada, bob) = pair();
-    let (hers, his) = (handle(&ada, "/desk"), handle(&bob, "/desk"));
+    let hers = handle(&ada, "/desk");
+    let his = handle(&bob, "/desk");
     let (seen, _subscription) = watch(&hers);
     for _ in 0..5_000 {
         ready(his.command(&Sit)).unwrap();

@@ -45,7 +45,9 @@ impl Replica {
     }
 
     fn open(&mut self) -> OpenReply {
-        let (path, kind, configuration) = ("/desk".into(), Desk::KIND.into(), Bytes::new());
+        let path = "/desk".into();
+        let kind = Desk::KIND.into();
+        let configuration = Bytes::new();
         let open = Envelope::Open(OpenResource { path, kind, configuration, sharing: Sharing::Own });
         codec::from_bytes(&self.apply(&open.encode())).expect("a reply to an opening")
     }
@@ -61,7 +63,9 @@ impl Replica {
     /// Sends a query in the same way.
     fn ask(&self, number: u16) -> OperationStatus {
         let operation = envelope::Operation { instance: InstanceId(1), number };
-        let (index, time, levels) = (Index(self.index), ClusterTime(0), &self.levels);
+        let index = Index(self.index);
+        let time = ClusterTime(0);
+        let levels = &self.levels;
         let cx = QueryContext { index, time, session: SESSION, levels };
         let reply = self.registry.query(&cx, &Envelope::Operation(operation, Bytes::new()).encode());
         codec::take_from_bytes(&reply).expect("a status").0
@@ -86,7 +90,8 @@ fn a_kind_without_a_level_is_never_opened() {
 
 #[test]
 fn all_binaries_refuse_operations_above_the_level() {
-    let (mut old, mut new) = (Replica::new(3, 3), Replica::new(u16::MAX, 3));
+    let mut old = Replica::new(3, 3);
+    let mut new = Replica::new(u16::MAX, 3);
     for replica in [&mut old, &mut new] {
         assert!(matches!(replica.open(), OpenReply::Opened { .. }));
         assert_eq!(replica.operate(3), OperationStatus::Ok);
@@ -100,7 +105,8 @@ fn all_binaries_refuse_operations_above_the_level() {
 
 #[test]
 fn rule_m2_queries_above_the_level_are_refused_too() {
-    let (mut old, mut new) = (Replica::new(31, 31), Replica::new(u16::MAX, 31));
+    let mut old = Replica::new(31, 31);
+    let mut new = Replica::new(u16::MAX, 31);
     for replica in [&mut old, &mut new] {
         replica.open();
         assert_eq!(replica.ask(32), OperationStatus::UnknownOperation);

@@ -70,7 +70,8 @@ fn stopped<T>(result: Result<T, ResourceError>) -> String {
 
 #[test]
 fn m5_a_panic_stops_the_resource_until_the_code_is_mended() {
-    let (old, new) = (|| Registry::new().with::<first::Till>(), || Registry::new().with::<second::Till>());
+    let old = || Registry::new().with::<first::Till>();
+    let new = || Registry::new().with::<second::Till>();
     let loopback = Loopback::new(old());
     let (session, guest) = (loopback.session(), loopback.session());
     let till = ready(first::DistributedTill::open(&session, "/a")).unwrap();

@@ -25,7 +25,8 @@ pub(crate) struct NoticeLog {
 
 impl NoticeLog {
     pub(crate) fn write(&mut self, now: LocalTime, status: &Status, notice: &Notice) {
-        let (server, term) = (status.server.map_or(0, |id| id.0), status.term.0);
+        let server = status.server.map_or(0, |id| id.0);
+        let term = status.term.0;
         let Notice::Denied { client, host, denial } = notice else { return log(server, term, notice) };
         if let Some(suppressed) = self.admit_denial(now) {
             info!(server, term, client, host, suppressed, "a client was refused: {denial}");
@@ -203,7 +204,8 @@ mod tests {
 
     #[test]
     fn denials_beyond_the_rate_are_counted_in_the_next_line() {
-        let (mut log, start) = (NoticeLog::default(), LocalTime::ZERO);
+        let mut log = NoticeLog::default();
+        let start = LocalTime::ZERO;
         assert_eq!((0..25).filter_map(|_| log.admit_denial(start)).collect::<Vec<_>>(), [0; 10]);
         assert_eq!(log.admit_denial(start + PERIOD / 2), None);
         assert_eq!(log.admit_denial(start + PERIOD), Some(16));

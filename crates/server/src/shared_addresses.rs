@@ -20,7 +20,8 @@ pub(crate) async fn shared_addresses(
     recovered: &Recovered,
 ) -> Vec<Address> {
     let Some(configuration) = &recovered.configuration else { return Vec::new() };
-    let (mut shared, end) = (Vec::new(), Instant::now() + PATIENCE);
+    let mut shared = Vec::new();
+    let end = Instant::now() + PATIENCE;
     for address in options.bootstrap.iter().chain(&options.join) {
         let is_known = *address == options.address
             || configuration.members.iter().any(|member| member.peer_address == *address);

@@ -156,7 +156,8 @@ mod tests {
     fn spans_are_limited_and_end_with_their_link() {
         let mut spans = Spans::new();
         for number in 0..MOST_SPANS as u64 + 10 {
-            let (session, sequence) = (SessionId(number), Sequence(number));
+            let session = SessionId(number);
+            let sequence = Sequence(number);
             let header = CommandHeader {
                 session,
                 sequence,

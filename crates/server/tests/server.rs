@@ -67,7 +67,8 @@ async fn within<T>(future: impl Future<Output = T>) -> T {
 
 #[tokio::test]
 async fn it_is_found_again_as_it_was() {
-    let (network, storage) = (MemoryNetwork::new(), MemoryStorage::new());
+    let network = MemoryNetwork::new();
+    let storage = MemoryStorage::new();
     let mut before = None;
     for _ in 0..3 {
         let server = start(&network, &storage, alone()).await.expect("it starts");
@@ -102,7 +103,8 @@ async fn dropping_it_stops_it() {
 
 #[tokio::test]
 async fn a_leader_that_is_shut_down_has_handed_over() {
-    let (network, names) = (MemoryNetwork::new(), ["one", "two", "three"]);
+    let network = MemoryNetwork::new();
+    let names = ["one", "two", "three"];
     let mut servers = Vec::new();
     for name in names {
         let options = ServerOptions::new(name, names);
@@ -113,7 +115,9 @@ async fn a_leader_that_is_shut_down_has_handed_over() {
     }
     let leads = servers.iter().position(|server| server.status().leader == server.status().server);
     let leader = servers.remove(leads.expect("ready"));
-    let (server, term, statuses) = (leader.status().server, leader.status().term, leader.statuses());
+    let server = leader.status().server;
+    let term = leader.status().term;
+    let statuses = leader.statuses();
     within(leader.shutdown()).await.expect("it had not failed");
     let last = statuses.borrow().clone();
     assert!(last.leader.is_some() && last.leader != server, "it knows who took over: {last:?}");

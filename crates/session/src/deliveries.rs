@@ -169,8 +169,8 @@ impl Deliveries {
         if events.peek().is_none() {
             return Vec::new();
         }
-        let (left, unsent) =
-            (table.backlog(session, delivery.acknowledged), table.backlog(session, link.sent));
+        let left = table.backlog(session, delivery.acknowledged);
+        let unsent = table.backlog(session, link.sent);
         let mut in_flight = Backlog {
             events: left.events.saturating_sub(unsent.events),
             bytes: left.bytes.saturating_sub(unsent.bytes),
@@ -269,7 +269,8 @@ impl Delivery {
     fn to_trim(&self, table: &Table, session: SessionId) -> Option<Acknowledged> {
         let info = table.session(session)?;
         let any = untrimmed(table, session, self.acknowledged).events > 0 || self.has_replies(&info);
-        let (event, lowest_unanswered) = (self.acknowledged, self.lowest_unanswered);
+        let event = self.acknowledged;
+        let lowest_unanswered = self.lowest_unanswered;
         any.then_some(Acknowledged { session, event, lowest_unanswered })
     }
 }
@@ -294,7 +295,8 @@ impl EventFrame {
 
 /// Returns the events in a session's outbox that are acknowledged but not trimmed.
 fn untrimmed(table: &Table, session: SessionId, acknowledged: Index) -> Backlog {
-    let (all, left) = (table.backlog(session, Index::ZERO), table.backlog(session, acknowledged));
+    let all = table.backlog(session, Index::ZERO);
+    let left = table.backlog(session, acknowledged);
     Backlog { events: all.events - left.events, bytes: all.bytes - left.bytes }
 }
 

@@ -126,7 +126,8 @@ impl SharedCore {
         // Declared before the lock is taken, so that it is dropped after the lock is free. Dropping a sink
         // may call the session.
         let mut panicked = Vec::new();
-        let (mut inner, mut rest) = (self.lock(), Vec::new());
+        let mut inner = self.lock();
+        let mut rest = Vec::new();
         for output in outputs {
             match output {
                 Output::Completed(sequence, result) => {

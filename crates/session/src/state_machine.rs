@@ -272,7 +272,8 @@ impl<'a> Context<'a> {
         self.tally = Tally::default();
         let mut used: BTreeMap<SessionId, u64> = BTreeMap::new();
         for (place, event) in std::mem::take(events).into_iter().enumerate() {
-            let (bytes, may_be_missed) = (charge(&event), place >= savepoint.events);
+            let bytes = charge(&event);
+            let may_be_missed = place >= savepoint.events;
             // The instances of a session share one body.
             let mut has_room = BTreeMap::new();
             let (told, left_out): (Vec<_>, Vec<_>) = event.to.into_iter().partition(|(session, _)| {

@@ -81,7 +81,8 @@ mod tests {
 
     #[test]
     fn each_session_counts_its_own_events_and_each_body_once() {
-        let (mut tally, mut events) = (Tally::default(), vec![event(500, &[1, 1])]);
+        let mut tally = Tally::default();
+        let mut events = vec![event(500, &[1, 1])];
         let mut above =
             |events: &[Publication], next| Vec::from_iter(tally.sessions_above(1_000, events, &next));
         assert_eq!(above(&events, event(420, &[1])), []);

@@ -204,7 +204,8 @@ impl Disk for SimDisk {
 
     fn write_at(&mut self, name: &str, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         before(Change::Write);
-        let (mut image, bytes) = (self.0.lock(), parts.concat());
+        let mut image = self.0.lock();
+        let bytes = parts.concat();
         let more = (offset as usize + bytes.len()).saturating_sub(image.file(name)?.data.len());
         image.check_room(more)?;
         image.file(name)?.write(offset as usize, bytes);

@@ -36,7 +36,8 @@ impl State {
         self.note(0, text.as_bytes());
         self.journal.has_faults |= source == Source::Fault;
         let machine = machine.map(|machine| self.machines[machine].name.clone()).unwrap_or_default();
-        let (time, digest) = (Duration::from_micros(self.now), self.journal.digest);
+        let time = Duration::from_micros(self.now);
+        let digest = self.journal.digest;
         self.journal.timeline.push(Line { time, machine, source, text, digest });
     }
 

@@ -172,7 +172,8 @@ impl SegmentHeader {
 
     pub(crate) fn decode(header: &[u8; HEADER]) -> Decoded<SegmentHeader> {
         check_preamble(header, LOG_MAGIC).map(|()| {
-            let (segment, skipped) = (u64_at(header, 16), u32_at(header, 52));
+            let segment = u64_at(header, 16);
+            let skipped = u32_at(header, 52);
             let follows = segment.saturating_sub(1).saturating_sub(skipped.into());
             SegmentHeader {
                 segment,

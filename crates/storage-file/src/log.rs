@@ -52,7 +52,8 @@ impl Log {
         survey: &Survey,
     ) -> Result<Log, StorageError> {
         let spares = Spares::resume(disk, options, &survey.listing)?;
-        let (damaged, restarts) = (survey.is_log_damaged(), survey.restarts());
+        let damaged = survey.is_log_damaged();
+        let restarts = survey.restarts();
         let catalog =
             if restarts { Catalog::after(survey.usable_snapshot()) } else { survey.scanned.catalog.clone() };
         let mut tail = survey.scanned.tail.filter(|_| !restarts);

@@ -144,7 +144,8 @@ mod tests {
 
     #[test]
     fn names_come_back_in_order() {
-        let (older, newer) = (EntryId::new(Term(9), Index(5)), EntryId::new(Term(2), Index(0x10)));
+        let older = EntryId::new(Term(9), Index(5));
+        let newer = EntryId::new(Term(2), Index(0x10));
         let names =
             [segment(0x10), segment(9), snapshot(newer), snapshot(older), MARK.into(), UNPUBLISHED.into()];
         let others = [MANIFESTS[1], SPARE, RESERVE, "lock", "notes.txt"];

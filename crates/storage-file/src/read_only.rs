@@ -55,7 +55,8 @@ impl Storage for ReadOnlyStorage {
             std::mem::take(&mut survey.scanned.kept).into_iter().for_each(entry);
         }
         let Manifest { identity, hard_state, configuration, .. } = survey.manifest();
-        let (abstention, damage) = (survey.repair_until(), survey.damage());
+        let abstention = survey.repair_until();
+        let damage = survey.damage();
         let snapshot = survey.snapshots.newest.clone();
         self.survey = Some(survey);
         Ok(Recovered { identity, hard_state, configuration, abstention, snapshot, damage })

@@ -96,7 +96,9 @@ impl Snapshots {
     /// If the device refused.
     pub(crate) fn recover(disk: &mut dyn Disk, files: &[(EntryId, u64)]) -> Result<Snapshots, StorageError> {
         let mut list = SnapshotList::default();
-        let (mut newest, mut damaged, mut foreign) = (None, Vec::new(), None);
+        let mut newest = None;
+        let mut damaged = Vec::new();
+        let mut foreign = None;
         for (last, length) in files.iter().rev() {
             if newest.is_some() {
                 list.published.insert(0, (*last, None));
@@ -229,7 +231,9 @@ pub(crate) fn verify(
     if meta.last != last || meta.size != size {
         return Ok(Decoded::Invalid);
     }
-    let (mut crc, mut pieces, mut data) = (0, Pieces::default(), vec![0; VERIFIED]);
+    let mut crc = 0;
+    let mut pieces = Pieces::default();
+    let mut data = vec![0; VERIFIED];
     while pieces.size < size {
         let wanted = usize::try_from(size - pieces.size).unwrap_or(usize::MAX).min(VERIFIED);
         if read(data_at(pieces.size), &mut data[..wanted])? < wanted {

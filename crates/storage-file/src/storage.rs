@@ -49,7 +49,8 @@ impl FileStorage {
     /// If `options` has too short segments.
     pub fn open(disk: Box<dyn Disk>, options: FileOptions) -> Result<FileStorage, StorageError> {
         if options.segment_bytes < FileOptions::SEGMENT_BYTES_MIN {
-            let (least, given) = (FileOptions::SEGMENT_BYTES_MIN, options.segment_bytes);
+            let least = FileOptions::SEGMENT_BYTES_MIN;
+            let given = options.segment_bytes;
             return Err(StorageError::Unusable(format!(
                 "a segment must have at least {least} bytes, but the options say {given}"
             )));
@@ -95,7 +96,8 @@ impl FileStorage {
         // Files may have been renamed or created right before a crash, so their names may not be durable yet.
         disk.sync_dir().map_err(failed("sync", "the data directory"))?;
         let damage = survey.damage();
-        let (start, conflicting) = (survey.usable_snapshot(), survey.is_conflicting());
+        let start = survey.usable_snapshot();
+        let conflicting = survey.is_conflicting();
         let Survey { snapshots, facts, scanned, .. } = survey;
         let mut open = Open { manifests, log, snapshots, compactable: Index::ZERO };
         if conflicting {
@@ -293,7 +295,8 @@ impl Storage for FileStorage {
     fn reader(&mut self) -> Result<Box<dyn StorageReader>, StorageError> {
         self.run(|disk, open| {
             let disk = disk.fork().map_err(failed("open", "the data directory"))?;
-            let (catalog, list) = (open.log.catalog().clone(), open.snapshots.list.clone());
+            let catalog = open.log.catalog().clone();
+            let list = open.snapshots.list.clone();
             Ok(Box::new(FileReader { disk, catalog, list }) as Box<dyn StorageReader>)
         })
     }

@@ -115,7 +115,8 @@ impl<'a, 'b> Window<'a, 'b> {
         found: &mut dyn FnMut(u64, &RecordHeader) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
         let segment = self.segment;
-        let (mut at, mut places) = (from, Vec::new());
+        let mut at = from;
+        let mut places = Vec::new();
         loop {
             let length = self.chunk(at)?.len() as u64;
             if length == 0 {
@@ -156,7 +157,8 @@ impl<'a, 'b> Window<'a, 'b> {
 
     /// Returns the payload of the record at `offset`. `length` is the length from its header.
     pub(crate) fn payload(&mut self, offset: u64, length: u32) -> Result<Bytes, StorageError> {
-        let (offset, length) = (offset + HEADER as u64, length as usize);
+        let offset = offset + HEADER as u64;
+        let length = length as usize;
         if self.place(offset, length).is_none() {
             self.load(offset, length)?;
         }

@@ -142,7 +142,8 @@ fn find(image: Image, written: &Written, text: &str) -> Found {
     if model.is(&found) {
         return if found.recovered.damage.is_empty() { Found::Unchanged } else { Found::Mended };
     }
-    let (recovered, wanted) = (&found.recovered, &model.recovered);
+    let recovered = &found.recovered;
+    let wanted = &model.recovered;
     assert_eq!(
         (recovered.identity, recovered.hard_state, &recovered.configuration),
         (wanted.identity, wanted.hard_state, &wanted.configuration),
@@ -261,7 +262,8 @@ fn flipped_bits_without_a_mark() {
     written.image.remove("mark");
     let mut before = Model::default();
     log()[..log().len() - 1].iter().for_each(|step| before.apply(step));
-    let (mut tally, mut torn) = (Tally::default(), 0);
+    let mut tally = Tally::default();
+    let mut torn = 0;
     for name in segments(&written.image) {
         for at in 0..written.image.used(&name) {
             let mut damaged = written.image.clone();

@@ -31,7 +31,8 @@ fn folder(path: &Path) -> Vec<(String, Vec<u8>, u32, std::time::SystemTime)> {
         .unwrap()
         .map(|item| {
             let item = item.unwrap();
-            let (name, metadata) = (item.file_name().into_string().unwrap(), item.metadata().unwrap());
+            let name = item.file_name().into_string().unwrap();
+            let metadata = item.metadata().unwrap();
             let modified = metadata.modified().unwrap();
             (name, std::fs::read(item.path()).unwrap(), metadata.permissions().mode(), modified)
         })

@@ -66,7 +66,8 @@ pub(crate) fn stored(
     transaction: &ReadTransaction,
     last: EntryId,
 ) -> Result<Option<StoredSnapshot>, Problem> {
-    let (index, term) = (last.index.0, last.term.0);
+    let index = last.index.0;
+    let term = last.term.0;
     let Some(value) = transaction.open_table(SNAPSHOTS)?.get((index, term))? else { return Ok(None) };
     match decode::<StoredSnapshot>(&key_of(index, term), value.value()) {
         Some(stored) => Ok(Some(stored)),

@@ -106,7 +106,8 @@ fn examine_snapshots(
     repair: &mut Repair,
 ) -> Result<(SnapshotList, Option<Index>), Problem> {
     let mut list = SnapshotList::default();
-    let (mut kept, mut lost) = (Vec::new(), None);
+    let mut kept = Vec::new();
+    let mut lost = None;
     // An empty snapshot has a generation, but no pieces.
     let mut next_generation = 0;
     for item in transaction.open_table(SNAPSHOTS)?.iter()?.rev() {

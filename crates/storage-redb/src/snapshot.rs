@@ -56,7 +56,8 @@ pub(crate) fn publish(
             remove(transaction, meta.last, None)?;
         }
         remove(transaction, last, Some(generation))?;
-        let (index, term) = (last.index.0, last.term.0);
+        let index = last.index.0;
+        let term = last.term.0;
         let value = encode(&key_of(index, term), &(meta, generation));
         transaction.open_table(SNAPSHOTS)?.insert((index, term), value.as_slice())?;
         Ok(())
@@ -72,7 +73,8 @@ pub(crate) fn remove(
     last: EntryId,
     stays: Option<u64>,
 ) -> Result<(), Problem> {
-    let (index, term) = (last.index.0, last.term.0);
+    let index = last.index.0;
+    let term = last.term.0;
     let mut table = transaction.open_table(SNAPSHOTS)?;
     let removed = table.remove((index, term))?;
     let stored = removed.and_then(|value| decode::<StoredSnapshot>(&key_of(index, term), value.value()));

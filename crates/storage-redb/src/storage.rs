@@ -209,7 +209,8 @@ impl Storage for RedbStorage {
             if batch.is_empty() {
                 return Ok(());
             }
-            let (before, has_uncertain_batch) = (this.last(), this.has_uncertain_batch);
+            let before = this.last();
+            let has_uncertain_batch = this.has_uncertain_batch;
             let last = check(batch, before);
             let bytes = batch.entries.iter().map(Entry::weight).sum();
             let written = this

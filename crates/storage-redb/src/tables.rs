@@ -107,7 +107,8 @@ pub(crate) fn decode_entry(index: Index, value: &[u8]) -> Result<Option<Entry>, 
             "this version does not know the kind of entry {index}"
         )));
     };
-    let (term, time) = (Term(fields.get_u64_le()), ClusterTime(fields.get_u64_le()));
+    let term = Term(fields.get_u64_le());
+    let time = ClusterTime(fields.get_u64_le());
     Ok(Some(Entry { id: EntryId::new(term, index), time, kind, payload: Bytes::copy_from_slice(payload) }))
 }
 

@@ -147,7 +147,8 @@ mod tests {
         if check_file(&path) {
             return; // This file system stores no creation time.
         }
-        let (copy, time) = (std::fs::read(&path).expect("reads"), std::fs::metadata(&path).expect("reads"));
+        let copy = std::fs::read(&path).expect("reads");
+        let time = std::fs::metadata(&path).expect("reads");
         std::thread::sleep(2 * SLACK);
         assert!(!check_file(&path), "a restart");
         let original = OpenOptions::new().write(true).open(&path).expect("the file opens");

@@ -19,7 +19,8 @@ pub fn load(reader: &mut dyn StorageReader, meta: &SnapshotMeta) -> Result<Bytes
         match reader.snapshot(meta.last, whole.len() as u64, left.min(READ_BYTES))? {
             Some(data) if !data.is_empty() => whole.extend_from_slice(&data),
             _ => {
-                let (missing, last) = (meta.size - whole.len() as u64, meta.last);
+                let missing = meta.size - whole.len() as u64;
+                let last = meta.last;
                 return Err(StorageError::Corrupt(format!(
                     "the last {missing} bytes of the snapshot at {last} are missing"
                 )));

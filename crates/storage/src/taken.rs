@@ -50,7 +50,8 @@ mod tests {
     use super::*;
 
     fn entry(index: u64) -> Entry {
-        let (id, payload) = (EntryId::new(Term(1), Index(index)), Bytes::from_static(b"put"));
+        let id = EntryId::new(Term(1), Index(index));
+        let payload = Bytes::from_static(b"put");
         Entry { id, time: ClusterTime::ZERO, kind: EntryKind::Session, payload }
     }
 

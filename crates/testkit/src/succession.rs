@@ -21,7 +21,8 @@ pub fn has_quorum(configuration: &Configuration, holds: impl Fn(&Member) -> bool
 /// learners become voters. No id is given twice.
 pub fn follows(before: &Configuration, next: &Configuration) -> Result<(), &'static str> {
     let voters = |configuration: &Configuration| configuration.voters().collect::<Vec<_>>();
-    let (old, new) = (voters(before), voters(next));
+    let old = voters(before);
+    let new = voters(next);
     match (&before.outgoing_voters, &next.outgoing_voters) {
         (None, None) if old != new => return Err("the voters change without joint consensus"),
         (None, Some(outgoing)) if *outgoing != old => {

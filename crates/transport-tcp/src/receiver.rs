@@ -84,7 +84,8 @@ impl TcpReceiver {
             })
         }))?;
         // A read that did not fill its room has emptied the socket.
-        let (mut taken, mut filled) = (read, read == READ_BYTES);
+        let mut taken = read;
+        let mut filled = read == READ_BYTES;
         while filled && taken < CALL_BYTES {
             // The length field of a frame is not trusted: the buffer grows only with the bytes that have
             // arrived.
@@ -156,7 +157,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         near.set_nodelay(true).unwrap();
-        let (far, options) = (listener.accept().await.unwrap().0, TcpOptions::default());
+        let far = listener.accept().await.unwrap().0;
+        let options = TcpOptions::default();
         (
             near,
             TcpReceiver {
@@ -173,7 +175,8 @@ mod tests {
     /// Delivers a byte after some seconds. Never waits, because a wait would move the paused clock.
     async fn deliver((near, far): &mut (TcpStream, TcpReceiver), seconds: u64, byte: u8) -> Received {
         advance(Duration::from_secs(seconds)).await;
-        let (before, mut received) = (far.buffer.len(), poll(far).await);
+        let before = far.buffer.len();
+        let mut received = poll(far).await;
         near.write_all(&[byte]).await.unwrap();
         while received.is_pending() && far.buffer.len() == before {
             yield_now().await;
@@ -184,7 +187,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_trickled_frame_runs_out_of_time() {
-        let (mut pair, bytes) = (pair().await, header(&[]));
+        let mut pair = pair().await;
+        let bytes = header(&[]);
         for byte in &bytes[..10] {
             assert_eq!(deliver(&mut pair, 3, *byte).await, Poll::Pending);
         }
@@ -210,7 +214,8 @@ mod tests {
     async fn an_idle_connection_keeps_no_buffer_and_no_timer() {
         let (mut near, mut far) = pair().await;
         for payload in [vec![7; 10], vec![7; 1 << 20]] {
-            let (bytes, mut frames) = ([&header(&payload), &payload[..]].concat(), Vec::new());
+            let bytes = [&header(&payload), &payload[..]].concat();
+            let mut frames = Vec::new();
             let (sent, received) = tokio::join!(near.write_all(&bytes), far.receive(&mut frames));
             assert!(sent.is_ok() && received == Ok(true) && frames == [payload]);
             assert_eq!(poll(&mut far).await, Poll::Pending);

@@ -44,7 +44,8 @@ impl TcpSender {
 impl FrameSender for TcpSender {
     async fn send(&mut self, frames: &mut Vec<Bytes>) -> Result<(), TransportError> {
         if let Some(frame) = frames.iter().find(|frame| frame.len() > self.limit) {
-            let (length, limit) = (frame.len(), self.limit);
+            let length = frame.len();
+            let limit = self.limit;
             return Err(TransportError::BadFrame(format!("{length} bytes are above the limit of {limit}")));
         }
         let mut pieces = Self::lay_out(frames);

@@ -109,7 +109,8 @@ fn check_own(
         };
         certificate.error(failure.about("the certificate"))
     };
-    let (mut chain, now) = (certificate.certificates()?, UnixTime::now());
+    let mut chain = certificate.certificates()?;
+    let now = UnixTime::now();
     // Some tools write a chain with the CA first.
     let leaf = chain.iter().position(|der| Holder::of(der).is_ok()).unwrap_or(0);
     chain.swap(0, leaf);
@@ -189,7 +190,8 @@ impl Store {
         if contents == origin.in_use {
             return Ok(());
         }
-        let (old, new) = (self.current(), Credentials::check(&contents)?);
+        let old = self.current();
+        let new = Credentials::check(&contents)?;
         if let Some(old) = old.holder()
             && !new
                 .holder()
@@ -204,7 +206,8 @@ impl Store {
         if let Some((old, new)) = old.holder().zip(new.holder())
             && old.is_another_server_than(new)
         {
-            let (old, new) = (old.server_names.join(", "), new.server_names.join(", "));
+            let old = old.server_names.join(", ");
+            let new = new.server_names.join(", ");
             return Err(TlsError::Invalid(format!(
                 "the new TLS certificate is for the server {new}, but this is {old}. To change the address, restart"
             )));

@@ -146,7 +146,8 @@ impl FailureLog {
     }
 
     pub(crate) fn record(&self, remote: &str, failure: &Failure) {
-        let (cause, now) = (failure.cause.label, Instant::now());
+        let cause = failure.cause.label;
+        let now = Instant::now();
         metrics::counter!(FAILURES, "cause" => cause).increment(1);
         let mut causes = self.0.lock();
         let (next, suppressed) = causes.entry(cause).or_insert((now, 0));

@@ -72,7 +72,8 @@ impl Handshake {
     }
 
     pub(crate) async fn accept(&mut self, store: Arc<Store>) -> Result<rustls::Connection, Failure> {
-        let (first, endpoint) = (self.next().await?, self.endpoint);
+        let first = self.next().await?;
+        let endpoint = self.endpoint;
         let tls = self.workers.run(move || store.refresh().accept(endpoint)).await?;
         let mut tls = self.exchange(tls, first).await?;
         tls.writer().write_all(&[ACCEPTED]).map_err(|error| Cause::PROTOCOL.with(error))?;

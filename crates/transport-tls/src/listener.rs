@@ -123,7 +123,9 @@ async fn serve(
 ) -> TransportError {
     // Not the workers of `transport`: a server's own dials must not wait behind its clients.
     let workers = Workers::default();
-    let (mut tasks, mut pending, mut distrusted) = (JoinSet::new(), HashMap::new(), HashMap::new());
+    let mut tasks = JoinSet::new();
+    let mut pending = HashMap::new();
+    let mut distrusted = HashMap::new();
     let mut sweep = interval(SWEEP);
     sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -153,7 +155,8 @@ fn evict(pending: &mut HashMap<Id, Pending>, distrusted: &mut HashMap<String, In
         *hosts.entry(entry.host.clone()).or_default() += 1;
     }
     let share = if pending.len() < HANDSHAKES { HANDSHAKES_PER_HOST } else { (HANDSHAKES - 1) / hosts.len() };
-    let (share, now) = (share.min(HANDSHAKES_PER_HOST), Instant::now());
+    let share = share.min(HANDSHAKES_PER_HOST);
+    let now = Instant::now();
     distrusted.retain(|_, until| *until > now);
     pending.retain(|_, entry| {
         let Some((since, patience)) = *entry.waiting.lock() else { return true };

@@ -177,7 +177,8 @@ impl TlsReceiver {
             if !are_records(&frame) {
                 return Err(broken("a frame does not consist of whole records"));
             }
-            let (mut tls, mut rest) = (self.session.tls.lock(), &frame[..]);
+            let mut tls = self.session.tls.lock();
+            let mut rest = &frame[..];
             while !rest.is_empty() {
                 if tls.read_tls(&mut rest).map_err(broken)? == 0 {
                     return Err(broken("records follow the end of the session"));

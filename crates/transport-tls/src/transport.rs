@@ -64,7 +64,8 @@ impl TlsTransport {
     /// If a file can't be read, if the key does not match, or if another end with these CAs would refuse the
     /// certificate.
     pub fn new(inner: Arc<dyn Transport>, files: TlsFiles) -> Result<Self, TlsError> {
-        let (store, workers) = (Arc::new(Store::open(files)?), Workers::default());
+        let store = Arc::new(Store::open(files)?);
+        let workers = Workers::default();
         FailureLog::register();
         Ok(TlsTransport { inner, endpoint: Endpoint::Server, store, failures: Arc::default(), workers })
     }
@@ -104,7 +105,8 @@ impl Transport for TlsTransport {
             self.failures.record(address, &failure);
             TransportError::Unreachable { address: address.into(), reason: failure.to_string() }
         };
-        let (store, endpoint) = (self.store.clone(), self.endpoint);
+        let store = self.store.clone();
+        let endpoint = self.endpoint;
         let name = expected_name(endpoint, host(address)).map_err(failed)?;
         // The first flight is ready before the connection exists, because a busy listener drops silent
         // connections.

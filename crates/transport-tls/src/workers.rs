@@ -42,7 +42,8 @@ impl Workers {
         let mut queue = self.0.lock();
         queue.jobs.push_back(job);
         if Arc::strong_count(&queue.threads) <= THREADS {
-            let (shared, thread) = (self.0.clone(), queue.threads.clone());
+            let shared = self.0.clone();
+            let thread = queue.threads.clone();
             drop(queue);
             spawn_blocking(move || {
                 loop {

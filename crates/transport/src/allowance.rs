@@ -27,7 +27,9 @@ impl Allowance {
     /// Returns a second share of the same total, for a receiver that wraps another one.
     #[must_use]
     pub fn share(&self) -> Self {
-        let (total, inbox, refusals) = (self.total.clone(), self.inbox.clone(), self.refusals.clone());
+        let total = self.total.clone();
+        let inbox = self.inbox.clone();
+        let refusals = self.refusals.clone();
         Allowance { total, own: 0, limit: self.limit, inbox, refusals }
     }
 
@@ -83,7 +85,8 @@ impl Allowances {
         }
         let host = connection.remote.rsplit_once(':').map_or(&*connection.remote, |(host, _)| host);
         let total = self.totals.entry((connection.peer.clone(), host.into())).or_default().clone();
-        let (inbox, refusals) = (inbox.clone(), self.refusals.clone());
+        let inbox = inbox.clone();
+        let refusals = self.refusals.clone();
         connection.receiver.limit(Allowance { total, own: 0, limit, inbox, refusals });
     }
 

@@ -190,7 +190,8 @@ impl Links {
 
     /// Accepts connections from `listener` from now on.
     pub fn serve(&mut self, mut listener: Box<dyn Listener>) {
-        let (notifier, room) = (self.ordinary.notifier.clone(), Arc::new(Semaphore::new(ACCEPTED)));
+        let notifier = self.ordinary.notifier.clone();
+        let room = Arc::new(Semaphore::new(ACCEPTED));
         self.listening = Some(Task::spawn(async move {
             while let Ok(connection) = listener.accept().await {
                 let Ok(permit) = room.clone().acquire_owned().await else { return };
@@ -205,8 +206,10 @@ impl Links {
     /// be new.
     pub fn dial(&mut self, link: u64, address: &str) {
         let inbox = Inbox::new(link, &self.ordinary);
-        let (transport, reporter) = (self.transport.clone(), inbox.clone());
-        let (address, patience) = (address.to_owned(), self.limits.connect_timeout);
+        let transport = self.transport.clone();
+        let reporter = inbox.clone();
+        let address = address.to_owned();
+        let patience = self.limits.connect_timeout;
         let task = Task::spawn(async move {
             let connected = match timeout(patience, transport.connect(&address)).await {
                 Ok(connected) => connected,

@@ -184,7 +184,8 @@ async fn adopted(seconds: u64) -> (Links, Vec<Connection>, Arc<Mutex<Vec<u64>>>)
     let network = MemoryNetwork::new();
     let mut listener = network.listen("here").await.expect("free");
     let mut links = Links::new(Arc::new(network.clone()), limits());
-    let (mut far, writes) = (Vec::new(), Arc::default());
+    let mut far = Vec::new();
+    let writes = Arc::default();
     for link in 0..4 {
         far.push(network.connect("here").await.expect("listening"));
         let sender = Box::new(Slow { link, time: Duration::from_secs(seconds), writes: Arc::clone(&writes) });

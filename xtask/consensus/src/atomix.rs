@@ -112,7 +112,9 @@ struct Driver {
 
 impl Driver {
     async fn run(mut self, mut receiver: mpsc::Receiver<Event>, clock_start: Duration) {
-        let (began, mut ticks, mut events) = (Instant::now(), tokio::time::interval(TICK), Vec::new());
+        let began = Instant::now();
+        let mut ticks = tokio::time::interval(TICK);
+        let mut events = Vec::new();
         loop {
             poll_fn(|context| match receiver.poll_recv_many(context, &mut events, BATCH) {
                 Poll::Ready(_) => Poll::Ready(()),

@@ -22,7 +22,8 @@ const MEMORY: &str = "/dev/shm";
 pub(crate) fn run(input: &[u8]) -> bool {
     let Some(file) = file_of(input) else { return false };
     let folder = tempfile::tempdir_in(MEMORY).or_else(|_| tempfile::tempdir()).expect("a temporary folder");
-    let (source, new) = (folder.path().join("backup"), folder.path().join("new"));
+    let source = folder.path().join("backup");
+    let new = folder.path().join("new");
     fs::write(&source, file).expect("the file can be written");
     let is_restored = crate::brief(atomix::restore(&source, &new, scenes::register_own)).is_some();
     if is_restored {
@@ -61,12 +62,14 @@ fn file_of(input: &[u8]) -> Option<Vec<u8>> {
     let (length, rest) = input.split_first()?;
     let (description, state) = rest.split_at_checked(usize::from(*length))?;
     let state = snapshots::assemble(state);
-    let (size, checksum) = (state.len() as u64, crc32c::crc32c(&state));
+    let size = state.len() as u64;
+    let checksum = crc32c::crc32c(&state);
     let description = match codec::from_bytes::<SnapshotMeta>(description) {
         Ok(meta) => codec::to_bytes(&SnapshotMeta { size, checksum, ..meta }),
         Err(_) => Bytes::copy_from_slice(description),
     };
-    let (length, checksum) = (u32::try_from(description.len()).ok()?, crc32c::crc32c(&description));
+    let length = u32::try_from(description.len()).ok()?;
+    let checksum = crc32c::crc32c(&description);
     Some([FORMAT, &length.to_le_bytes(), &description, &checksum.to_le_bytes(), &state].concat())
 }
 

@@ -82,6 +82,7 @@ fn step(table: &mut Table, registry: &mut Registry, session: SessionId, flags: u
 
 fn append(table: &mut Table, registry: &mut Registry, delay_ms: u64, entry: &SessionEntry) {
     let (index, time) = table.applied();
-    let (id, time) = (EntryId::new(Term(1), index.next()), ClusterTime(time.0 + delay_ms));
+    let id = EntryId::new(Term(1), index.next());
+    let time = ClusterTime(time.0 + delay_ms);
     table.apply(&Entry { id, time, kind: EntryKind::Session, payload: entry.encode() }, registry);
 }

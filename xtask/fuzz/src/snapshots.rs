@@ -31,7 +31,8 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 
 pub(crate) fn read(snapshot: &Bytes) -> Result<(Table, Registry), RestoreError> {
     let window = limits::COMMANDS_IN_FLIGHT + limits::COMMANDS_RESERVED;
-    let (mut table, mut registry) = (Table::new(Limits { sessions: limits::SESSIONS, window }), registry());
+    let mut table = Table::new(Limits { sessions: limits::SESSIONS, window });
+    let mut registry = registry();
     table.restore(snapshot, &mut registry)?;
     Ok((table, registry))
 }

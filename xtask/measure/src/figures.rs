@@ -22,7 +22,8 @@ impl Default for Figures {
     /// Starts a span.
     fn default() -> Self {
         let latency = Histogram::new(3).expect("three digits are possible");
-        let (now, zero) = (Instant::now(), Duration::ZERO);
+        let now = Instant::now();
+        let zero = Duration::ZERO;
         Figures { begin: now, last: now, latency, longest_pause: zero, time: zero }
     }
 }

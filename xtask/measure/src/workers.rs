@@ -20,7 +20,8 @@ pub async fn for_each<T: Send + 'static, F: Future<Output = Result<T>> + Send + 
     outstanding: usize,
     operation: impl Fn(usize) -> F + Send + Sync + 'static,
 ) -> Result<Vec<T>> {
-    let (shared, mut workers) = (Arc::new((Mutex::new(numbers), operation)), JoinSet::<Result<_>>::new());
+    let shared = Arc::new((Mutex::new(numbers), operation));
+    let mut workers = JoinSet::<Result<_>>::new();
     for shared in std::iter::repeat_n(shared, outstanding) {
         workers.spawn(async move {
             let ((numbers, operation), mut results) = (&*shared, Vec::new());
@@ -46,9 +47,11 @@ pub async fn closed_loop<O: FnMut(usize) -> F + Send + 'static, F: Future<Output
     Range { start, end }: Range<Instant>,
     new_worker: impl Fn(usize) -> O,
 ) -> Result<Figures> {
-    let (mut tasks, mut all) = (JoinSet::<Result<_>>::new(), Figures::default());
+    let mut tasks = JoinSet::<Result<_>>::new();
+    let mut all = Figures::default();
     for worker in 0..workers {
-        let (mut operation, mut figures) = (new_worker(worker), Figures::default());
+        let mut operation = new_worker(worker);
+        let mut figures = Figures::default();
         tasks.spawn(async move {
             for turn in (worker..).step_by(workers) {
                 let begun = Instant::now();

@@ -22,7 +22,8 @@ pub(crate) struct Panel<'a> {
 
 /// Draws two panels side by side.
 pub(crate) fn svg(title: &str, [left, right]: &[Panel<'_>; 2]) -> String {
-    let (width, title) = (2.0 * PANEL_WIDTH, label(PANEL_WIDTH, 22.0, title));
+    let width = 2.0 * PANEL_WIDTH;
+    let title = label(PANEL_WIDTH, 22.0, title);
     let panels = left.draw(0.0, "#b45309") + &right.draw(PANEL_WIDTH, "#1d4ed8");
     format!(
         "<svg xmlns='http://www.w3.org/2000/svg' width='{width}' height='260' viewBox='0 0 {width} 260' \
@@ -38,9 +39,12 @@ fn label(x: f64, y: f64, text: &str) -> String {
 impl Panel<'_> {
     fn draw(&self, left: f64, colour: &str) -> String {
         let scale = |size: usize| if self.logarithmic { (size as f64).ln() } else { size as f64 };
-        let (first, last) = (scale(self.points[0].0), scale(self.points[self.points.len() - 1].0));
+        let first = scale(self.points[0].0);
+        let last = scale(self.points[self.points.len() - 1].0);
         let most = self.points.iter().map(|(_, value)| *value).fold(f64::MIN_POSITIVE, f64::max);
-        let (start, middle, width) = (left + MARGIN, left + PANEL_WIDTH / 2.0, PANEL_WIDTH - 2.0 * MARGIN);
+        let start = left + MARGIN;
+        let middle = left + PANEL_WIDTH / 2.0;
+        let width = PANEL_WIDTH - 2.0 * MARGIN;
         let axis = format!("{}{}", self.quantity, if self.logarithmic { " (logarithmic)" } else { "" });
         let mut shapes = label(middle, 52.0, self.title) + &label(middle, BOTTOM + 38.0, &axis);
         shapes += &label(start - 28.0, BOTTOM + 4.0, "0");

@@ -97,10 +97,12 @@ fn key_and_value(mut bytes: &[u8]) -> Result<(&[u8], &[u8])> {
 fn follow(listen: &str, mut log: RawFile) -> Result<()> {
     let (mut leader, _) = std::net::TcpListener::bind(listen)?.accept()?;
     leader.set_nodelay(true)?;
-    let (mut bytes, mut chunk) = (BytesMut::with_capacity(4 << 20), vec![0; 1 << 20]);
+    let mut bytes = BytesMut::with_capacity(4 << 20);
+    let mut chunk = vec![0; 1 << 20];
     while let read @ 1.. = leader.read(&mut chunk)? {
         bytes.extend_from_slice(&chunk[..read]);
-        let (mut used, mut index) = (0, 0);
+        let mut used = 0;
+        let mut index = 0;
         while let Some(mut batch) = frame(&bytes[used..]) {
             used += 4 + batch.len();
             index = batch.try_get_u64()?;
@@ -117,7 +119,8 @@ fn follow(listen: &str, mut log: RawFile) -> Result<()> {
 async fn lead(options: &Options, log: RawFile) -> Result<()> {
     let state = State { durable: vec![0; 1 + options.followers.len()], ..State::default() };
     let leader = Arc::new(Leader { state: Mutex::new(state), arrived: Notify::new() });
-    let (mut tasks, mut followers) = (JoinSet::new(), Vec::new());
+    let mut tasks = JoinSet::new();
+    let mut followers = Vec::new();
     for (member, address) in (1..).zip(&options.followers) {
         let stream = loop {
             match TcpStream::connect(address).await {
@@ -134,7 +137,8 @@ async fn lead(options: &Options, log: RawFile) -> Result<()> {
             }
         });
     }
-    let (listener, server) = (TcpListener::bind(&options.listen).await?, leader.clone());
+    let listener = TcpListener::bind(&options.listen).await?;
+    let server = leader.clone();
     tasks.spawn(async move {
         loop {
             tokio::spawn(server.clone().serve(listener.accept().await?.0));
@@ -153,12 +157,14 @@ struct Leader {
 
 impl Leader {
     async fn serve(self: Arc<Self>, stream: TcpStream) -> Result<()> {
-        let (mut sender, mut bytes) = (JoinSet::new(), BytesMut::with_capacity(1 << 16));
+        let mut sender = JoinSet::new();
+        let mut bytes = BytesMut::with_capacity(1 << 16);
         let (mut reader, client) = Outbox::open(stream, &mut sender)?;
         while reader.read_buf(&mut bytes).await? > 0 {
             while let Some(length) = frame(&bytes).map(<[u8]>::len) {
                 bytes.advance(4);
-                let (mut request, mut state) = (bytes.split_to(length), self.state.lock());
+                let mut request = bytes.split_to(length);
+                let mut state = self.state.lock();
                 let id = request.try_get_u64()?;
                 if request.try_get_u8()? == PUT {
                     state.inbox.push((client.clone(), id, request));

@@ -58,7 +58,8 @@ pub(crate) async fn connect<C: Client>(addresses: &[String], clients: usize) -> 
 pub(crate) async fn and_close(load: impl Future<Output = Result<Measured>>) -> Result<Measured> {
     let runtime = tokio::runtime::Handle::current().metrics();
     let before = runtime.num_alive_tasks();
-    let (measured, end) = (load.await, Instant::now() + CLOSING);
+    let measured = load.await;
+    let end = Instant::now() + CLOSING;
     while let left @ 1.. = runtime.num_alive_tasks().saturating_sub(before) {
         if Instant::now() > end {
             eprintln!("warning: {left} tasks of dropped clients still run");
@@ -76,9 +77,11 @@ pub(crate) async fn fill<C: Client>(
     bytes: usize,
     outstanding: usize,
 ) -> Result<()> {
-    let (clients, value) = (connect::<C>(addresses, 8).await?, value(bytes));
+    let clients = connect::<C>(addresses, 8).await?;
+    let value = value(bytes);
     let insert = move |number: usize| {
-        let (client, value) = (clients[number % clients.len()].clone(), value.clone());
+        let client = clients[number % clients.len()].clone();
+        let value = value.clone();
         async move { client.insert(&key(number), &value).await }
     };
     for_each(keys, outstanding, insert).await.map(drop)
@@ -172,10 +175,13 @@ impl ClosedLoop {
             Audience::Subscribers { subscribers, connections } => (subscribers, connections, true),
         };
         assert_eq!(self.workers, 1, "events are counted for one write at a time");
-        let (writer, value) = (connect::<C>(addresses, 1).await?, value(VALUE_BYTES));
+        let writer = connect::<C>(addresses, 1).await?;
+        let value = value(VALUE_BYTES);
         timeout(PATIENCE, writer[0].insert(WATCHED, &value)).await??;
-        let (events, all_seen) = (Arc::new(AtomicUsize::new(0)), Arc::new(Notify::new()));
-        let (clients, mut tasks) = (connect::<C>(addresses, connections).await?, JoinSet::new());
+        let events = Arc::new(AtomicUsize::new(0));
+        let all_seen = Arc::new(Notify::new());
+        let clients = connect::<C>(addresses, connections).await?;
+        let mut tasks = JoinSet::new();
         for client in clients.iter().cycle().take(watchers) {
             // Without the read, a follower that lags could report the insert as a change.
             timeout(PATIENCE, client.get(WATCHED)).await??;
@@ -183,7 +189,8 @@ impl ClosedLoop {
                 if is_topic { client.subscribe(WATCHED).await } else { client.watch(WATCHED).await }
             };
             let mut watch = timeout(PATIENCE, watch).await??;
-            let (events, all_seen) = (events.clone(), all_seen.clone());
+            let events = events.clone();
+            let all_seen = all_seen.clone();
             tasks.spawn(async move {
                 loop {
                     if let Err(problem) = C::changed(&mut watch).await {
@@ -196,7 +203,8 @@ impl ClosedLoop {
             });
         }
         let write = move |writer: Arc<C>, _| {
-            let (value, all_seen) = (value.clone(), all_seen.clone());
+            let value = value.clone();
+            let all_seen = all_seen.clone();
             async move {
                 if is_topic {
                     writer.publish(WATCHED, &value).await?
@@ -226,7 +234,8 @@ impl ClosedLoop {
         let start = Instant::now() + self.warm_up;
         let end = start + self.length;
         let new_worker = |worker| {
-            let (clients, operation) = (clients.to_vec(), operation.clone());
+            let clients = clients.to_vec();
+            let operation = operation.clone();
             let mut random = Xoshiro256PlusPlus::seed_from_u64(worker as u64);
             move |turn: usize| {
                 operation(clients[turn % clients.len()].clone(), random.random::<u64>() as usize)

@@ -27,7 +27,8 @@ const ATTEMPT: Duration = Duration::from_millis(1_500);
 /// A client connects only after a member reports that it leads. So the back-off of client libraries is not
 /// measured.
 pub(crate) async fn ready<C: Client>(cluster: &mut Cluster<'_>) -> Result<usize> {
-    let (start, mut polls) = (Instant::now(), JoinSet::new());
+    let start = Instant::now();
+    let mut polls = JoinSet::new();
     for (member, address) in cluster.addresses().into_iter().enumerate() {
         polls.spawn(async move {
             loop {
@@ -69,12 +70,16 @@ pub(crate) async fn failover<C: Client>(
     cluster: &mut Cluster<'_>,
     signal: Signal,
 ) -> Result<(Duration, usize)> {
-    let (leader, mut followers) = (ready::<C>(cluster).await?, cluster.addresses());
+    let leader = ready::<C>(cluster).await?;
+    let mut followers = cluster.addresses();
     let address = followers.remove(leader);
     let clients = connect::<C>(&followers, followers.len()).await?;
-    let (mut ticks, mut writes, mut failed) = (interval(PERIOD), JoinSet::new(), 0);
+    let mut ticks = interval(PERIOD);
+    let mut writes = JoinSet::new();
+    let mut failed = 0;
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let (start, mut signalled) = (Instant::now(), None);
+    let start = Instant::now();
+    let mut signalled = None;
     while start.elapsed() < PATIENCE {
         if signalled.is_none() && start.elapsed() > LEAD_IN {
             if !timeout(ATTEMPT, C::is_leader(&address)).await?? {

@@ -94,7 +94,8 @@ impl Axis {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<()> {
-    let (system, mut failed) = (System::atomix(options.atomix.as_ref())?, Vec::new());
+    let system = System::atomix(options.atomix.as_ref())?;
+    let mut failed = Vec::new();
     println!("{} on {}; loads of {:?}", system.version()?, machine::describe()?, options.seconds);
     options.charts.iter().try_for_each(fs::create_dir_all)?;
     for &axis in &options.only {

@@ -65,7 +65,9 @@ impl System {
 
     /// Returns the command that starts a member with its files in `folder`.
     pub(crate) fn command(&self, member: usize, all: &[Ports], folder: &Path) -> Result<Command> {
-        let (mut command, own, data) = (Command::new(&self.program), &all[member], folder.join("data"));
+        let mut command = Command::new(&self.program);
+        let own = &all[member];
+        let data = folder.join("data");
         match self.kind {
             Kind::Atomix => {
                 let members: Vec<String> = all.iter().map(|ports| address(ports.client)).collect();
@@ -78,7 +80,8 @@ impl System {
                 let url = |port| format!("http://{}", address(port));
                 let members: Vec<String> =
                     (0..).zip(all).map(|(n, ports)| format!("m{n}={}", url(ports.peer))).collect();
-                let (client, peer) = (url(own.client), url(own.peer));
+                let client = url(own.client);
+                let peer = url(own.peer);
                 command.args(["--name", &format!("m{member}"), "--initial-cluster", &members.join(",")]);
                 command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
                 command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);

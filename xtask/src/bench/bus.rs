@@ -52,7 +52,8 @@ impl Bare {
         let (requests, mut requested) = mpsc::unbounded_channel::<Request>();
         let (waits, mut waiting) = mpsc::unbounded_channel();
         tokio::spawn(async move {
-            let (mut frames, mut requests) = (Vec::new(), Vec::new());
+            let mut frames = Vec::new();
+            let mut requests = Vec::new();
             while requested.recv_many(&mut requests, usize::MAX).await > 0 {
                 for (message, answer) in requests.drain(..) {
                     frames.push(message);
@@ -80,7 +81,8 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     println!(
         "bus: messages of {MESSAGE} bytes between two clients in one process, over TCP on loopback; medians of {ROUNDS} alternating rounds of {ROUND:?}"
     );
-    let (one, other) = (Arc::new(open(cluster).await?), open(cluster).await?);
+    let one = Arc::new(open(cluster).await?);
+    let other = open(cluster).await?;
     let mut consumer = other.consumer::<Bytes, Bytes>("echo").await?;
     tokio::spawn(async move {
         while let Ok(request) = consumer.next().await {
@@ -91,7 +93,8 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     });
     let bare = Arc::new(Bare::start().await?);
     for outstanding in OUTSTANDING {
-        let (mut over_bus, mut over_bare) = (Vec::new(), Vec::new());
+        let mut over_bus = Vec::new();
+        let mut over_bare = Vec::new();
         for _ in 0..ROUNDS {
             over_bus.push(round(&one, outstanding, request).await?);
             over_bare.push(round(&bare, outstanding, Bare::request).await?);
@@ -122,7 +125,8 @@ async fn round<T: Send + Sync + 'static, F: Future<Output = Result<Bytes>> + Sen
     outstanding: usize,
     request: fn(Arc<T>, Bytes) -> F,
 ) -> Result<(f64, f64)> {
-    let (through, begin) = (through.clone(), Instant::now());
+    let through = through.clone();
+    let begin = Instant::now();
     let echo = move |_| {
         let reply = request(through.clone(), Bytes::from_static(&[7; MESSAGE]));
         async move {

@@ -72,12 +72,14 @@ pub(super) async fn run(cluster: &mut Cluster, executable: &Path) -> Result<bool
 
     println!("\nanother one, whose link from the leader is cut {} times on the way:", CUTS.len());
     let server = new_server(cluster).await?;
-    let (address, hidden) = (cluster.addresses()[server].clone(), free_addresses(1)?.remove(0));
+    let address = cluster.addresses()[server].clone();
+    let hidden = free_addresses(1)?.remove(0);
     cluster.kill(server).await?;
     let proxy = Proxy::start(&address, &hidden).await?;
     start_hidden(cluster, server, &hidden)?;
     let incarnation = status(cluster, server).await?.incarnation;
-    let (peer_address, client_address) = (proxy.address.as_str().into(), proxy.address.as_str().into());
+    let peer_address = proxy.address.as_str().into();
+    let client_address = proxy.address.as_str().into();
     let new = NewMember { incarnation, peer_address, client_address, kind: MemberKind::Learner, priority: 0 };
     let joins = async {
         receive(cluster, server, &proxy, async |cluster| add_learner(cluster, new).await).await?;
@@ -112,7 +114,9 @@ async fn fill(cluster: &Cluster, map: &Map, least: u64) -> Result<()> {
     let stop = Arc::new(AtomicBool::new(false));
     let mut loaders = JoinSet::new();
     for _ in 0..LOADERS {
-        let (map, next, stop) = (map.clone(), next.clone(), stop.clone());
+        let map = map.clone();
+        let next = next.clone();
+        let stop = stop.clone();
         loaders.spawn(async move {
             while !stop.load(Ordering::Relaxed) {
                 let number = next.fetch_add(1, Ordering::Relaxed);
@@ -201,7 +205,8 @@ async fn receive(
 
 /// Prints what the writers saw.
 fn report(when: &str, figures: &Figures) {
-    let (puts, pause) = (figures.count(), figures.longest_pause.as_millis());
+    let puts = figures.count();
+    let pause = figures.longest_pause.as_millis();
     println!("writers {when}: {puts} puts, {}, longest pause {pause} ms", figures.latencies());
 }
 
@@ -211,7 +216,8 @@ fn report(when: &str, figures: &Figures) {
 async fn check(cluster: &Cluster, server: usize, through: u64, quiet: bool) -> Result<()> {
     cluster.caught_up(server, WAIT).await?;
     let Status { snapshot_index, applied_index, counters, .. } = status(cluster, server).await?;
-    let (installed, answered) = (counters.snapshots_installed, counters.queries_answered);
+    let installed = counters.snapshots_installed;
+    let answered = counters.queries_answered;
     println!("snapshots installed: {installed}; snapshot at index {snapshot_index}, applied {applied_index}");
     ensure!(installed > 0 && snapshot_index.0 > through, "the server did not catch up by a snapshot");
     let address = cluster.addresses()[server].clone();

@@ -45,10 +45,14 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     let pid = cluster.pid(leader).ok_or("the leader has ended")?;
     // All rounds are compared with the start, because a later crowd reuses the memory of an earlier one.
     let before = resident_mib(pid)?;
-    let (mut rows, mut alone, mut crowded, mut growth) = (Vec::new(), Vec::new(), Vec::new(), 0.0);
+    let mut rows = Vec::new();
+    let mut alone = Vec::new();
+    let mut crowded = Vec::new();
+    let mut growth = 0.0;
     for round in 0..ROUNDS {
         alone.push(load.measure(WARM_UP, MEASURED).await?.milliseconds(0.99));
-        let (address, without) = (cluster.addresses().remove(leader), resident_mib(pid)?);
+        let address = cluster.addresses().remove(leader);
+        let without = resident_mib(pid)?;
         let crowd =
             spawn_blocking(move || (0..SLOW + IDLE).map(|_| connect(&address)).collect::<Result<Vec<_>>>());
         let crowd = crowd.await?.context("the crowd can't connect")?;
@@ -68,7 +72,8 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
         ]);
     }
     load.stop().await;
-    let (last, ratios) = (leadership(cluster).await?, ratios(&crowded, &alone));
+    let last = leadership(cluster).await?;
+    let ratios = ratios(&crowded, &alone);
     print_table(&rows);
     println!(
         "the leader grew by {growth:.1} MiB from {before:.1}, log included; less than {GROWTH_MIB} is wanted"
@@ -109,7 +114,9 @@ fn connect(address: &str) -> Result<TcpStream> {
 /// Sends pieces of a frame on each socket for the measured time. Returns the most memory of the leader
 /// in MiB.
 fn trickle(sockets: &[TcpStream], leader: u32) -> Result<f64> {
-    let (begin, mut piece, mut most) = (Instant::now(), header(FRAME, 0), 0.0);
+    let begin = Instant::now();
+    let mut piece = header(FRAME, 0);
+    let mut most = 0.0;
     let mut due = begin;
     while begin.elapsed() < MEASURED {
         for mut socket in sockets {

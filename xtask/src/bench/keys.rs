@@ -90,7 +90,8 @@ async fn fill(clients: &[Atomix], path: &str, keys: u64, moment: Option<Instant>
         maps.push(client.map(path).await?);
     }
     let put = move |number: usize| {
-        let (map, key) = (maps[number % CLIENTS].clone(), number as u64);
+        let map = maps[number % CLIENTS].clone();
+        let key = number as u64;
         async move {
             let value = value("", key, &VALUE);
             match moment.map(|moment| moment.saturating_duration_since(Instant::now())) {

@@ -36,7 +36,8 @@ struct Shared {
 pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     println!("lock: three server processes, fsync on, {CONTENDERS} sessions, {CYCLES} cycles of each");
     let leader = cluster.leader(WAIT).await?;
-    let (shared, mut contenders) = (Arc::new(Shared::default()), Vec::new());
+    let shared = Arc::new(Shared::default());
+    let mut contenders = Vec::new();
     for _ in 0..CONTENDERS {
         let session = Atomix::connect(cluster.addresses()).await?;
         contenders.push((session.lock("/bench/lock").await?, session));
@@ -47,10 +48,12 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     };
     let status = async || cluster.status(leader).await.ok_or("the leader does not answer");
     round(WARM_UP).await?;
-    let (before, servers) = (status().await?.commit_index, cpu_micros(&cluster.pids())?);
+    let before = status().await?.commit_index;
+    let servers = cpu_micros(&cluster.pids())?;
     let mut waits = Figures::default();
     round(CYCLES).await?.iter().for_each(|of_one| waits.merge(of_one));
-    let (waits, cycles) = (waits.take(), CONTENDERS * CYCLES);
+    let waits = waits.take();
+    let cycles = CONTENDERS * CYCLES;
     let cpu = (cpu_micros(&cluster.pids())? - servers) / cycles as f64;
     let entries = status().await?.commit_index.since(before);
     // Each cycle has one entry that joins the queue. The other entries have handed the lock on.

@@ -59,7 +59,8 @@ struct Case {
 pub(super) fn run() -> Result<bool> {
     println!("log: FileStorage::write beside pwrite + fdatasync of as many bytes");
     println!("entries of {ENTRY_BYTES} B, zero-filled files in {}", std::env::temp_dir().display());
-    let (mut rows, mut enough) = (Vec::new(), true);
+    let mut rows = Vec::new();
+    let mut enough = true;
     for case in CASES {
         enough &= measure(case, &mut rows)? >= WANTED || case.rolls;
     }
@@ -83,9 +84,11 @@ fn measure(Case { entries, batches, rolls }: Case, rows: &mut Vec<Row>) -> Resul
     let mut raw = RawFile::new(tempfile::tempfile_in(folder.path())?, length)?;
     let batch = vec![0x5a; bytes];
     raw.repeat(&batch, WARM_UP)?;
-    let (mut of_log, mut of_raw) = (Vec::new(), Vec::new());
+    let mut of_log = Vec::new();
+    let mut of_raw = Vec::new();
     for _ in 0..ROUNDS {
-        let (mut log_time, mut raw_time) = (Duration::ZERO, Duration::ZERO);
+        let mut log_time = Duration::ZERO;
+        let mut raw_time = Duration::ZERO;
         for turn in 1..=batches / TURN {
             log_time += log.append(entries, TURN)?;
             if rolls && turn % (segment as usize / bytes / TURN) == 0 {
@@ -132,7 +135,8 @@ impl LogFile {
         let payload = Bytes::from(vec![0x5a; ENTRY_BYTES]);
         let mut entry = || {
             self.last = self.last.next();
-            let (id, payload) = (EntryId::new(Term(1), self.last), payload.clone());
+            let id = EntryId::new(Term(1), self.last);
+            let payload = payload.clone();
             Entry { id, time: ClusterTime(self.last.0), kind: EntryKind::Session, payload }
         };
         let batch = |_| WriteBatch { entries: (0..entries).map(|_| entry()).collect(), ..Default::default() };
@@ -147,7 +151,8 @@ impl LogFile {
     /// Takes a small snapshot and drops the entries before it. Returns how long its publication and the
     /// compaction took.
     fn compact(&mut self) -> Result<Duration> {
-        let (last, time) = (EntryId::new(Term(1), self.last), ClusterTime(self.last.0));
+        let last = EntryId::new(Term(1), self.last);
+        let time = ClusterTime(self.last.0);
         let mut writer = self.storage.snapshot_writer()?;
         writer.begin(last)?;
         writer.write(&[7; 100])?;

@@ -57,10 +57,17 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
 async fn watch(cluster: &Cluster) -> Result<bool> {
     let pid = cluster.pid(0).ok_or("the server has ended")?;
     let mut table = Table::new(["entries", "entries/s", "memory, MiB", "most since, MiB", "snapshots"]);
-    let (mut entries, mut snapshots, mut first, mut most_after) = (0, 0, 0.0, 0.0);
-    let (start, mut progress) = (Instant::now(), Instant::now());
+    let mut entries = 0;
+    let mut snapshots = 0;
+    let mut first = 0.0;
+    let mut most_after = 0.0;
+    let start = Instant::now();
+    let mut progress = Instant::now();
     for goal in (FIRST..=ENTRIES).step_by(FIRST as usize) {
-        let (begin, before, mut memory, mut most) = (Instant::now(), entries, 0.0, 0.0);
+        let begin = Instant::now();
+        let before = entries;
+        let mut memory = 0.0;
+        let mut most = 0.0;
         while entries < goal {
             tokio::time::sleep(LOOK).await;
             memory = resident_mib(pid)?;

@@ -37,7 +37,8 @@ impl Proxy {
     /// Listens at one address, and forwards to another.
     pub(super) async fn start(at: &str, to: &str) -> io::Result<Self> {
         let listener = TcpListener::bind(at).await?;
-        let (address, traffic) = (listener.local_addr()?.to_string(), Sender::default());
+        let address = listener.local_addr()?.to_string();
+        let traffic = Sender::default();
         Ok(Proxy { _task: JoinSet::from_iter([run(listener, to.into(), traffic.clone())]), address, traffic })
     }
 
@@ -48,7 +49,8 @@ impl Proxy {
 }
 
 async fn run(mut listener: TcpListener, to: String, traffic: Sender<Traffic>) -> io::Result<()> {
-    let (address, mut changes) = (listener.local_addr()?, traffic.subscribe());
+    let address = listener.local_addr()?;
+    let mut changes = traffic.subscribe();
     let is_due = |sent: &Traffic| sent.limits.get(sent.cuts).is_some_and(|limit| sent.bytes >= *limit);
     loop {
         tokio::select! {

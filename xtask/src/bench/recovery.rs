@@ -43,9 +43,12 @@ pub(super) fn run() -> Result<bool> {
     let (whole, last) = segments(&data)?;
     let bytes = whole.iter().flat_map(|path| path.metadata()).map(|file| file.len()).sum::<u64>() + last.1;
     println!("written in {:.1} s: {} segments, {:.0} MiB", took.as_secs_f64(), whole.len() + 1, mib(bytes));
-    let (mut rows, mut enough) = (Vec::new(), true);
+    let mut rows = Vec::new();
+    let mut enough = true;
     for (cold, keeps) in [(false, false), (true, false), (false, true), (true, true)] {
-        let (mut recoveries, mut cats, mut read) = (Vec::new(), Vec::new(), 0);
+        let mut recoveries = Vec::new();
+        let mut cats = Vec::new();
+        let mut read = 0;
         for _ in 0..ROUNDS {
             prepare(&data, cold)?;
             let (time, from_disk) = recover_in_a_process(&data, keeps)?;
@@ -74,7 +77,9 @@ pub(super) fn run() -> Result<bool> {
 pub(super) fn child(data: &Path, keeps: bool) -> Result<End> {
     let begin = Instant::now();
     let mut storage = FileStorage::open(Box::new(FolderDisk::open(data)?), FileOptions::default())?;
-    let (mut entries, mut bytes, mut kept) = (0_usize, 0, Vec::new());
+    let mut entries = 0_usize;
+    let mut bytes = 0;
+    let mut kept = Vec::new();
     let found = storage.recover(&mut |entry| {
         entries += 1;
         bytes += entry.payload.len();

@@ -26,8 +26,9 @@ const WANTED: f64 = 0.8;
 pub(super) async fn run(plain: &Cluster, executable: &Path) -> Result<bool> {
     println!("tls: two clusters of three server processes, fsync on, one client, closed loop");
     println!("{OUTSTANDING} puts of {} B in flight, {ROUNDS} rounds of {MEASURED:?} each", VALUE.start);
-    let (servers, folder, validity) =
-        (free_addresses(plain.size())?, tempfile::tempdir()?, Validity::days(90));
+    let servers = free_addresses(plain.size())?;
+    let folder = tempfile::tempdir()?;
+    let validity = Validity::days(90);
     let authority = Authority::new("bench", validity)?;
     let issued = authority.server(&servers, validity)?;
     let option = |name: &str, pem: &str| {
@@ -35,7 +36,8 @@ pub(super) async fn run(plain: &Cluster, executable: &Path) -> Result<bool> {
         std::fs::write(&file, pem).map(|()| format!("--tls-{name}={}", file.display()))
     };
     let ca = option("ca", authority.certificate_pem())?;
-    let (certificate, key) = (option("cert", issued.certificate_pem())?, option("key", issued.key_pem())?);
+    let certificate = option("cert", issued.certificate_pem())?;
+    let key = option("key", issued.key_pem())?;
     let mut cluster = Cluster::prepare_at(executable, servers.clone(), &[&ca, &certificate, &key])?;
     (0..cluster.size()).try_for_each(|server| cluster.start_server(server))?;
     let files = authority.client("bench", validity)?.files();

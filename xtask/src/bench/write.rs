@@ -31,7 +31,8 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     println!("{} B values over {KEYS} keys, {MEASURED:?} each", VALUE.start);
     let directory = cluster.directory(cluster.leader(WAIT).await?);
     let before = durable_writes_per_second(&directory)?;
-    let (mut rows, mut passed) = (Vec::new(), true);
+    let mut rows = Vec::new();
+    let mut passed = true;
     for outstanding in OUTSTANDING {
         passed &= measure(cluster, outstanding, &mut rows).await?;
     }
@@ -45,7 +46,8 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
 /// Returns how many times per second 4 KiB are written and synced, in a zero-filled file in a directory.
 fn durable_writes_per_second(directory: &Path) -> Result<f64> {
     let mut file = RawFile::new(tempfile::tempfile_in(directory)?, FILE_BYTES)?;
-    let (begin, mut writes) = (Instant::now(), 0.0);
+    let begin = Instant::now();
+    let mut writes = 0.0;
     while begin.elapsed() < DISK {
         file.append(BLOCK)?;
         writes += 1.0;
@@ -68,10 +70,12 @@ async fn measure(cluster: &Cluster, outstanding: u64, rows: &mut Vec<Row>) -> Re
     let leader = cluster.leader(WAIT).await?;
     let counters = async || cluster.status(leader).await.map(|status| status.counters).unwrap_or_default();
     load.figures().await?;
-    let (before, used_before) = (counters().await, usage(cluster)?);
+    let before = counters().await;
+    let used_before = usage(cluster)?;
     tokio::time::sleep(MEASURED).await;
     let figures = load.figures().await?;
-    let (used, after) = (usage(cluster)?, counters().await);
+    let used = usage(cluster)?;
+    let after = counters().await;
     load.stop().await;
     let [per_sync, per_append] = batches(&after, &before);
     let per_put = |column: usize| (used[column] - used_before[column]) / figures.count().max(1) as f64;

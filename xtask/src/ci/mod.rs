@@ -60,13 +60,16 @@ const XTASK: &str = "run --quiet --locked --package xtask --";
 const WITHOUT_NEXTEST: &str = "test --workspace --locked --lib --bins --tests --examples";
 
 pub(crate) fn run() -> Result<End> {
-    let (mut counts, mut times, mut skipped) = (Counts::default(), String::new(), Vec::new());
+    let mut counts = Counts::default();
+    let mut times = String::new();
+    let mut skipped = Vec::new();
     let start = Instant::now();
     let total = || format!("{:<10} {:.1} s", "total", start.elapsed().as_secs_f64());
     for &(name, line, reads) in STEPS {
         let no_nextest = reads == Tests && output(&mut cargo(&["nextest", "--version"])).is_err();
         let line = if no_nextest { WITHOUT_NEXTEST } else { line };
-        let (mut command, mut what) = (cargo(&words(&line.replace("xtask", XTASK))), format!("cargo {line}"));
+        let mut command = cargo(&words(&line.replace("xtask", XTASK)));
+        let mut what = format!("cargo {line}");
         if name == "docs" {
             command.env("RUSTDOCFLAGS", "-D warnings");
             what.insert_str(0, "RUSTDOCFLAGS=\"-D warnings\" ");

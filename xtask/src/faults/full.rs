@@ -68,7 +68,8 @@ pub(crate) async fn run(asked: &Asked) -> Result<End> {
     }
     let executable = asked.options.executable()?;
     let begin = Instant::now();
-    let (mut acknowledged, mut refused) = (0, 0);
+    let mut acknowledged = 0;
+    let mut refused = 0;
     for segment in [AMPLE, SCANT] {
         let mut servers = Servers::start(&executable, segment)?;
         let ended =

@@ -215,13 +215,15 @@ impl Layout {
             parts.push(Part { side: side(file.base.0), ..part(0..HEADER, Class::SegmentHeader, effect) });
             for record in &file.records {
                 let last = place + 1 == self.log.len() && Some(record.batch) == batch;
-                let (side, index) = (if last { Side::Last } else { side(record.id.0) }, Some(record.id.0));
+                let side = if last { Side::Last } else { side(record.id.0) };
+                let index = Some(record.id.0);
                 let (header, payload) = if record.is_trailer() {
                     (Class::TrailerHeader, Class::TrailerCount)
                 } else {
                     (Class::RecordHeader, Class::Payload)
                 };
-                let (begin, end) = (record.at + HEADER, record.at + HEADER + record.length);
+                let begin = record.at + HEADER;
+                let end = record.at + HEADER + record.length;
                 parts.push(Part { side, index, ..part(record.at..begin, header, effect) });
                 parts.push(Part { side, index, ..part(begin..end, payload, effect) });
                 parts.push(Part { side, index, ..part(end..record.end(), Class::Alignment, Effect::None) });
@@ -278,7 +280,8 @@ pub(super) mod tests {
         let mut writer = storage.snapshot_writer().expect("a writer");
         writer.begin(last).and_then(|()| writer.write(b"the state")).expect("written");
         let (size, checksum) = writer.written();
-        let (time, configuration) = (ClusterTime(7), Configuration::default());
+        let time = ClusterTime(7);
+        let configuration = Configuration::default();
         let meta = SnapshotMeta { last, time, configuration, size, checksum };
         writer.finish(&meta).and_then(|()| storage.publish(&meta)).expect("published");
     }

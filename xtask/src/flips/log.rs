@@ -67,7 +67,8 @@ impl Record {
 /// # Errors
 /// If a segment does not follow the one before, or has no valid header.
 pub(super) fn read(image: &Files) -> Result<Vec<LogFile>, String> {
-    let (mut files, mut headless) = (Vec::<LogFile>::new(), Vec::new());
+    let mut files = Vec::<LogFile>::new();
+    let mut headless = Vec::new();
     // The names have a fixed length, so their order is that of the numbers.
     for (name, bytes) in image {
         let Some(number) = segment_number(name) else { continue };
@@ -80,8 +81,8 @@ pub(super) fn read(image: &Files) -> Result<Vec<LogFile>, String> {
         if let Some(before) = files.last_mut() {
             // The log has gone on in this segment, so later records of the one before do not count.
             before.records.retain(|record| record.end() <= file.follows.1);
-            let (wanted, found) =
-                ((file.follows, file.seed), ((before.number, before.end()), before.chain()));
+            let wanted = (file.follows, file.seed);
+            let found = ((before.number, before.end()), before.chain());
             ensure!(wanted == found, "{name} follows segment, end and checksum {wanted:?}, not {found:?}");
         }
         files.push(file);
@@ -119,7 +120,8 @@ pub(super) fn contents(files: &[LogFile]) -> Result<Contents, String> {
     for LogFile { name, base, records, .. } in files {
         ensure!(*base == contents.last(), "{name} begins after {base:?}, not {:?}", contents.last());
         for record in records {
-            let (id, last) = (record.id, contents.last());
+            let id = record.id;
+            let last = contents.last();
             match record.kind {
                 TRAILER => ensure!(id == last, "{name} at {}: trailer of {id:?} after {last:?}", record.at),
                 TRUNCATION if contents.holds(id) => contents.entries.retain(|entry| entry.id.0 <= id.0),
@@ -139,7 +141,9 @@ fn segment(name: &str, number: u64, bytes: &[u8]) -> Option<LogFile> {
     let skipped = u32_at(head, 52);
     let before = if skipped == u32::MAX { 0 } else { number - 1 - u64::from(skipped) };
     let follows = (before, u32_at(head, 56) as usize * ALIGNMENT);
-    let (base, seed, length) = ((u64_at(head, 32), u64_at(head, 40)), u32_at(head, 48), bytes.len());
+    let base = (u64_at(head, 32), u64_at(head, 40));
+    let seed = u32_at(head, 48);
+    let length = bytes.len();
     let mut file = LogFile { name: name.into(), number, base, follows, seed, records: Vec::new(), length };
     while let Some(record) = record(&file, bytes) {
         file.records.push(record);
@@ -151,7 +155,9 @@ fn segment(name: &str, number: u64, bytes: &[u8]) -> Option<LogFile> {
 fn record(file: &LogFile, bytes: &[u8]) -> Option<Record> {
     let at = file.end();
     let (head, rest) = bytes.get(at..)?.split_at_checked(HEADER)?;
-    let (length, payload_crc, crc) = (u32_at(head, 0) as usize, u32_at(head, 12), u32_at(head, 60));
+    let length = u32_at(head, 0) as usize;
+    let payload_crc = u32_at(head, 12);
+    let crc = u32_at(head, 60);
     let sealed = crc == crc32c::crc32c_append(file.seed, &head[..60]);
     let chained = u64_at(head, 16) == file.number && u32_at(head, 56) == file.chain();
     let whole = sealed && chained && crc32c::crc32c(rest.get(..length)?) == payload_crc;

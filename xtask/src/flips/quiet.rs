@@ -46,7 +46,8 @@ impl Cluster {
             let layout =
                 Layout::of(&copy::read(&self.servers.directory(server))?).context(address(server))?;
             for entry in layout.contents.entries.iter().filter(|entry| entry.id.0 <= committed) {
-                let (index, own) = (entry.id.0, (entry.id, entry.content));
+                let index = entry.id.0;
+                let own = (entry.id, entry.content);
                 let (other, first) = *all.entry(index).or_insert((server, own));
                 ensure!(first == own, "servers {other} and {server} have different entries at index {index}");
                 self.tally.lock().count("entries compared between logs", u64::from(other != server));

@@ -41,7 +41,8 @@ pub(super) struct Read {
 impl Reader {
     /// Opens the session, and reads one key after the other until [`Reader::end`].
     pub(super) async fn begin(load: &Load, server: usize) -> Result<Self> {
-        let (load, stop) = (load.shared.clone(), Arc::new(AtomicBool::new(false)));
+        let load = load.shared.clone();
+        let stop = Arc::new(AtomicBool::new(false));
         let (session, map) = load.clients.open(Some(&address(server))).await?;
         let probes = session.map(PROBES).await?;
         let reads = read(map.with_consistency(Consistency::Sequential), load.clone(), stop.clone());
@@ -78,7 +79,8 @@ impl Reader {
 /// last one of its key.
 async fn read(map: Map, load: Arc<Shared>, stop: Arc<AtomicBool>) -> Result<u64> {
     let mut seen = BTreeMap::new();
-    let (mut read, mut turn) = (0, 0);
+    let mut read = 0;
+    let mut turn = 0;
     while !stop.load(Ordering::Relaxed) {
         turn += 1;
         let Some(key) = load.record.lock().some_key(turn * 7) else {

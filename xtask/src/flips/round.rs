@@ -86,7 +86,8 @@ impl Cluster {
     /// Starts the damaged server of a reader, and checks all effects of the damage. `layout` describes the
     /// directory without the flip. `hit` is `None` if the server has overwritten the flipped byte.
     pub(super) async fn recover(&mut self, reader: Reader, layout: Layout, hit: Option<&Part>) -> Result<()> {
-        let (server, directory) = (reader.server, self.servers.directory(reader.server));
+        let server = reader.server;
+        let directory = self.servers.directory(reader.server);
         let needs_repair = hit.is_some_and(|part| part.effect == Effect::NeedsRepair);
         self.evidence = copy::read(&directory)?;
         let meant = hit.filter(|part| part.class.means_something()).map(|part| part.file.as_str());
@@ -123,7 +124,8 @@ impl Cluster {
     /// Checks the damage that a server reports right after its start. Records a damaged file that the server
     /// does not name.
     fn check_reported(&self, server: usize, layout: &Layout, detected: Option<&Part>) -> Result<()> {
-        let (damage, known) = (self.servers.status(server).damage, &layout.known_damage);
+        let damage = self.servers.status(server).damage;
+        let known = &layout.known_damage;
         ensure!(detected.is_some() || damage.len() <= known.len(), "reports damage that is none: {damage:?}");
         let mut files = known.iter().chain(detected.map(|part| &part.file));
         if let Some(file) = files.find(|file| !damage.iter().any(|words| names(words, file))) {

@@ -96,7 +96,8 @@ impl Cluster {
 
     /// Flips a bit of a file in use, within the parts that fit.
     async fn flip_live(&mut self, server: usize, fits: impl Fn(&Part) -> bool) -> Result<Option<Flip>> {
-        let (directory, draw) = (self.servers.directory(server), &mut self.draw);
+        let directory = self.servers.directory(server);
+        let draw = &mut self.draw;
         let parts: Vec<Part> = read_live(&directory).await?.parts.into_iter().filter(fits).collect();
         let Some(any) = parts.choose(draw) else { return Ok(None) };
         let detected = draw.random_ratio(5, 6);

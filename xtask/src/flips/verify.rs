@@ -40,7 +40,8 @@ mod tests {
 
     #[tokio::test]
     async fn every_part_that_means_something_is_named_and_no_other() {
-        let (image, folder) = (written(), tempfile::tempdir().expect("a directory"));
+        let image = written();
+        let folder = tempfile::tempdir().expect("a directory");
         let layout = Layout::of(&image).expect("whole");
         for (number, part) in layout.parts.iter().enumerate() {
             let directory = folder.path().join(number.to_string());

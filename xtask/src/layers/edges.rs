@@ -20,7 +20,8 @@ pub(super) fn check(metadata: &Metadata) -> Vec<Violation> {
     for package in metadata.ours().filter(|package| !is_in(package, "tests")) {
         let name = &package.name;
         let Some(row) = row_of(name) else {
-            violations.push((Rule::Row, format!("{name} is not in the crate table (xtask/src/layers/mod.rs)")));
+            violations
+                .push((Rule::Row, format!("{name} is not in the crate table (xtask/src/layers/mod.rs)")));
             continue;
         };
         let problems = package.shipped().filter_map(|used| check_edge(metadata, row, used));

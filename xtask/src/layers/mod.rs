@@ -161,7 +161,8 @@ pub(crate) fn run(plant: bool) -> Result<End> {
     if plant {
         return plants::check(&workspace);
     }
-    let (crates, edges) = (workspace.metadata.ours().count(), edges::count(&workspace.metadata));
+    let crates = workspace.metadata.ours().count();
+    let edges = edges::count(&workspace.metadata);
     println!("layers: {crates} crates, {edges} edges between them, {} files", workspace.files.len());
     for (below, lines, path) in source::longest(&workspace) {
         println!("layers: longest file in {below}: {lines} lines without its tests, {path}");

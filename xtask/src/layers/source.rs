@@ -120,7 +120,8 @@ fn is_under_ban(workspace: &Workspace, path: &str) -> bool {
 /// indentation of its attribute.
 fn lines_without_tests(text: &str) -> usize {
     let indentation = |line: &str| line.len() - line.trim_start().len();
-    let (mut lines, mut count) = (text.lines(), 0);
+    let mut lines = text.lines();
+    let mut count = 0;
     while let Some(line) = lines.next() {
         if line.trim() == "#[cfg(test)]" || line.trim_start().starts_with("#[cfg(all(test,") {
             let code = |line: &str| line.split("//").next().unwrap_or_default().trim_end().to_owned();

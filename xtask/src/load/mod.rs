@@ -85,7 +85,8 @@ impl Load {
     /// Starts the writers. The servers need not run yet.
     pub(crate) fn start(clients: Clients, writes: Writes) -> Self {
         let record = Mutex::new(Record::new(&writes));
-        let (stop, session) = (AtomicBool::new(false), tokio::sync::Mutex::default());
+        let stop = AtomicBool::new(false);
+        let session = tokio::sync::Mutex::default();
         let shared = Arc::new(Shared { clients, writes, stop, record, session });
         let writers = (0..shared.writes.writers).map(|writer| write(shared.clone(), writer)).collect();
         Load { shared, writers }

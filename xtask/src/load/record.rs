@@ -66,7 +66,8 @@ struct Written {
 
 impl Record {
     pub(super) fn new(writes: &Writes) -> Self {
-        let (keys, bytes) = (BTreeMap::new(), writes.bytes.clone());
+        let keys = BTreeMap::new();
+        let bytes = writes.bytes.clone();
         Record { keys, bytes, counts: Counts::default(), figures: Figures::default() }
     }
 
@@ -119,7 +120,8 @@ impl Record {
     /// Checks entries that were read after `before` was taken: none is invented, and no acknowledged write is
     /// missing.
     pub(crate) fn check(&self, before: &BTreeMap<String, u64>, found: &[(String, Vec<u8>)]) -> Result<()> {
-        let (mut there, mut wrong) = (BTreeMap::new(), Vec::new());
+        let mut there = BTreeMap::new();
+        let mut wrong = Vec::new();
         for (key, bytes) in found {
             match self.number(key, bytes) {
                 Ok(number) => _ = there.insert(key, number),

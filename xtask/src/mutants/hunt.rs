@@ -45,7 +45,8 @@ pub(super) fn search(mutant: &Mutant, effort: Effort) -> Result<Found> {
 
 /// Runs seeds until the mutant is caught.
 fn seeds(mutant: &Mutant, profile: Profile, effort: Effort) -> Result<Found> {
-    let (options, mut found) = (Options::new(profile), Found::default());
+    let options = Options::new(profile);
+    let mut found = Found::default();
     let run = |seed| sim::run(seed, &options).violation;
     each_seed(0..effort.seeds, effort.jobs, run, |seed, violation| {
         found.seeds += 1;

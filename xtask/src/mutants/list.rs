@@ -78,7 +78,8 @@ impl Mutant {
             checkers,
             hunks: patch::parse(text)?,
         };
-        let (is_simulated, has_test) = (mutant.is_simulated(), mutant.test.is_some());
+        let is_simulated = mutant.is_simulated();
+        let has_test = mutant.test.is_some();
         let has_checkers = !is_simulated || !mutant.checkers.is_empty();
         ensure!(has_checkers, "`checkers:` is missing: the invariants whose violation catches it");
         ensure!(is_simulated || has_test, "`seeds:`, `directed:` or `test:` is missing: what must catch it");
@@ -149,8 +150,8 @@ impl Test {
         // A simulation must catch the bug within its own seeds.
         cargo_test.env_remove("ATOMIX_SEED").env_remove("ATOMIX_SEEDS");
         let output = cargo_test.env("RUST_BACKTRACE", "0").output()?;
-        let (printed, errors) =
-            (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let printed = String::from_utf8_lossy(&output.stdout);
+        let errors = String::from_utf8_lossy(&output.stderr);
         match printed.split_once(" panicked at ") {
             _ if printed.contains(" 1 passed;") => Ok(None),
             Some((_, panic)) => Ok(Some(panic.into())),

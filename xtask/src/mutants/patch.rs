@@ -26,7 +26,9 @@ struct Edit<'a> {
 
 /// Reads a unified diff. Ignores the lines before its first file.
 pub(super) fn parse(diff: &str) -> Result<Vec<Hunk>, String> {
-    let (mut hunks, mut file, mut rest) = (Vec::new(), None, diff.lines());
+    let mut hunks = Vec::new();
+    let mut file = None;
+    let mut rest = diff.lines();
     while let Some(line) = rest.next() {
         file = line.strip_prefix("+++ b/").or(file);
         let Some(head) = line.strip_prefix("@@ -") else { continue };
@@ -80,7 +82,8 @@ impl Hunk {
         let tail = self.lines.iter().rev().take_while(|(sign, _)| *sign == ' ').count();
         let old = with_signs(&self.lines, " -");
         for kept in (0..=head.max(tail)).rev() {
-            let (skipped, cut) = (head.saturating_sub(kept), tail.saturating_sub(kept));
+            let skipped = head.saturating_sub(kept);
+            let cut = tail.saturating_sub(kept);
             let old = old.get(skipped..old.len().saturating_sub(cut)).filter(|old| !old.is_empty())?;
             let places = (0..original.len()).filter(|at| original[*at..].starts_with(old));
             if let Some(nearest) = places.clone().min_by_key(|at| at.abs_diff(self.line)) {
@@ -117,7 +120,8 @@ pub(super) fn apply<'a>(
     for (patch, hunks) in patches {
         hunks.iter().for_each(|hunk| by_file.entry(&hunk.file).or_default().push((patch, hunk)));
     }
-    let (mut changed, mut problems) = (BTreeMap::new(), Vec::new());
+    let mut changed = BTreeMap::new();
+    let mut problems = Vec::new();
     for (file, hunks) in by_file {
         match read(file) {
             Ok(text) => _ = changed.insert(file.to_owned(), merged(file, &text, &hunks, &mut problems)),
@@ -139,7 +143,9 @@ fn merged(file: &str, text: &str, hunks: &[(&str, &Hunk)], problems: &mut Vec<St
     }
     // At the same line, additions come before replacements.
     edits.sort_by_key(|edit| (edit.at, edit.removed > 0));
-    let (mut lines, mut next, mut last) = (Vec::new(), 0, "");
+    let mut lines = Vec::new();
+    let mut next = 0;
+    let mut last = "";
     for edit in edits {
         if edit.at < next {
             problems.push(format!("{last} and {} both replace {file}:{}", edit.patch, edit.at + 1));

@@ -40,7 +40,8 @@ pub(crate) async fn run(part: Option<Part>) -> Result<End> {
     for part in part.map_or(vec![Part::Data, Part::Programs, Part::Upgrade], |part| vec![part]) {
         match part {
             Part::Data => {
-                let (binary, mirror) = (server::build()?, Mirror::build(&releases)?);
+                let binary = server::build()?;
+                let mirror = Mirror::build(&releases)?;
                 // The checks mostly wait, and the data of each release has its own addresses.
                 let [first, second] = releases
                     .each_ref()
@@ -59,7 +60,8 @@ pub(crate) async fn run(part: Option<Part>) -> Result<End> {
                         skipped.push(format!("{}: {why}", release.name));
                         continue;
                     }
-                    let (old, new) = (old::build(release)?, server::build()?);
+                    let old = old::build(release)?;
+                    let new = server::build()?;
                     report(release, upgrade::check(release, &old, &new).await)?;
                 }
             }

@@ -21,7 +21,8 @@ pub(super) fn fetch(release: &Release) -> Result<()> {
     if target.join(BINARY).exists() {
         return Ok(());
     }
-    let (folder, commit) = (target.join(SOURCE), release.text("commit")?);
+    let folder = target.join(SOURCE);
+    let commit = release.text("commit")?;
     fs::create_dir_all(&folder)?;
     git(&folder, &["init", "--quiet"])?;
     let fetch = |from: &str| git(&folder, &["fetch", "--quiet", "--depth", "1", from, commit.trim()]);
@@ -34,7 +35,8 @@ pub(super) fn fetch(release: &Release) -> Result<()> {
 /// Builds the binary `atomix` from the fetched source, unless an earlier run has built it.
 pub(super) fn build(release: &Release) -> Result<PathBuf> {
     let target = target(release)?;
-    let (source, binary) = (target.join(SOURCE), target.join(BINARY));
+    let source = target.join(SOURCE);
+    let binary = target.join(BINARY);
     if !binary.exists() {
         // The old crates get a version of their own, so that cargo does not confuse them with those of this
         // tree.

@@ -63,7 +63,8 @@ async fn upgraded(release: &Release, cluster: &mut Cluster, old: &Path, new: &Pa
             ensure!(!line.contains(" ERROR "), "server {} logged an error: {line}", server + 1);
         }
     }
-    let (writes, kinds) = (acknowledged.len(), turns.kinds().count());
+    let writes = acknowledged.len();
+    let kinds = turns.kinds().count();
     Ok(format!(
         "its cluster was upgraded under {writes} acknowledged writes, none lost; both clients shared {kinds} kinds"
     ))
@@ -119,7 +120,8 @@ impl Writer<'_> {
     /// Writes one key after the other. Ends with the first write that fails.
     async fn write(&self, done: &Cell<bool>) -> Result<()> {
         for number in (0_u64..).take_while(|_| !done.get()) {
-            let (key, value) = (format!("{}-{number}", self.name), "v".repeat(300));
+            let key = format!("{}-{number}", self.name);
+            let value = "v".repeat(300);
             self.client.run("map put", &[MAP, &key, &value]).await?;
             self.acknowledged.borrow_mut().push(format!("{key}\t{value}"));
         }

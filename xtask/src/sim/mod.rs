@@ -171,7 +171,9 @@ impl Sums {
 
 /// Runs all seeds of a profile, and prints their sums. Also adds them to the sums of all profiles.
 fn batch(asked: &Asked, profile: Profile, all: &mut Sums) -> Result<()> {
-    let (seeds, options, mut sums) = (asked.seeds(), asked.options(profile), Sums::default());
+    let seeds = asked.seeds();
+    let options = asked.options(profile);
+    let mut sums = Sums::default();
     let again = |seed| (seed < seeds.start + asked.twice).then(|| sim::run(seed, &options).hash);
     let run = |seed| (sim::run(seed, &options), again(seed));
     let begin = Instant::now();
@@ -181,7 +183,8 @@ fn batch(asked: &Asked, profile: Profile, all: &mut Sums) -> Result<()> {
         sums.violations.len() < ENOUGH
     })?;
     let Sums { schedules, events, elapsed, coverage, few_kinds, .. } = sums;
-    let (simulated, seconds) = (elapsed.as_secs_f64(), begin.elapsed().as_secs_f64());
+    let simulated = elapsed.as_secs_f64();
+    let seconds = begin.elapsed().as_secs_f64();
     print!("sim {} {seeds:?}: {schedules} schedules, {events} events, ", profile.as_str());
     println!("{simulated:.0} s simulated in {seconds:.1} s on {} threads", asked.jobs);
     let [runs, events, speed] = [schedules as f64, events as f64, simulated].map(|sum| sum / seconds);

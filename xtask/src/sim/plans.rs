@@ -27,7 +27,9 @@ pub(super) fn print(report: Report, plan: Option<&Path>) -> bool {
     if report.trace.iter().any(|line| writeln!(std::io::stdout(), "{line}").is_err()) {
         return false;
     }
-    let (seconds, faults, hash) = (report.elapsed.as_secs_f64(), report.plan.faults(), report.hash);
+    let seconds = report.elapsed.as_secs_f64();
+    let faults = report.plan.faults();
+    let hash = report.hash;
     println!("{} events, {seconds:.3} s simulated, {faults} faults, hash {hash:016x}", report.events);
     let Some(mut violation) = report.violation else {
         println!("0 violations");
@@ -47,7 +49,8 @@ pub(super) fn shrink(report: &Report, mutant: Option<&str>, to_stdout: bool) -> 
         return Ok(End::Passed);
     };
     println!("{first}");
-    let (begin, mut runs) = (Instant::now(), 0);
+    let begin = Instant::now();
+    let mut runs = 0;
     let fails = |plan: &Plan| {
         sim::run_plan(plan, Verbosity::Silent).violation.filter(|found| found.name == first.name)
     };
@@ -60,7 +63,9 @@ pub(super) fn shrink(report: &Report, mutant: Option<&str>, to_stdout: bool) -> 
     });
     // The simulator has an error if the plan that it has recorded does not repeat the run.
     let violation = fails(&smallest).ok_or("the recorded plan does not repeat the violation")?;
-    let (left, all, seconds) = (smallest.faults(), report.plan.faults(), begin.elapsed().as_secs_f64());
+    let left = smallest.faults();
+    let all = report.plan.faults();
+    let seconds = begin.elapsed().as_secs_f64();
     println!("{left} of {all} faults are left, after {runs} runs in {seconds:.1} s");
     let Violation { name, detail, at, profile, seed, .. } = violation;
     let planted = |before: &str| mutant.map_or(String::new(), |mutant| format!("{before}{mutant}"));

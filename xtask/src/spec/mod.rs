@@ -131,14 +131,17 @@ impl Spec {
         for (source, rows) in &self.rows {
             println!("-- {} rules of {source}", rows.len());
             for Row { name, code, test, mutant, .. } in rows {
-                let (code, test) = (code.in_short(50), test.in_short(70));
+                let code = code.in_short(50);
+                let test = test.in_short(70);
                 println!("{name:<24} {code:<50} {test:<70} {}", mutant.in_full(" "));
             }
         }
         let problems = self.problems();
         problems.iter().for_each(|problem| println!("spec: {problem}"));
         let count = |cell: fn(&Row) -> &Cell| self.rows().flat_map(|row| &cell(row).references).count();
-        let (code, tests, named) = (count(|row| &row.code), count(|row| &row.test), count(|row| &row.mutant));
+        let code = count(|row| &row.code);
+        let tests = count(|row| &row.test);
+        let named = count(|row| &row.mutant);
         let exceptions = self.rows().flat_map(Row::cells).filter(|(_, cell)| !cell.reason.is_empty()).count();
         let shown = self.bugs.iter().filter(|bug| bug.is_shown()).count();
         println!("\nspec: {} rules: {code} places in code, {tests} tests", self.rows().count());

@@ -69,13 +69,15 @@ impl Tree {
 
 /// Returns the names of the test functions, without those behind `#[ignore]`.
 fn tests_of(text: &str) -> impl Iterator<Item = &str> {
-    let (mut marked, mut ignored) = (false, false);
+    let mut marked = false;
+    let mut ignored = false;
     text.lines().map(str::trim).filter_map(move |line| {
         marked |= line.starts_with("#[test]") || line.starts_with("#[tokio::test");
         ignored |=
             line.starts_with("#[ignore") || (line.starts_with("#[cfg_attr") && line.contains("ignore"));
         let name = line.split_once("fn ").filter(|(before, _)| matches!(*before, "" | "async "))?.1;
-        let (marked, ignored) = (core::mem::take(&mut marked), core::mem::take(&mut ignored));
+        let marked = core::mem::take(&mut marked);
+        let ignored = core::mem::take(&mut ignored);
         (marked && !ignored).then(|| &name[..name.find(['(', '<']).unwrap_or(name.len())])
     })
 }

@@ -80,7 +80,8 @@ pub fn restore(
     data_dir: impl AsRef<Path>,
     register: impl FnOnce(Registry) -> Registry,
 ) -> Result<EntryId, Error> {
-    let (source, data_dir) = (source.as_ref(), data_dir.as_ref());
+    let source = source.as_ref();
+    let data_dir = data_dir.as_ref();
     refuse_occupied(data_dir)?;
     if !source.is_dir() {
         let file = File::open(source).map_err(BackupError::from);

@@ -99,7 +99,8 @@ impl Atomix {
 
     async fn save(&self, file: &Path) -> Result<Saved, Fault> {
         let (options, transport) = self.reach();
-        let (path, patience) = (file.to_owned(), options.connect_timeout);
+        let path = file.to_owned();
+        let patience = options.connect_timeout;
         // The target is read before the query. So a backup that it has now and that reaches further is of
         // another history.
         let target = Arc::new(blocking(move || Target::new(&path, patience)).await?);
@@ -113,7 +114,8 @@ impl Atomix {
         let mut servers = listed.iter();
         loop {
             let (server, backup) = self.begin(&mut servers, through).await?;
-            let (drafting, target) = (target.clone(), target.clone());
+            let drafting = target.clone();
+            let target = target.clone();
             let draft = Arc::new(blocking(move || drafting.draft()).await?);
             let _discard = Discard(draft.clone());
             match copy(backup, server, draft.file.try_clone()?).await {
@@ -169,7 +171,8 @@ async fn copy(
         out.flush()
     });
     let read = async move {
-        let (mut size, mut checksum) = (0, 0);
+        let mut size = 0;
+        let mut checksum = 0;
         while let Some(part) = backup.next().await? {
             size += part.len() as u64;
             checksum = crc32c::crc32c_append(checksum, &part);

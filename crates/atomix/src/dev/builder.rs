@@ -73,7 +73,8 @@ impl ClusterBuilder {
 
     async fn start(self) -> Result<Cluster, Error> {
         let stored = self.data_dir.as_deref().map(stored_ports).transpose()?.unwrap_or_default();
-        let (wanted, is_paused) = (self.ports(&stored)?, PausedHost::is_needed());
+        let wanted = self.ports(&stored)?;
+        let is_paused = PausedHost::is_needed();
         // A data directory keeps its ports for later clusters, which may use TCP.
         let ports = if is_paused && self.data_dir.is_none() {
             in_memory(wanted)

@@ -309,8 +309,9 @@ impl ReplicaBuilder {
         if joins && self.server.join.is_empty() {
             return Err(no_servers_to_join());
         }
-        let (own, listen, client) =
-            (&mut self.server.address, &mut self.server.listen, &mut self.server.client_address);
+        let own = &mut self.server.address;
+        let listen = &mut self.server.listen;
+        let client = &mut self.server.client_address;
         for address in [Some(own), listen.as_mut(), client.as_mut()].into_iter().flatten() {
             match &read(std::slice::from_ref(address))?[..] {
                 [read] => *address = read.clone(),

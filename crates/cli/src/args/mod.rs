@@ -248,7 +248,8 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Settings of the demo's clients.
     pub(crate) fn at(servers: Vec<String>) -> Self {
-        let (timeout, identity) = (Duration::from_secs(10), Identity::default());
+        let timeout = Duration::from_secs(10);
+        let identity = Identity::default();
         Cluster { cluster: servers, timeout, identity, exit_with_stdin: false }
     }
 }

@@ -155,7 +155,8 @@ fn limit_flag(each: &Limit) -> Arg {
         Limit::LogRate => "Most bytes per second that one client adds to the log",
         _ => "A limit of clients",
     };
-    let (is_size, most) = (each.name().contains("bytes"), each.default_value());
+    let is_size = each.name().contains("bytes");
+    let most = each.default_value();
     let (default, unit) = if is_size && most % (1 << 20) == 0 { (most >> 20, "MiB") } else { (most, "") };
     let condition = if *each == Limit::AllConnections { "" } else { " with TLS or rules" };
     Arg::new(each.name())

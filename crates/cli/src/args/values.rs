@@ -33,7 +33,8 @@ pub(super) fn addresses(text: &str) -> Result<String, String> {
 
 /// Parses `50ms`, `5s`, `2m`, `1h` or `7d`.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
-    let (text, units) = (text.trim(), "ms, s, m, h or d");
+    let text = text.trim();
+    let units = "ms, s, m, h or d";
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let number: u64 =
         text[..digits].parse().map_err(|_| format!("`{text}` is not a duration such as 50ms or 5s"))?;
@@ -53,7 +54,8 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 pub(super) fn range(text: &str) -> Result<(Duration, Duration), String> {
     let (shortest, longest) =
         text.split_once("..").ok_or_else(|| format!("`{text}` is not a range such as 300ms..600ms"))?;
-    let (shortest, longest) = (duration(shortest)?, duration(longest)?);
+    let shortest = duration(shortest)?;
+    let longest = duration(longest)?;
     if shortest < longest { Ok((shortest, longest)) } else { Err(format!("`{text}` is an empty range")) }
 }
 

@@ -75,7 +75,9 @@ fn verify(backup: &Path, register: impl FnOnce(Registry) -> Registry) -> Result 
         );
     }
     let summary = atomix::backup::verify(open(backup)?, register).map_err(|error| refused(backup, error))?;
-    let (cluster, index, bytes) = (summary.cluster(), summary.index(), summary.state_bytes());
+    let cluster = summary.cluster();
+    let index = summary.index();
+    let bytes = summary.state_bytes();
     say!("{name}: nothing is wrong: the state of cluster {cluster} through entry {index}, {bytes} bytes");
     Ok(())
 }
@@ -88,7 +90,8 @@ pub(crate) fn restore(source: &Path, data_dir: &Path, register: impl FnOnce(Regi
         atomix::backup::restore_from(open(source)?, data_dir, register)
             .map_err(|error| refused(source, error))?
     };
-    let (directory, last) = (data_dir.display(), last.index);
+    let directory = data_dir.display();
+    let last = last.index;
     say!(
         "{directory}: a new cluster with the state through entry {last}; what only other servers had is missing"
     );

@@ -27,7 +27,8 @@ impl Stream {
     /// Opens the target if it is standard output under any name, or a named pipe. Otherwise returns `None`.
     pub(super) async fn open(target: &Path, patience: Duration) -> Result<Option<Stream>> {
         let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-        let (of_output, of_target) = (output.metadata()?, target.metadata().ok());
+        let of_output = output.metadata()?;
+        let of_target = target.metadata().ok();
         let is_output = of_target.as_ref().is_some_and(|found| is_same(found, &of_output));
         if target.as_os_str() == STANDARD || is_output {
             check_output(&output, &of_output)?;

@@ -24,7 +24,9 @@ pub(super) fn read(path: &Path) -> Result<Vec<Given>> {
     entries.sort_by_key(|(key, _)| key.span().start);
     let mut layer = Vec::<Given>::new();
     for (key, value) in entries {
-        let (source, key, value) = (place(key.span().start), key.get_ref(), value.get_ref());
+        let source = place(key.span().start);
+        let key = key.get_ref();
+        let value = value.get_ref();
         if value.is_table() {
             let advice = "write each setting at the top, such as tls-ca = \"ca.pem\"";
             bail!(Usage, "{source}: `{key}` is a section, and this file has none: {advice}");

@@ -31,7 +31,8 @@ pub(super) struct Write {
 impl Write {
     /// Sends the write to the guarded resource at this port, and waits for the answer.
     pub(super) async fn send(self, port: u16) -> io::Result<Answer> {
-        let (socket, mut answer) = (UdpSocket::bind("127.0.0.1:0").await?, [0; DATAGRAM]);
+        let socket = UdpSocket::bind("127.0.0.1:0").await?;
+        let mut answer = [0; DATAGRAM];
         socket.connect(("127.0.0.1", port)).await?;
         socket.send(&serde_json::to_vec(&self)?).await?;
         let length = socket.recv(&mut answer).await?;
@@ -48,7 +49,8 @@ pub(super) struct Guarded {
 impl Guarded {
     pub(super) async fn start() -> io::Result<Self> {
         let socket = UdpSocket::bind("127.0.0.1:0").await?;
-        let (port, mut serving) = (socket.local_addr()?.port(), Tasks::new());
+        let port = socket.local_addr()?.port();
+        let mut serving = Tasks::new();
         serving.running.spawn(serve(socket, serving.log.clone()));
         Ok(Guarded { port, serving })
     }
@@ -61,7 +63,8 @@ impl Guarded {
 
 /// Does each write, unless its token is smaller than an earlier one.
 async fn serve(socket: UdpSocket, done: Log<Write>) -> Result {
-    let (mut fence, mut request) = (Fence::in_memory(), [0; DATAGRAM]);
+    let mut fence = Fence::in_memory();
+    let mut request = [0; DATAGRAM];
     loop {
         let (length, holder) = socket.recv_from(&mut request).await?;
         let Ok(write) = serde_json::from_slice::<Write>(&request[..length]) else { continue };

@@ -134,8 +134,10 @@ mod tests {
         let events = [Granted(7), Written(3), Refused { number: 4, greatest: 12 }, Lost];
         check(&events, &["", "granted", r#"{"Granted":"x"}"#, r#"{"Refused":1}"#]);
         let name = || "a".to_owned();
-        let (ran, answered) = (member::Event::Ran(name(), 7), member::Event::Answered(name(), 3));
-        let (lost, left) = (member::Event::Lost(name(), 4), member::Event::Left(name()));
+        let ran = member::Event::Ran(name(), 7);
+        let answered = member::Event::Answered(name(), 3);
+        let lost = member::Event::Lost(name(), 4);
+        let left = member::Event::Left(name());
         check(&[ran, answered, lost, left], &["", "ran a 1", r#"{"Ran":["a"]}"#, r#"{"Left":4}"#]);
     }
 }

@@ -60,7 +60,8 @@ impl<W> Tasks<Outcome<W>> {
         let leader = stage.cluster.leader(WAIT).await?;
         let [before, after] = [&before[leader], &stage.cluster.status(leader).await]
             .map(|status| status.as_ref().map_or(0, |status| status.counters.answered_from_table));
-        let (old, new) = (victim + 1, leader + 1);
+        let old = victim + 1;
+        let new = leader + 1;
         stage.step(&format!("server {old} led and was killed; server {new} leads, the writer goes on"));
         stage.cluster.start_server(victim)?;
         stage.cluster.caught_up(victim, WAIT).await?;

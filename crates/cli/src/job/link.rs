@@ -122,8 +122,8 @@ mod tests {
     #[tokio::test]
     async fn orders_arrive() {
         let (ours, theirs) = Blocking::pair().expect("a socket");
-        let (mut ours, mut theirs) =
-            (Link::from_blocking(ours).unwrap(), Link::from_blocking(theirs).unwrap());
+        let mut ours = Link::from_blocking(ours).unwrap();
+        let mut theirs = Link::from_blocking(theirs).unwrap();
         let until = |term, kill| Deadline { term, kill };
         let deadline = until(Some(Duration::from_nanos(7)), Duration::new(1 << 30, 9));
         let later = until(None, Duration::from_secs(3));

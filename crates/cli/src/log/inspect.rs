@@ -125,7 +125,8 @@ fn files(report: &Report) -> Table {
         files.mixed_row(&[&segment.file, &segment.part, &segment.bytes, &end, &follows, &batches, &entries]);
     }
     for SnapshotFile { file, state, bytes, last, .. } in &report.snapshots {
-        let (part, entries) = (format!("snapshot, {state}"), format!("through {last}"));
+        let part = format!("snapshot, {state}");
+        let entries = format!("through {last}");
         files.mixed_row(&[file, &part, bytes, &"-", &"-", &"-", &entries]);
     }
     files

@@ -59,7 +59,8 @@ fn unreadable(error: Error) -> Failure {
 fn print_findings(report: &Report, is_json: bool) {
     let is_sound = report.findings.is_empty();
     if is_json {
-        let (mut all, mut found) = (inspect::as_json(report), json!({ "sound": is_sound }));
+        let mut all = inspect::as_json(report);
+        let mut found = json!({ "sound": is_sound });
         let keys =
             ["row", "verdict", "next_start", "abstains", "abstains_until", "torn", "findings", "notes"];
         keys.iter().for_each(|key| found[key] = all[key].take());
@@ -110,6 +111,8 @@ fn print_record(record: &Record, is_json: bool) {
         return say!("{record}");
     }
     let payload = payload.map_or("damaged".into(), |text| if text.is_empty() { "-".into() } else { text });
-    let (index, term, time) = (id.index, id.term, time.0);
+    let index = id.index;
+    let term = id.term;
+    let time = time.0;
     say!("{index}\t{term}\t{kind}\t{standing}\t{time}\t{length}\t{payload}\t{batch}\t{file}\t{offset}");
 }

@@ -214,7 +214,9 @@ impl Goal {
             (Learner, Voter) => Ok(Some(Voter)),
             (Reserve, Learner | Voter) => Ok(Some(Learner)),
             (present, wanted) => {
-                let (id, present, wanted) = (own.id, kind_in_words(present), kind_in_words(wanted));
+                let id = own.id;
+                let present = kind_in_words(present);
+                let wanted = kind_in_words(wanted);
                 bail!("server {id} is a {present} already; use `atomix member demote {id} --to {wanted}`")
             }
         }

@@ -39,7 +39,8 @@ async fn execute(args: &Member, mut operator: Operator) -> Result {
             print_members(&operator.make(&change).await?.map_err(refusal)?, making.json);
         }
         Member::Promote { server, to, making } | Member::Demote { server, to, making } => {
-            let (id, configuration) = (ServerId(*server), operator.view().await?.configuration);
+            let id = ServerId(*server);
+            let configuration = operator.view().await?.configuration;
             let member = configuration.member(id).filter(|member| member.kind != MemberKind::Leaving);
             let is_promotion = matches!(args, Member::Promote { .. });
             member.map_or(Ok(()), |member| check_direction(member, *to, is_promotion))?;
@@ -63,7 +64,9 @@ impl Making {
 
 /// Refuses a promotion unless the new kind is greater, and a demotion unless it is lesser.
 fn check_direction(member: &atomix::Member, to: MemberKind, is_promotion: bool) -> Result {
-    let (id, present, wanted) = (member.id, kind_in_words(member.kind), kind_in_words(to));
+    let id = member.id;
+    let present = kind_in_words(member.kind);
+    let wanted = kind_in_words(to);
     ensure(member.kind != to, format!("server {id} is a {present} already; nothing was changed"))?;
     let is_greater = rights(to) > rights(member.kind);
     let command = if is_greater { "promote" } else { "demote" };

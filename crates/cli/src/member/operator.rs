@@ -35,7 +35,8 @@ pub(super) struct Operator {
 impl Operator {
     /// Starts the time of the command.
     pub(super) fn new(cluster: &Cluster) -> Result<Self> {
-        let (addresses, until) = (cluster.cluster.clone(), Instant::now() + cluster.timeout);
+        let addresses = cluster.cluster.clone();
+        let until = Instant::now() + cluster.timeout;
         let transport = cluster.identity.transport()?;
         Ok(Operator { transport, cluster: cluster.clone(), addresses, term: Term::ZERO, until })
     }
@@ -96,7 +97,8 @@ impl Operator {
             return Err(Error::from(different).into());
         }
         let Some(view) = View::from(answers) else {
-            let (tried, advice) = (self.addresses.join(", "), "check --cluster, or form the cluster first");
+            let tried = self.addresses.join(", ");
+            let advice = "check --cluster, or form the cluster first";
             bail!(Unreachable, "no member of a cluster answered (tried {tried}); {advice}");
         };
         let members = view.configuration.members.iter().map(|member| member.client_address.to_string());

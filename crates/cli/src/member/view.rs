@@ -23,7 +23,8 @@ impl View {
         // Of two leaders, the one with the newer term is right.
         let rank = |status: &&Status| (leads(status), status.term, status.configuration_index);
         let status = members.max_by_key(rank)?.clone();
-        let (index, members) = (status.configuration_index, status.members.clone());
+        let index = status.configuration_index;
+        let members = status.members.clone();
         let configuration = Configuration { index, members, ..Configuration::default() };
         Some(View { answers, status, configuration })
     }

@@ -105,8 +105,11 @@ pub(super) fn row(task: &Task) -> [String; 9] {
 
 /// Returns the line of `dead --long`.
 pub(super) fn dead_line(task: &Task) -> String {
-    let (id, attempts, reason) = (task.id, task.attempts, reason(task.returned));
-    let (key, error) = (task.key.as_deref().unwrap_or_default(), last_error(task).unwrap_or_default());
+    let id = task.id;
+    let attempts = task.attempts;
+    let reason = reason(task.returned);
+    let key = task.key.as_deref().unwrap_or_default();
+    let error = last_error(task).unwrap_or_default();
     let age = task.age.map(rough).unwrap_or_default();
     format!("{id}\t{attempts}\t{reason}\t{}\t{age}\t{}\t{}", escape(&value(task)), escape(key), escape(error))
 }
@@ -124,7 +127,9 @@ pub(super) fn as_text(task: &Task) -> String {
     table.row(["tick", &or_dash(task.tick.map(utc))]);
     table.row(["task", &escape(&value(task))]);
     for AttemptError { attempt, age, reason: why, text, .. } in &task.errors {
-        let (age, why, text) = (rough(*age), reason(Some(*why)), escape(text));
+        let age = rough(*age);
+        let why = reason(Some(*why));
+        let text = escape(text);
         table.row(["error", &format!("attempt {attempt}, {age} ago, {why}: {text}")]);
     }
     table.to_string().trim_end().into()
@@ -133,7 +138,8 @@ pub(super) fn as_text(task: &Task) -> String {
 /// Returns all that is known of a task, as one line of JSON.
 pub(super) fn as_json(task: &Task) -> String {
     let error = |error: &AttemptError| {
-        let (age, reason) = (milliseconds(error.age), reason(Some(error.reason)));
+        let age = milliseconds(error.age);
+        let reason = reason(Some(error.reason));
         json!({ "attempt": error.attempt, "age_ms": age, "reason": reason, "text": error.text })
     };
     let state = match task.state {

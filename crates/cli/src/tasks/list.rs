@@ -111,7 +111,9 @@ pub(super) async fn dead(Look { at, json }: &Look, long: bool) -> Result {
     }
     for dead in at.find(async |tasks: AnyTasks| Ok(tasks.dead().await?)).await? {
         let reason = forms::reason(dead.returned);
-        let (id, attempts, task) = (dead.id, dead.attempts, field(&dead.task?, *json));
+        let id = dead.id;
+        let attempts = dead.attempts;
+        let task = field(&dead.task?, *json);
         if *json {
             say!(r#"{{"id":{id},"attempts":{attempts},"reason":"{reason}","task":{task}}}"#);
         } else {

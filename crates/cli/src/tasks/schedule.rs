@@ -25,7 +25,8 @@ pub(super) async fn run(args: &TaskSchedule) -> Result {
         let mut signals = Listening::to(INTERRUPTS)?;
         let ticking = async {
             let tasks: AnyTasks = atomix.get(path).await?;
-            let (name_shown, times) = (excerpt(name), schedule.to_string());
+            let name_shown = excerpt(name);
+            let times = schedule.to_string();
             let known = tasks.schedules().await?.into_iter().find(|known| known.name == *name);
             if let Some(known) = known.filter(|known| known.times != times) {
                 let advice = "stop the processes that still run that one";

@@ -33,7 +33,8 @@ pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> R
             }
         }
         // As in released versions, an unused queue passes on neither its attempts nor its patience.
-        let (attempts, patience) = (given.attempts.or(Some(None)), given.patience.or(Some(None)));
+        let attempts = given.attempts.or(Some(None));
+        let patience = given.patience.or(Some(None));
         match atomix.task_queue(path, changed(found, &TaskSettings { attempts, patience, ..*given })).await {
             Err(Error::Resource(error @ ResourceError::OtherConfiguration { .. })) => match pauses.next() {
                 Some(pause) => sleep(pause).await,

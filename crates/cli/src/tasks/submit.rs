@@ -75,7 +75,8 @@ async fn submit_lines(args: &Submit, file: &Path) -> Result {
     lines.iter().try_for_each(|line| task(args, *line).map(drop))?;
     session::with(&at.cluster, async |atomix| {
         let tasks = settings::open(atomix, &at.path, &args.settings).await?;
-        let (mut rest, mut existing) = (&lines[..], 0);
+        let mut rest = &lines[..];
+        let mut existing = 0;
         while let Some(&(first, _)) = rest.first() {
             let is_first = rest.len() == lines.len();
             let (batch, later) = rest.split_at(batch_length(rest));

@@ -48,7 +48,8 @@ async fn a_backup_under_load_has_all_that_was_acknowledged_before() {
             progress.send_replace(number);
         }
     });
-    let (place, mut before) = (tempfile::tempdir().expect("a directory"), 0);
+    let place = tempfile::tempdir().expect("a directory");
+    let mut before = 0;
     let file = place.path().join("backup");
     // The second backup replaces the first.
     for asked in [leader, (leader + 1) % 3] {
@@ -113,7 +114,8 @@ async fn others_join_what_was_restored_from_a_survivor() {
 #[tokio::test]
 async fn what_is_no_whole_backup_is_refused_by_name() {
     let place = tempfile::tempdir().expect("a directory");
-    let (file, address) = (place.path().join("backup"), free_addresses(1).expect("a port").remove(0));
+    let file = place.path().join("backup");
+    let address = free_addresses(1).expect("a port").remove(0);
     let _server = serve(&address, &place.path().join("data"));
     run(&["map", "put", "/m", "key", "value", "--cluster", &address]).await.check(0, &[]);
     run(&["backup", text(&file), "--cluster", &address]).await.check(0, &[]);

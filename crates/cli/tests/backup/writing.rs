@@ -76,7 +76,8 @@ async fn the_next_server_takes_over_from_one_that_fails_midway() {
     let place = Place::new().await;
     place.out("head -c 300000 /dev/zero | tr '\\0' x | atomix map put /m large --file -").await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let (failing, server) = (listener.local_addr().expect("an address"), place.address.clone());
+    let failing = listener.local_addr().expect("an address");
+    let server = place.address.clone();
     // Passes on the first 100,000 bytes that the server sends on each connection.
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {

@@ -52,7 +52,8 @@ fn cases() -> Vec<Case> {
 
 #[tokio::test]
 async fn bad_input_is_refused_by_name_and_a_put_works_afterwards() {
-    let (here, turns) = (LocalSet::new(), Arc::new(Semaphore::new(AT_A_TIME)));
+    let here = LocalSet::new();
+    let turns = Arc::new(Semaphore::new(AT_A_TIME));
     let run = |case: Case| {
         let turns = turns.clone();
         here.spawn_local(async move {

@@ -160,7 +160,8 @@ impl State {
             }
             ClientRequest::Attach(attach) => {
                 self.bound.insert(link, attach.session);
-                let (session, last_sequence) = (attach.session, Sequence::ZERO);
+                let session = attach.session;
+                let last_sequence = Sequence::ZERO;
                 ClientResponse::Attached(Attached { session, timeout_ms: 5_000, last_sequence })
             }
             ClientRequest::Seen(_) => return,
@@ -187,7 +188,8 @@ impl State {
             ClientRequest::Command(entry) => self.apply(&entry),
             ClientRequest::Query(header, body) => {
                 let index = Index(self.applied).max(header.after_index);
-                let (ticket, event_index) = (header.ticket, self.last_event);
+                let ticket = header.ticket;
+                let event_index = self.last_event;
                 ClientResponse::Answer(AnswerHeader { ticket, index, event_index }, body)
             }
         };
@@ -203,8 +205,10 @@ impl State {
         if body.starts_with(b"publish") {
             self.publish(&Publication { instances: vec![5, 6], body: body.clone(), atomic: false });
         }
-        let (index, event_index) = (Index(self.applied), self.last_event);
-        let (sequence, outcome) = (header.sequence, ReplyOutcome::Applied);
+        let index = Index(self.applied);
+        let event_index = self.last_event;
+        let sequence = header.sequence;
+        let outcome = ReplyOutcome::Applied;
         ClientResponse::Reply(ReplyHeader { sequence, index, event_index, outcome }, body)
     }
 

@@ -214,9 +214,11 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
         K: 'static,
         V: 'static,
     {
-        let (subscriber, is_current_first) = (self.subscriber.clone(), self.is_current_first);
+        let subscriber = self.subscriber.clone();
+        let is_current_first = self.is_current_first;
         let subscribe = move |present| {
-            let (registered, subscriber) = (subscriber.register(present), subscriber.clone());
+            let registered = subscriber.register(present);
+            let subscriber = subscriber.clone();
             async move {
                 let registered =
                     registered.await?.map_err(|refusal| ResourceError::with_effect_of(&refusal))?;
@@ -278,7 +280,8 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
                 Phase::Reading { page, shown } => {
                     let (at, page) = ready!(Pin::new(page).poll(cx)).map_err(WatchEnd::from)?;
                     let more_behind = page.entries.last().filter(|_| page.more).map(|(key, _)| key.clone());
-                    let (shown, entries) = (shown.take(), page.entries.into_iter());
+                    let shown = shown.take();
+                    let entries = page.entries.into_iter();
                     self.phase = Phase::Showing(Showing { at, shown, entries, more_behind });
                 }
                 Phase::Showing(_) => {

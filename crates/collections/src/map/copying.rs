@@ -62,7 +62,9 @@ assert_eq!(map.entries().await?, [("b".to_owned(), 2)]);
         &self,
         old: &DistributedMap<K, V>,
     ) -> impl Future<Output = Result<Copying<K, V>, MapError>> + Send + use<K, V> {
-        let (view, old, new) = (old.view(), old.opened.clone(), self.clone());
+        let view = old.view();
+        let old = old.opened.clone();
+        let new = self.clone();
         async move {
             let mut copying = Copying { old, view: view.await?, new, copied: vec![OrdMap::new()] };
             copying.catch_up().await?;
@@ -94,7 +96,8 @@ where
     pub async fn catch_up(&mut self) -> Result<usize, MapError> {
         self.view.refresh().await?;
         let held = self.view.held();
-        let (mut writes, mut number) = (Writes::default(), 0);
+        let mut writes = Writes::default();
+        let mut number = 0;
         if !self.copied.last().is_some_and(|last| last.ptr_eq(&held)) {
             self.copied.push(held.clone());
         }

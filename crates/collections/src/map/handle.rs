@@ -392,7 +392,8 @@ assert!(map.is_empty().await?);
         W: Serialize + ?Sized,
     {
         let encoding = self.opened.encoding();
-        let (key, value) = (encoding.new_key::<K, Q>(key)?, encoding.value::<V, W>(value)?);
+        let key = encoding.new_key::<K, Q>(key)?;
+        let value = encoding.value::<V, W>(value)?;
         Ok(self.submit(key, Some(value), when))
     }
 
@@ -420,7 +421,8 @@ assert!(map.is_empty().await?);
         span: Result<Span, ResourceError>,
         read: Read<T>,
     ) -> impl Future<Output = Result<Vec<T>, MapError>> + Send + use<K, V, T> {
-        let (removed, encoding) = (self.remove_in_steps(span, |entry| entry), self.opened.encoding());
+        let removed = self.remove_in_steps(span, |entry| entry);
+        let encoding = self.opened.encoding();
         async move {
             let removed = removed.await?.into_iter().map(|(key, entry)| read(encoding, &key, &entry));
             removed.collect::<Result<_, _>>().map_err(|error| error.of_call_that_is(Effect::Done))
@@ -434,7 +436,8 @@ assert!(map.is_empty().await?);
         span: Result<Span, ResourceError>,
         keep: fn((Bytes, Entry)) -> T,
     ) -> impl Future<Output = Result<Vec<T>, MapError>> + Send + use<K, V, T> {
-        let (opened, fence) = (self.opened.clone(), self.fence);
+        let opened = self.opened.clone();
+        let fence = self.fence;
         let first = span.map(|span| (opened.remove_range(fence, &span), span));
         async move {
             let (mut removing, span) = first?;

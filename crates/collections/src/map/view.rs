@@ -35,7 +35,8 @@ assert_eq!(view.get("a")?, Some(1)); // this client's own writes are there when 
     /// # Errors
     /// *not done*; *unknown*, after which it is harmless to call this again.
     pub fn view(&self) -> impl Future<Output = Result<MapView<K, V>, MapError>> + Send + use<K, V> {
-        let (opened, encoding) = (self.opened.clone(), self.opened.encoding());
+        let opened = self.opened.clone();
+        let encoding = self.opened.encoding();
         async move {
             let copy = match opened {
                 Opened::Table(table) => Copy::Table(View::new(table).await?),

@@ -103,7 +103,9 @@ assert!(matches!(changes.next().await?, MapChange::Added { key, .. } if key == "
         &self,
         scope: Result<Scope, ResourceError>,
     ) -> impl Future<Output = Result<MapStream<K, V>, MapError>> + Send + use<K, V> {
-        let (opened, watching, queue) = (self.opened.clone(), self.watching.clone(), self.queue);
+        let opened = self.opened.clone();
+        let watching = self.watching.clone();
+        let queue = self.queue;
         let subscriber = scope.map(|scope| Subscriber { opened, watching, queue, scope });
         let submitted = subscriber.map(|subscriber| (subscriber.register_in_open_session(), subscriber));
         async move {

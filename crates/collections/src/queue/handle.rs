@@ -223,7 +223,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         until: Option<LocalTime>,
     ) -> impl Future<Output = Result<(Lease, Bytes), Denied>> + Send + use<T> {
         let writer = self.writer.clone();
-        let (queue, taking) = (self.queue.clone(), self.queue.request_from(location, &Take { wait }, until));
+        let queue = self.queue.clone();
+        let taking = self.queue.request_from(location, &Take { wait }, until);
         async move {
             match taking.await? {
                 (hold, Given::Item(Item { value, attempts, returned })) => {

@@ -167,7 +167,8 @@ mod tests {
 
     #[test]
     fn short_and_long_keys_are_ordered_and_encoded_like_plain_bytes() {
-        let (mut entries, mut plain) = (Entries::default(), BTreeMap::new());
+        let mut entries = Entries::default();
+        let mut plain = BTreeMap::new();
         for (length, byte) in (0..2 * SHORT).flat_map(|length| [0, 1, 255].map(|byte| (length, byte))) {
             let key = Bytes::from(vec![byte; length]);
             let entry = Entry { value: key.clone(), version: Index(byte.into()) };

@@ -105,7 +105,8 @@ impl Watches {
             };
             return self.watchers.scopes().filter(has_entry).cloned().collect();
         }
-        let (mut scopes, mut remaining) = (vec![Scope::All], self.spans.clone());
+        let mut scopes = vec![Scope::All];
+        let mut remaining = self.spans.clone();
         for (key, _) in entries.range(&Span::default()) {
             let mut found = Vec::new();
             remaining.containing(&key, &mut |span| found.push(span.clone()));

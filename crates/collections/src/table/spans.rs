@@ -145,10 +145,12 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
         fn it_finds_what_a_scan_finds(steps in prop::collection::vec((any::<bool>(), 0..8_u16, prop::option::of(0..8_u16)), 0..200)) {
-            let (mut spans, mut all) = (Spans::default(), BTreeSet::new());
+            let mut spans = Spans::default();
+            let mut all = BTreeSet::new();
             for (adds, from, to) in steps {
                 let span = Span { from: key(from), to: to.map(key) };
-                let (earlier, found_earlier) = (spans.clone(), found(&spans, from));
+                let earlier = spans.clone();
+                let found_earlier = found(&spans, from);
                 if adds {
                     spans.insert(&span);
                     all.insert(span);

@@ -27,7 +27,8 @@ fn released_operations_never_change() {
     assert_eq!(TableOperations::LIST, include_str!("operations.txt"));
     assert_eq!([Table::<Maps>::KIND, Table::<Sets>::KIND], ["std/map", "std/set"]);
     assert_eq!(Table::<MultiMaps>::KIND, "std/multimap");
-    let (key, value) = (Bytes::from_static(b"k"), Some(Bytes::from_static(b"val")));
+    let key = Bytes::from_static(b"k");
+    let value = Some(Bytes::from_static(b"val"));
     let write = |value, when, keep_ms| Write { key: key.clone(), value, when, keep_ms };
     golden(write(value, When::Always, None), b"\x01k\x01\x03val\x00\x00");
     golden(write(None, When::Absent, Some(300)), b"\x01k\x00\x01\x01\xac\x02");
@@ -94,7 +95,8 @@ fn a_slow_watcher_loses_its_streams_and_not_its_session() {
     let loopback = Loopback::new(register(Registry::new()).as_of(atomix_session::EVENT_ROOM, 0));
     let [slow, quick] = [(), ()].map(|()| loopback.session());
     let open = |session| ready(DistributedMap::<u64, u64>::open(session, "/map")).unwrap();
-    let (watcher, writer) = (open(&slow).with_queue(100_000), open(&quick).with_queue(100_000));
+    let watcher = open(&slow).with_queue(100_000);
+    let writer = open(&quick).with_queue(100_000);
     let mut streams = [&watcher, &watcher, &writer].map(|map| ready(map.watch()).unwrap());
     let mut of_one_key = ready(open(&slow).watch_key(&7)).unwrap();
     loopback.mute(slow.id());

@@ -43,7 +43,8 @@ fn end(waiting: &mut Vec<Party>, told: &mut Told, verdict: Verdict<()>, left: Op
 
 fn open(loopback: &Loopback, told: &Arc<Mutex<Told>>) -> (Handle<Barrier>, atomix_resource::Subscription) {
     let handle = ready(Handle::open(&loopback.session(), "/b", &Some(PARTIES), Sharing::Shared)).unwrap();
-    let (session, sink) = (handle.session().id(), told.clone());
+    let session = handle.session().id();
+    let sink = told.clone();
     let events = handle.events(move |_, event| match event {
         Ok(GrantEvent::Decided { request, verdict }) => {
             sink.lock().unwrap().push((session, request, verdict))
@@ -58,7 +59,8 @@ proptest! {
     fn a_barrier_does_what_its_model_does(steps in vec((0usize..4, step()), 1..60)) {
         const BROKEN: Verdict<()> = Verdict::Refused(Refusal::Broken);
         let loopback = Loopback::new(crate::register(Registry::new()));
-        let (told, mut expected) = (Arc::default(), Told::new());
+        let told = Arc::default();
+        let mut expected = Told::new();
         let (observer, _events) = open(&loopback, &told);
         let mut clients = [0; 4].map(|_| open(&loopback, &told));
         let mut waiting: Vec<Party> = Vec::new();
@@ -67,7 +69,8 @@ proptest! {
             let session = handle.session().id();
             match step {
                 Step::Arrive(limit) => {
-                    let (mut party, wait) = (Sequence::ZERO, limit.map_or(Wait::Forever, Wait::Milliseconds));
+                    let mut party = Sequence::ZERO;
+                    let wait = limit.map_or(Wait::Forever, Wait::Milliseconds);
                     let call = handle.command_numbered(&Arrive { wait }, |number| party = number);
                     let (_, verdict) = ready(call).unwrap();
                     if waiting.len() as u32 + 1 == PARTIES {

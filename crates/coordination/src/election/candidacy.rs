@@ -47,7 +47,8 @@ impl Elections {
         election: Arc<Contender<Election>>,
     ) -> impl Future<Output = Result<Self, LockError>> + Send + use<> {
         election.lost.end_own(WeakHold::give_up_if_lost);
-        let (requests, location) = (election.requests.clone(), Location::caller());
+        let requests = election.requests.clone();
+        let location = Location::caller();
         let candidate = election.handle().in_open_session(move |_| {
             let queued = requests.enqueue_from(location, &Stand {});
             async move {

@@ -33,7 +33,8 @@ impl Election {
 
     /// Changes the candidates. If that changes the leader, publishes an event to the watching clients.
     fn change<T>(&mut self, cx: &mut Context, edit: impl FnOnce(&mut Candidates, &mut Context) -> T) -> T {
-        let (before, result) = (self.leader(), edit(&mut self.candidates, cx));
+        let before = self.leader();
+        let result = edit(&mut self.candidates, cx);
         let leader = self.leader();
         if leader != before {
             self.watchers.tell(cx, [()], &ElectionEvent::Leader(leader));

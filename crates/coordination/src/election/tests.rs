@@ -48,7 +48,8 @@ impl Model {
 
     /// Changes the queue in the entry at `index`.
     fn change(&mut self, index: u64, change: impl FnOnce(&mut Vec<(SessionId, Sequence)>)) {
-        let (before, first) = (self.leader(), self.queue.first().copied());
+        let before = self.leader();
+        let first = self.queue.first().copied();
         change(&mut self.queue);
         if self.queue.first().copied() != first {
             (self.epoch, self.evicted) = (index, false);
@@ -101,7 +102,8 @@ proptest! {
                     model.change(index.0, |queue| queue.retain(|found| Some(*found) != named));
                 }
                 Step::Evict => {
-                    let (before, epoch) = (model.leader(), model.epoch.into());
+                    let before = model.leader();
+                    let epoch = model.epoch.into();
                     let (_, evicted) = ready(election.command(&Evict { epoch })).unwrap();
                     prop_assert_eq!(evicted, before.is_some());
                     model.evicted |= evicted;
@@ -140,7 +142,8 @@ proptest! {
 fn released_operations_never_change() {
     assert_eq!(ElectionOperations::LIST, include_str!("operations.txt"));
     assert_eq!(Election::KIND, "std/election");
-    let (epoch, session) = (Token::from(300), SessionId(9));
+    let epoch = Token::from(300);
+    let session = SessionId(9);
     let asked = (
         (Stand {}, Leave { candidate: Sequence(7) }, Evict { epoch }, Promote { session }),
         (Watch {}, Unwatch { watch: Sequence(7) }, IsLeader { epoch }, Inspect {}),

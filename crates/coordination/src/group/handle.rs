@@ -114,7 +114,8 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     ) -> impl Future<Output = Result<GroupMember<M>, GroupError>> + Send + use<M> {
         let group = self.group.clone();
         let joining = encoded(self.handle().encoder(), data).map(|data| {
-            let (opened, join) = (group.clone(), Join { how, data: data.clone() });
+            let opened = group.clone();
+            let join = Join { how, data: data.clone() };
             (self.handle().for_write().in_open_session(move |present| opened.join(present, &join)), data)
         });
         async move {

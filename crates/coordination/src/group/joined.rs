@@ -48,7 +48,8 @@ impl Opened {
         handle: Handle<Group>,
         join: &Join,
     ) -> impl Future<Output = Result<Result<String, JoinRefusal>, ResourceError>> + Send + use<> {
-        let (opened, how) = (self.clone(), join.how.clone());
+        let opened = self.clone();
+        let how = join.how.clone();
         let order = self.client.in_order(&handle);
         self.client.follow_dismissals(&handle);
         let (data, left) = self.client.update(|membership| {
@@ -221,8 +222,8 @@ impl GroupClient {
         drop(order);
         async move {
             let reply = call.await;
-            let (is_refused, has_ended) =
-                (reply.as_ref().is_err_and(ResourceError::is_not_done), handle.session().state().is_final());
+            let is_refused = reply.as_ref().is_err_and(ResourceError::is_not_done);
+            let has_ended = handle.session().state().is_final();
             let was_temporary = departed.as_ref().is_some_and(|departed| departed.persistence.is_none());
             client.update(|membership| {
                 if membership.left != left || membership.joined.is_some() {

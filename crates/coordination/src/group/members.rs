@@ -52,7 +52,8 @@ impl SharedView {
         if let Some(view) = self.present() {
             return Ok(view);
         }
-        let (session, now) = (handle.session().clone(), handle.session().now());
+        let session = handle.session().clone();
+        let now = handle.session().now();
         let mut copies = self.lock();
         copies.present = Arc::downgrade(&view);
         let until = copies.until.filter(|until| now < *until);

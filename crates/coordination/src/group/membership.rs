@@ -31,7 +31,8 @@ impl Joined {
             How::Persistent { forget_after_ms, .. } => Some(*forget_after_ms),
             How::Again { persistence, .. } => *persistence,
         };
-        let (session, instance) = (Arc::downgrade(handle.session()), handle.instance());
+        let session = Arc::downgrade(handle.session());
+        let instance = handle.instance();
         Joined { id, persistence, session, instance, since, holders: Vec::new() }
     }
 

@@ -89,7 +89,8 @@ impl State {
 
 impl Pool {
     pub(super) fn new(schedule: Schedule) -> Arc<Self> {
-        let (slots, woken) = (BTreeMap::new(), VecDeque::new());
+        let slots = BTreeMap::new();
+        let woken = VecDeque::new();
         let state = State { schedule, slots, woken, is_over: false, drivers: 1, polling: 0, polls: 0 };
         Arc::new(Pool { state: Mutex::new(state), changed: watch::Sender::new(()) })
     }

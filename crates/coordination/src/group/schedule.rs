@@ -183,7 +183,8 @@ impl Schedule {
 
     /// Gives up the abandoned tasks that have waited for long, beyond their limit.
     fn discard(&mut self, decisions: &mut Decisions) {
-        let (mut tasks, mut bytes) = (0, 0);
+        let mut tasks = 0;
+        let mut bytes = 0;
         let now = self.now;
         self.queue.retain(|Queued { task, entry, .. }| {
             if !entry.is_abandoned || now - entry.since < LONG {

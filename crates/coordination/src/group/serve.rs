@@ -122,7 +122,8 @@ impl Server {
         handle: &Handle<Group>,
         tasks: Tasks,
     ) -> impl Future<Output = GroupError> + Send + use<> {
-        let (handle, pool) = (handle.clone(), Pool::new(Schedule::new(tasks.0.len())));
+        let handle = handle.clone();
+        let pool = Pool::new(Schedule::new(tasks.0.len()));
         let serve = Arc::new(OnceLock::new());
         let sink = Sink { pool: pool.clone(), serve: serve.clone() };
         let events = handle.events(move |_, event| sink.hear(event));
@@ -258,7 +259,8 @@ impl Driver {
 
     /// Runs a task, and sends its output. A panic of the handler ends only this task.
     fn start(&self, Assignment { task, name, body }: Assignment) {
-        let (handle, run) = (self.handle.clone(), self.tasks.0.get(name.as_str()).cloned());
+        let handle = self.handle.clone();
+        let run = self.tasks.0.get(name.as_str()).cloned();
         let encoder = handle.encoder();
         let mut work = Box::pin(async move {
             let Some(run) = run else { return TaskEnd::Refused(TaskRefusal::NotServed) };
@@ -276,7 +278,8 @@ impl Driver {
     /// Submits a report immediately, and repeats it until the cluster has it or a later one replaces it.
     fn report(&self, stalls: Stalls) {
         let Some(serve) = self.serve else { return };
-        let (handle, report) = (self.handle.clone(), Report { serve, stalls });
+        let handle = self.handle.clone();
+        let report = Report { serve, stalls };
         let mut call = handle.command(&report);
         let reporting = async move {
             let session = handle.session();

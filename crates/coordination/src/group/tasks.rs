@@ -71,7 +71,8 @@ impl Group {
     /// Ends all tasks, because the group is deleted.
     pub(super) fn lose_all(&mut self, cx: &mut Context<'_>) {
         while let Some((index, task)) = self.tasks.all.get_min() {
-            let (index, may_have_run) = (*index, task.has_reached_member());
+            let index = *index;
+            let may_have_run = task.has_reached_member();
             self.end_task(cx, index, &TaskEnd::Lost { may_have_run });
         }
     }
@@ -112,7 +113,9 @@ impl Group {
             }
             whole = whole.with(waiting.size());
             moving = moving.with(waiting.size());
-            let (serve, name, body) = (serving.serve, waiting.name.clone(), waiting.body.clone());
+            let serve = serving.serve;
+            let name = waiting.name.clone();
+            let body = waiting.body.clone();
             self.tasks.set_stage(task, Stage::InHand);
             cx.publish([client], &GroupEvent::Task { serve, task, name, body });
             if is_orphan {
@@ -277,7 +280,8 @@ impl Apply<Execute> for Group {
         {
             return Verdict::Granted(TaskEnd::Refused(refusal));
         }
-        let (index, call) = (cx.index(), cx.caller());
+        let index = cx.index();
+        let call = cx.caller();
         let stage = if is_scheduled { Stage::Delayed } else { Stage::Waiting };
         self.tasks.add(index, Task { to: to.clone(), call, name, body, is_scheduled, stage });
         if is_scheduled {

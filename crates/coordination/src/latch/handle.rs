@@ -54,7 +54,8 @@ impl DistributedCountDownLatch {
     /// [`LockError::QueueFull`]; [`LockError::Deleted`]; *not done*; *unknown*, also if the session ends
     /// meanwhile and calls do not wait for a recovery.
     pub fn wait(&self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
-        let (latch, left) = (self.0.clone(), self.count());
+        let latch = self.0.clone();
+        let left = self.count();
         async move {
             // An open latch costs no entry of the log.
             if left.await? > 0 {

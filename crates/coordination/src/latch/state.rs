@@ -72,7 +72,8 @@ impl Apply<Leave> for Latch {
 
 impl Answer<Inspect> for Latch {
     fn answer(&self, _: &QueryContext, _: Inspect) -> Inspection {
-        let (left, waiting) = (self.waiting.capacity().0, self.waiting.queue().len() as u64);
+        let left = self.waiting.capacity().0;
+        let waiting = self.waiting.queue().len() as u64;
         Inspection { count: self.count, left, waiting }
     }
 }

@@ -35,7 +35,9 @@ proptest! {
             Ok(GrantEvent::Decided { request, verdict: Verdict::Granted(()) }) => sink.lock().unwrap().push(request),
             other => panic!("{other:?}"),
         });
-        let (mut left, mut waiting, mut expected) = (count, Vec::new(), Vec::new());
+        let mut left = count;
+        let mut waiting = Vec::new();
+        let mut expected = Vec::new();
         for step in steps {
             match step {
                 Step::CountDown(by) => {

@@ -36,7 +36,9 @@ pub(super) fn open_compared(
         };
         let handle = opening.await?;
         if let Some(found) = conflicting_number(&handle, wanted).await? {
-            let (path, wanted, found) = (handle.path().into(), wanted.to_string(), found.to_string());
+            let path = handle.path().into();
+            let wanted = wanted.to_string();
+            let found = found.to_string();
             return Err(ResourceError::OtherConfiguration { path, wanted, found });
         }
         handle.check_again(move |handle| {

@@ -32,7 +32,8 @@ impl Subject for Semaphore {
         let (_, found) = ready(handle.query(&Inspect {}, Consistency::Linearizable)).unwrap();
         let mut holders: Vec<_> = model.granted.iter().map(|grant| (grant.session, grant.wants)).collect();
         holders.sort_by_key(|(session, _)| *session);
-        let (permits, available) = (model.total, model.free());
+        let permits = model.total;
+        let available = model.free();
         let mut sorted = found.clone();
         sorted.holders.sort_by_key(|(session, _)| *session);
         assert_eq!(sorted, Inspection { permits, available, waiting: model.waiting.len() as u64, holders });
@@ -156,7 +157,8 @@ fn only_a_handle_that_was_opened_as_is_recovers_with_a_number_that_was_never_set
     let loopback = cluster();
     let client = loopback.recovering();
     let session: Arc<dyn Session> = client.clone();
-    let (compared, as_is) = (open(&session, 3), open_as_is(&session, 3));
+    let compared = open(&session, 3);
+    let as_is = open_as_is(&session, 3);
     loopback.expire(client.id());
     let _other = open(&loopback.session(), 4);
     loopback.recover(&client);
@@ -183,7 +185,8 @@ fn earlier_servers_refuse_to_set_the_number() {
 #[test]
 fn a_snapshot_has_its_released_bytes_until_the_number_is_set() {
     for (total, taken) in [(0, 0), (300, 1), (u32::MAX, 0), (u32::MAX, u32::MAX)] {
-        let (mut limit, mut released) = (Limit::new(total), Permits::new(total));
+        let mut limit = Limit::new(total);
+        let mut released = Permits::new(total);
         assert!(limit.take(&taken) && released.take(&taken));
         let bytes = postcard::to_allocvec(&released).unwrap();
         assert_eq!(postcard::to_allocvec(&limit).unwrap(), bytes);

@@ -151,7 +151,8 @@ fn a_clone_or_a_guard_or_a_wait_keeps_the_sink_and_the_last_of_them_takes_it_awa
     let loopback = loopback();
     let session = Disturbed::new(&loopback);
     let lock = session.lock();
-    let (clone, guard) = (lock.clone(), ready(lock.lock()).unwrap());
+    let clone = lock.clone();
+    let guard = ready(lock.lock()).unwrap();
     let waiting = lock.lock();
     for left in [Box::new(lock) as Box<dyn std::any::Any>, Box::new(clone), Box::new(guard)] {
         assert_eq!(session.sinks(), 1);

@@ -69,7 +69,8 @@ fn l4_the_cluster_ends_a_wait_when_its_time_is_up() {
     let (ada, bob) = (lock(&loopback), lock(&loopback));
     let guard = ready(ada.lock()).unwrap();
     // Nobody polls them, so that no timer of this process could do it.
-    let (short, long) = (bob.try_lock_for(SECOND), bob.try_lock_for(3 * SECOND));
+    let short = bob.try_lock_for(SECOND);
+    let long = bob.try_lock_for(3 * SECOND);
     loopback.advance(SECOND - Duration::from_millis(1));
     assert_eq!(ready(ada.queue_len()), Ok(2));
     loopback.advance(Duration::from_millis(1));
@@ -201,7 +202,8 @@ fn l4_a_wait_whose_session_ends_is_not_done() {
 fn a_grant_that_arrives_with_the_end_of_the_session_is_none() {
     let loopback = loopback();
     let session = loopback.session();
-    let (ada, bob) = (lock(&loopback), open(&session));
+    let ada = lock(&loopback);
+    let bob = open(&session);
     let acquired = bob.lock();
     loopback.expire(session.id());
     assert_eq!(ready(acquired).unwrap_err(), session_ended());
@@ -212,7 +214,8 @@ fn a_grant_that_arrives_with_the_end_of_the_session_is_none() {
 fn when_the_holder_s_session_ends_the_next_has_it_in_that_entry() {
     let loopback = loopback();
     let session = loopback.session();
-    let (ada, bob) = (open(&session), lock(&loopback));
+    let ada = open(&session);
+    let bob = lock(&loopback);
     let guard = ready(ada.lock()).unwrap();
     let waiting = bob.lock();
     loopback.expire(session.id());
@@ -227,7 +230,9 @@ fn when_the_holder_s_session_ends_the_next_has_it_in_that_entry() {
 fn s9_nothing_is_granted_to_a_session_that_has_ended_and_is_not_cleaned_up() {
     let loopback = loopback();
     let session = loopback.session();
-    let (ada, bob, cat) = (lock(&loopback), open(&session), lock(&loopback));
+    let ada = lock(&loopback);
+    let bob = open(&session);
+    let cat = lock(&loopback);
     let guard = ready(ada.lock()).unwrap();
     // More than one slice removes.
     let dead: Vec<_> = (0..1_000).map(|_| bob.lock()).collect();
@@ -274,7 +279,8 @@ fn m1_a_free_lock_is_deleted_at_once_and_a_held_one_is_not() {
 fn l3_a_forced_deletion_zeroes_the_guard_first_and_waits_for_its_holder() {
     let loopback = loopback();
     let session = loopback.session();
-    let (ada, bob) = (lock(&loopback), open(&session));
+    let ada = lock(&loopback);
+    let bob = open(&session);
     let guard = ready(ada.lock()).unwrap();
     let waiting = bob.lock();
     let mut lost = Box::pin(guard.lost());
@@ -379,7 +385,8 @@ fn a_lock_that_no_program_has_open_leaves_nothing() {
     let loopback = loopback();
     let session = loopback.session();
     let lock = open(&session);
-    let (second, holder) = (open(&session), lock.holder());
+    let second = open(&session);
+    let holder = lock.holder();
     let is_there = || ready(exists(&session, "/lock")).unwrap().is_some();
     drop((lock, second));
     assert!(is_there());

@@ -123,7 +123,8 @@ impl Session for Disturbed {
     }
 
     fn events(&self, instance: InstanceId, mut sink: EventSink) -> Subscription {
-        let (deaf, counted) = (*self.deaf.lock().unwrap(), self.sinks.clone());
+        let deaf = *self.deaf.lock().unwrap();
+        let counted = self.sinks.clone();
         let sink = move |index: Index, event: &Bytes| {
             let _counted = &counted;
             if !deaf {

@@ -83,7 +83,9 @@ impl Engine {
     fn on_request(&mut self, id: LinkId, request: ClientRequest) {
         let node = &mut self.node;
         let Some(client) = node.links.client_mut(id) else { return };
-        let (session, reads_as, detached) = (client.session, client.reads_as, client.detached);
+        let session = client.session;
+        let reads_as = client.reads_as;
+        let detached = client.detached;
         if let Err(denial) = access::authorize(node, id, access::action_of(&request)) {
             return access::deny(node, id, denial);
         }

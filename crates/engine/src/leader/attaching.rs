@@ -16,7 +16,9 @@ use crate::{access, disk, limits};
 impl Leader {
     /// Logs the opening of a session, unless this attempt of the client is logged or applied already.
     pub(crate) fn open(&mut self, node: &mut Node, id: LinkId, open: OpenSession) {
-        let (client, attempt, key) = (open.client, open.attempt, open.key);
+        let client = open.client;
+        let attempt = open.attempt;
+        let key = open.key;
         if let Err(denial) = access::authorize_owner(node, id, client, false) {
             return access::deny(node, id, denial);
         }
@@ -39,7 +41,8 @@ impl Leader {
             Ok(principal) => principal,
             Err(limit) => return access::deny(node, id, Denial::Limit(limit)),
         };
-        let (least, most) = (node.options.session_timeouts.0, readers::longest_timeout(node, id));
+        let least = node.options.session_timeouts.0;
+        let most = readers::longest_timeout(node, id);
         let timeout_ms = open.timeout_ms.clamp(millis(least), millis(most));
         let entry = SessionEntry::Open(Open { client, attempt, key, principal, timeout_ms });
         match node.propose(entry.encode(), None) {

@@ -54,7 +54,8 @@ impl Leader {
             return;
         }
         let Some(attachment) = self.attachments.get_mut(&header.session) else { return };
-        let (sequence, expected) = (header.sequence, attachment.logged.next());
+        let sequence = header.sequence;
+        let expected = attachment.logged.next();
         // An earlier sequence is in this leader's log. Its reply leaves when it is applied.
         if sequence < expected || attachment.dropped {
             return;

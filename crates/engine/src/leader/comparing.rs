@@ -27,7 +27,8 @@ impl Leader {
         }
         let verdict = node.raft.as_ref().filter(|_| node.options.program != 0).and_then(|raft| {
             let voters: Vec<ServerId> = raft.configuration().voters().collect();
-            let (program, applied) = (node.options.program, raft.applied_index());
+            let program = node.options.program;
+            let applied = raft.applied_index();
             self.copies.judge(&agreement.own, node.now, program, applied, raft.server(), &voters)
         });
         if self.copies.is_undecided() || self.copies.diverged().next().is_some() {
@@ -119,7 +120,8 @@ impl Leader {
         }
         let stops = node.machine.traced().map(|traced| traced.unlogged_stops()).unwrap_or_default();
         for stop in stops {
-            let (resource, since) = (stop.resource, stop.since);
+            let resource = stop.resource;
+            let since = stop.since;
             if self.duties.stops.contains(&(resource, since)) {
                 continue;
             }

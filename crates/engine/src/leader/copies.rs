@@ -161,7 +161,9 @@ impl Copies {
         voters: &[ServerId],
         is_late: bool,
     ) -> Option<Remedy> {
-        let (mut votes, mut known, mut is_upgrade) = (BTreeMap::<u32, Vec<ServerId>>::new(), 0, false);
+        let mut votes = BTreeMap::<u32, Vec<ServerId>>::new();
+        let mut known = 0;
+        let mut is_upgrade = false;
         for voter in voters {
             let traces = match self.others.get(voter) {
                 _ if *voter == own => hashes,

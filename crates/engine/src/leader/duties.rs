@@ -84,7 +84,8 @@ impl Leader {
 
     /// Returns when a timer of a resource needs an entry.
     fn next_time_entry(&self, node: &Node) -> Option<LocalTime> {
-        let (deadline, raft) = (node.table.next_deadline()?, node.raft.as_ref()?);
+        let deadline = node.table.next_deadline()?;
+        let raft = node.raft.as_ref()?;
         let left = Duration::from_millis(deadline.0.saturating_sub(raft.cluster_time(node.now).0));
         let at = (node.now + left).min(self.duties.last_entry + TIME_ENTRY_EVERY);
         (self.duties.time_entry.is_none() && node.is_established()).then_some(at)

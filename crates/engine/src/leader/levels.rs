@@ -16,7 +16,8 @@ impl Leader {
     pub(super) fn raise_levels(&mut self, node: &mut Node) -> Result<(), Refused> {
         let is_stale = self.duties.levels_compared != Some(node.levels.changes);
         let Some(raft) = node.raft.as_ref().filter(|_| is_stale) else { return Ok(()) };
-        let (term, own) = (self.term, raft.server());
+        let term = self.term;
+        let own = raft.server();
         let members = &raft.configuration().members;
         // A wiped server that came back has a new id, and its old record names the same address. The old
         // record's state is gone, so its level does not count. Any process can pretend to be the new server,

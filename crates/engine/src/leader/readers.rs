@@ -88,7 +88,8 @@ impl Leader {
         session: SessionId,
         info: &SessionInfo,
     ) -> Duration {
-        let (client, attachment) = (access::name_at(node, id), self.attachments.entry(session).or_default());
+        let client = access::name_at(node, id);
+        let attachment = self.attachments.entry(session).or_default();
         let is_reader = attachment.opens_to_read || only_reads(node, client, Scope::Session(session));
         attachment.client = Some(client.into());
         attachment.timeout = if is_reader { info.timeout.min(reader_timeout(node)) } else { info.timeout };

@@ -46,10 +46,12 @@ pub(crate) fn on_join(node: &mut Node, id: LinkId, joining: &NewMember) {
         return;
     }
     let Some(raft) = &node.raft else { return };
-    let (own, configuration) = (raft.server(), raft.configuration());
+    let own = raft.server();
+    let configuration = raft.configuration();
     let reached = |server| node.peers.reaches(server);
     let Some(change) = step_towards(configuration, joining, own, reached) else { return };
-    let (promotes, replaces) = (!change.set_kind.is_empty(), !change.remove.is_empty());
+    let promotes = !change.set_kind.is_empty();
+    let replaces = !change.remove.is_empty();
     match retired::change(node, &change) {
         Ok(entry) => {
             node.stats.joins += u64::from(!promotes);

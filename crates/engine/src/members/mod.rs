@@ -71,7 +71,8 @@ impl Members {
         // A server whose program lacked a level may have been removed.
         node.levels.changed();
         let joint = configuration.outgoing_voters.is_some();
-        let (index, members) = (configuration.index, configuration.members.len());
+        let index = configuration.index;
+        let members = configuration.members.len();
         node.notice(Notice::Configuration { index, members, joint });
         if joint {
             return;

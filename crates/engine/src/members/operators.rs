@@ -61,7 +61,10 @@ impl Members {
     /// Answers operators whose request ended with the leadership.
     pub(crate) fn end_waiting(&mut self, node: &mut Node) {
         let Some(raft) = &node.raft else { return };
-        let (term, role, leader, own) = (raft.term(), raft.role(), raft.leader(), raft.server());
+        let term = raft.term();
+        let role = raft.role();
+        let leader = raft.leader();
+        let own = raft.server();
         if !raft.is_handing_over() && (role == Role::Leader || leader.is_some()) {
             self.hand_over = None;
         }
@@ -112,7 +115,8 @@ fn leading(node: &mut Node) -> Result<&mut Raft, Option<Address>> {
 }
 
 fn plan(node: &mut Node, change: &Change) -> Result<Box<Plan>, ChangeRefused> {
-    let (now, departed) = (node.now, node.roster.departed_with(change));
+    let now = node.now;
+    let departed = node.roster.departed_with(change);
     let plan = leading(node).map_err(|leader| ChangeRefused::NotLeader { leader })?.plan(now, change);
     let refused = plan.refused.clone().or(departed.map(ChangeRefused::AlreadyMember));
     Ok(Box::new(Plan { refused, ..plan }))

@@ -155,7 +155,8 @@ mod tests {
     use super::*;
 
     fn read(link: u64) -> Read {
-        let (after_index, after_sequence) = (Index(u64::MAX), Sequence::ZERO);
+        let after_index = Index(u64::MAX);
+        let after_sequence = Sequence::ZERO;
         Read {
             link: LinkId(link),
             session: SessionId(1),

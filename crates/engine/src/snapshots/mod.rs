@@ -59,7 +59,8 @@ impl Snapshots {
         let limit = node.options.snapshot_log_bytes;
         let size = self.newest.as_ref().map_or(0, |meta| meta.size);
         let limit = if node.disk.full { limit / FULL_SHARE } else { limit.max(size) };
-        let (newest, applied) = (raft.snapshot_index(), raft.applied_index());
+        let newest = raft.snapshot_index();
+        let applied = raft.applied_index();
         let replaces =
             leader.as_ref().is_some_and(|leader| leader.needs_snapshot_to_replace(newest, applied));
         let wanted =

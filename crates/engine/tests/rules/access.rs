@@ -40,8 +40,10 @@ fn every_kind() -> Vec<Frame> {
 #[test]
 fn a1_a_client_without_rights_is_refused_for_every_kind_of_request() {
     let (mut world, _) = World::with_rules(1, |_| ());
-    let (leader, hello) = (world.leader().expect("a leader"), Frame::Hello(client(None)));
-    let (before, kinds) = (world.status(leader).last_index, every_kind());
+    let leader = world.leader().expect("a leader");
+    let hello = Frame::Hello(client(None));
+    let before = world.status(leader).last_index;
+    let kinds = every_kind();
     assert!(kinds.contains(&Frame::Request(ClientRequest::Status)), "{kinds:?}");
     for frame in &kinds {
         for (peer, token, denial) in [
@@ -226,7 +228,8 @@ fn a2_the_session_of_a_removed_token_gets_no_events_and_lasts_for_its_timeout() 
     world.permit(permissions, "team", Right::Read, "/");
     let id = world.add_token(permissions, "team");
     let team = world.client(None);
-    let (watched, session) = (world.open(team, Long::KIND, "/number"), world.session(team));
+    let watched = world.open(team, Long::KIND, "/number");
+    let session = world.session(team);
     world.call(watched, &Watch {});
     world.call(number, &Add { delta: 1 }).expect("it fits");
     let valid_until = world.clients[team].core.valid_until();

@@ -53,7 +53,8 @@ fn s1_a_request_waits_for_a_leader_that_is_about_to_be_established() {
     assert_eq!(solo.told(opener), []);
     solo.write();
     assert!(solo.opened(opener).is_some());
-    let (session, reason) = (SessionId(1), EndReason::Unknown);
+    let session = SessionId(1);
+    let reason = EndReason::Unknown;
     assert_eq!(solo.told(attacher), [ClientResponse::Ended { session, reason }]);
 }
 
@@ -80,7 +81,8 @@ fn s7_a_leader_behind_a_session_does_not_say_that_it_ended() {
     let (mut solo, _, session) = leader();
     let (earlier, later) = (solo.greeted_by(client(None)), solo.greeted_by(client(None)));
     solo.ask(earlier, ClientRequest::Attach(attach(SessionId(1))));
-    let (ended, reason) = (SessionId(1), EndReason::Unknown);
+    let ended = SessionId(1);
+    let reason = EndReason::Unknown;
     assert_eq!(solo.told(earlier), [ClientResponse::Ended { session: ended, reason }]);
     // A leader of a later term opened it, and this one does not know of that leader yet.
     solo.ask(later, ClientRequest::Attach(attach(SessionId(session.0 + 100))));
@@ -235,7 +237,8 @@ fn s4_the_window_is_enforced_before_the_log() {
         solo.hear(link, &command(session, sequence));
     }
     let told = solo.told(link);
-    let (sequence, reason) = (Sequence(window + 1), NotLogged::Busy);
+    let sequence = Sequence(window + 1);
+    let reason = NotLogged::Busy;
     assert_eq!(told.last(), Some(&ClientResponse::NotLogged { sequence, reason }));
     solo.write();
     assert_eq!(solo.engine.status(solo.now).counters.commands_applied, window);

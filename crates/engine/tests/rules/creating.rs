@@ -28,7 +28,9 @@ enum Cause {
 }
 
 fn open_as<R: Resource>(configuration: &R::Configuration) -> Bytes {
-    let (path, kind, configuration) = (PATH.into(), R::KIND.into(), codec::to_bytes(configuration));
+    let path = PATH.into();
+    let kind = R::KIND.into();
+    let configuration = codec::to_bytes(configuration);
     Envelope::Open(OpenResource { path, kind, configuration, sharing: Sharing::Shared }).encode()
 }
 
@@ -116,8 +118,8 @@ fn a1_another_right_or_kind_does_not_create_a_resource_either() {
 #[test]
 fn a1_the_opening_of_a_reader_stays_forbidden_at_the_next_leader() {
     let refused = (0..12).filter(|step| {
-        let (reader, crash) =
-            ((Right::Read, open_as::<Semaphore>(&Some(1_000))), Duration::from_micros(step * 200));
+        let reader = (Right::Read, open_as::<Semaphore>(&Some(1_000)));
+        let crash = Duration::from_micros(step * 200);
         race::<Semaphore>(&Some(3), Cause::LastHandle, reader, Some(crash))
     });
     assert!(refused.count() > 0, "vacuous");

@@ -150,7 +150,8 @@ fn d4_where_too_few_have_a_vote_it_is_said_who_gives_none() {
     world.start(server);
     world.start(leader);
     let address = |world: &World, of: usize| world.status(of).address.clone();
-    let (first, second) = (address(&world, server), address(&world, leader));
+    let first = address(&world, server);
+    let second = address(&world, leader);
     world.until("refusals", |world| {
         let notice = world.status(third).notice;
         notice.starts_with("no leader is known; no vote for this server from ")
@@ -238,7 +239,8 @@ fn d4_who_is_no_member_is_none_with_damage_either() {
         let mut configuration = configuration(4);
         configuration.members.remove(0);
         configuration.index = Index(index);
-        let (repair_until, configuration) = (Some(Index(9)), Some(configuration));
+        let repair_until = Some(Index(9));
+        let configuration = Some(configuration);
         Recovered { configuration, repair_until, damage: damage(), ..on_disk(3) }
     };
     let empty =

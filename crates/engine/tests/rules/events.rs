@@ -33,7 +33,8 @@ fn q2_an_answer_names_the_last_event() {
     let mut lone = Lone::new(|_| ());
     let user = lone.watcher();
     let event = lone.command(user, 2, "tell a");
-    let (after_index, after_sequence) = (Index::ZERO, Sequence::ZERO);
+    let after_index = Index::ZERO;
+    let after_sequence = Sequence::ZERO;
     let header = QueryHeader { ticket: 1, consistency: Consistency::Causal, after_index, after_sequence };
     lone.ask(user.link, ClientRequest::Query(header, Bytes::new()));
     let told = lone.solo.told(user.link);
@@ -43,7 +44,8 @@ fn q2_an_answer_names_the_last_event() {
 #[test]
 fn e1_a_watcher_hears_of_what_others_do_and_of_timers() {
     let mut lone = Lone::new(|_| ());
-    let (watcher, other) = (lone.watcher(), lone.open());
+    let watcher = lone.watcher();
+    let other = lone.open();
     let event = lone.command(other, 1, "tell a");
     assert_eq!(lone.told(watcher), format!("r1@0 e{event}<0:a"));
     assert_eq!(lone.told(other), "r1@0");
@@ -52,7 +54,8 @@ fn e1_a_watcher_hears_of_what_others_do_and_of_timers() {
 #[test]
 fn e4_a_link_that_takes_over_goes_on_behind_what_the_client_has() {
     let mut lone = Lone::new(|_| ());
-    let (mut watcher, other) = (lone.watcher(), lone.open());
+    let mut watcher = lone.watcher();
+    let other = lone.open();
     let events: Vec<u64> = (1..=3).map(|number| lone.command(other, number, "tell a")).collect();
     let [a, b, c] = events[..] else { unreachable!() };
     lone.hang_up(watcher);
@@ -71,7 +74,8 @@ fn e4_a_link_that_takes_over_goes_on_behind_what_the_client_has() {
 #[test]
 fn e4_another_leader_goes_on_behind_what_the_client_has() {
     let mut lone = Lone::new(|_| ());
-    let (mut watcher, mut other) = (lone.watcher(), lone.open());
+    let mut watcher = lone.watcher();
+    let mut other = lone.open();
     let a = lone.command(other, 1, "tell a");
     let b = lone.command(other, 2, "tell b");
     lone.acknowledge(watcher, a);
@@ -86,7 +90,8 @@ fn e4_another_leader_goes_on_behind_what_the_client_has() {
 #[test]
 fn e3_more_is_sent_as_acknowledgements_come() {
     let mut lone = Lone::new(|options| options.outbox_bytes = 1 << 30);
-    let (watcher, other) = (lone.watcher(), lone.open());
+    let watcher = lone.watcher();
+    let other = lone.open();
     let events: Vec<u64> = (1..=11).map(|number| lone.command(other, number, "fill 2000000")).collect();
     let [a, b, .., c] = events[..] else { unreachable!() };
     let sent = |lone: &Lone| lone.told(watcher).matches("[2000000]").count();
@@ -106,7 +111,8 @@ fn e3_more_is_sent_as_acknowledgements_come() {
 #[test]
 fn e2_acknowledgements_are_folded_into_the_log_when_they_pile_up() {
     let mut lone = Lone::new(|options| options.outbox_events = 8);
-    let (watcher, other) = (lone.watcher(), lone.open());
+    let watcher = lone.watcher();
+    let other = lone.open();
     let events: Vec<u64> = (1..=4).map(|number| lone.command(other, number, "tell a")).collect();
     lone.acknowledge(watcher, events[1]);
     assert_eq!(lone.outbox(watcher), events, "only the log trims");
@@ -126,7 +132,8 @@ fn e2_acknowledgements_are_folded_into_the_log_when_they_pile_up() {
 #[test]
 fn e2_acknowledgements_are_folded_before_a_snapshot() {
     let mut lone = Lone::new(|options| options.snapshot_log_bytes = 2_000);
-    let (watcher, other) = (lone.watcher(), lone.open());
+    let watcher = lone.watcher();
+    let other = lone.open();
     let event = lone.command(other, 1, "fill 1500");
     lone.acknowledge(watcher, event);
     assert_eq!(lone.outbox(watcher), [event]);
@@ -148,7 +155,8 @@ fn e2_acknowledgements_are_folded_before_a_snapshot() {
 #[test]
 fn d5_a_snapshot_of_a_full_server_waits_for_no_acknowledgements() {
     let mut lone = Lone::new(|options| options.snapshot_log_bytes = 1_600);
-    let (watcher, other) = (lone.watcher(), lone.open());
+    let watcher = lone.watcher();
+    let other = lone.open();
     let event = lone.command(other, 1, "fill 4000");
     lone.acknowledge(watcher, event);
     assert!(lone.disk.snapshot.is_none());
@@ -209,7 +217,8 @@ fn e2_a_follower_trims_what_the_log_says_and_tells_nobody() {
 #[test]
 fn e3_a_full_outbox_ends_the_session_in_two_steps() {
     let mut lone = Lone::new(|options| options.outbox_events = 8);
-    let (watcher, other) = (lone.watcher(), lone.open());
+    let watcher = lone.watcher();
+    let other = lone.open();
     for sequence in 1..=8 {
         lone.command(other, sequence, "tell a");
     }
@@ -221,7 +230,8 @@ fn e3_a_full_outbox_ends_the_session_in_two_steps() {
     let info = lone.solo.engine.table().session(watcher.session).expect("open");
     assert!(info.given_up && lone.outbox(watcher).is_empty());
     assert_eq!(lone.stats().overflows, 1);
-    let (before, start) = (lone.told(watcher), lone.solo.now);
+    let before = lone.told(watcher);
+    let start = lone.solo.now;
     // Its contacts no longer count. Its commands still work, but their replies wait for events that never
     // arrive.
     lone.keep_alive(watcher, 2, info.event_index.0);
@@ -234,14 +244,16 @@ fn e3_a_full_outbox_ends_the_session_in_two_steps() {
     lone.pass(Duration::from_millis(600), &[watcher, other]);
     assert!(!lone.is_open(watcher) && lone.is_open(other));
     assert!(lone.solo.now.since(start) >= TIMEOUT);
-    let (session, reason) = (watcher.session, EndReason::Expired);
+    let session = watcher.session;
+    let reason = EndReason::Expired;
     assert!(lone.solo.told(watcher.link).contains(&ClientResponse::Ended { session, reason }));
 }
 
 #[test]
 fn e3_another_leader_goes_on_letting_it_fall_silent() {
     let mut lone = Lone::new(|options| options.outbox_events = 8);
-    let (mut watcher, mut other) = (lone.watcher(), lone.open());
+    let mut watcher = lone.watcher();
+    let mut other = lone.open();
     for sequence in 1..=9 {
         lone.command(other, sequence, "tell a");
     }
@@ -258,7 +270,8 @@ fn e3_another_leader_goes_on_letting_it_fall_silent() {
 #[test]
 fn e3_what_is_acknowledged_in_time_is_no_overflow() {
     let mut lone = Lone::new(|options| options.outbox_events = 8);
-    let (watcher, other) = (lone.watcher(), lone.open());
+    let watcher = lone.watcher();
+    let other = lone.open();
     for sequence in 1..=50 {
         let event = lone.command(other, sequence, "tell a");
         if sequence % 8 == 0 {
@@ -273,7 +286,8 @@ fn e3_what_is_acknowledged_in_time_is_no_overflow() {
 #[test]
 fn e3_an_outbox_is_given_up_also_if_its_client_never_came_to_this_leader() {
     let mut lone = Lone::new(|options| options.outbox_events = 8);
-    let (watcher, mut other) = (lone.watcher(), lone.open());
+    let watcher = lone.watcher();
+    let mut other = lone.open();
     lone.command(other, 1, "tell a");
     lone.restart();
     lone.attach(&mut other, 0);
@@ -289,7 +303,9 @@ fn e3_an_outbox_is_given_up_also_if_its_client_never_came_to_this_leader() {
 #[test]
 fn e6_a_reply_waits_for_all_that_were_told() {
     let mut lone = Lone::new(|_| ());
-    let (one, two, other) = (lone.watcher(), lone.watcher(), lone.open());
+    let one = lone.watcher();
+    let two = lone.watcher();
+    let other = lone.open();
     let event = lone.command(other, 1, "!tell a");
     lone.command(other, 2, "x");
     assert!(lone.told(one).ends_with(&format!("E{event}<0:a")));
@@ -316,7 +332,8 @@ fn e6_a_reply_waits_for_all_that_were_told() {
 
 /// Asks whether the events of an index have arrived.
 fn ask_delivered(lone: &mut Lone, user: User, event: u64) {
-    let (after_index, after_sequence) = (Index::ZERO, Sequence::ZERO);
+    let after_index = Index::ZERO;
+    let after_sequence = Sequence::ZERO;
     let header =
         QueryHeader { ticket: event, consistency: Consistency::Linearizable, after_index, after_sequence };
     lone.ask(user.link, ClientRequest::Query(header, Delivered { index: Index(event) }.encode()));
@@ -334,7 +351,9 @@ fn delivered(lone: &Lone, user: User) -> Vec<u64> {
 #[test]
 fn e6_a_query_waits_until_events_have_arrived_and_the_reply_does_not() {
     let mut lone = Lone::new(|_| ());
-    let (one, two, other) = (lone.watcher(), lone.watcher(), lone.open());
+    let one = lone.watcher();
+    let two = lone.watcher();
+    let other = lone.open();
     let event = lone.command(other, 1, "?tell a");
     assert_eq!(lone.told(other), "r1@0");
     assert!(lone.told(one).ends_with(&format!("E{event}<0:a")), "acknowledged at once");
@@ -351,7 +370,8 @@ fn e6_a_query_waits_until_events_have_arrived_and_the_reply_does_not() {
 #[test]
 fn e6_a_query_waits_for_a_silent_client_until_its_session_has_ended() {
     let mut lone = Lone::new(|_| ());
-    let (silent, other) = (lone.watcher(), lone.open());
+    let silent = lone.watcher();
+    let other = lone.open();
     let event = lone.command(other, 1, "?tell a");
     ask_delivered(&mut lone, other, event);
     lone.pass(TIMEOUT / 2, &[other]);
@@ -363,7 +383,8 @@ fn e6_a_query_waits_for_a_silent_client_until_its_session_has_ended() {
 #[test]
 fn e6_the_next_leader_asks_anew_whether_events_have_arrived() {
     let mut lone = Lone::new(|_| ());
-    let (mut watcher, mut other) = (lone.watcher(), lone.open());
+    let mut watcher = lone.watcher();
+    let mut other = lone.open();
     let event = lone.command(other, 1, "?tell a");
     ask_delivered(&mut lone, other, event);
     lone.restart();
@@ -378,7 +399,8 @@ fn e6_the_next_leader_asks_anew_whether_events_have_arrived() {
 #[test]
 fn e6_the_end_of_a_session_ends_the_wait_for_it() {
     let mut lone = Lone::new(|options| options.outbox_events = 8);
-    let (closing, other) = (lone.watcher(), lone.open());
+    let closing = lone.watcher();
+    let other = lone.open();
     let full = [lone.watcher(), lone.watcher()];
     lone.command(other, 1, "!tell a");
     lone.ask(closing.link, ClientRequest::Close);
@@ -389,7 +411,8 @@ fn e6_the_end_of_a_session_ends_the_wait_for_it() {
     assert!(lone.told(other).ends_with(" r1@0"), "{}", lone.told(other));
 
     let mut lone = Lone::new(|_| ());
-    let (_silent, other) = (lone.watcher(), lone.open());
+    let _silent = lone.watcher();
+    let other = lone.open();
     lone.command(other, 1, "!tell a");
     lone.pass(TIMEOUT / 2, &[other]);
     assert_eq!(lone.told(other), "");
@@ -400,7 +423,8 @@ fn e6_the_end_of_a_session_ends_the_wait_for_it() {
 #[test]
 fn e6_who_leaves_an_atomic_event_unacknowledged_counts_as_silent() {
     let mut lone = Lone::new(|_| ());
-    let (slow, other) = (lone.watcher(), lone.open());
+    let slow = lone.watcher();
+    let other = lone.open();
     lone.pass(TIMEOUT, &[slow, other]);
     let confirmed = lone.confirmed(slow);
     assert!(confirmed.is_some());
@@ -415,7 +439,8 @@ fn e6_who_leaves_an_atomic_event_unacknowledged_counts_as_silent() {
 #[test]
 fn e6_an_acknowledgement_makes_contacts_count_again() {
     let mut lone = Lone::new(|_| ());
-    let (slow, other) = (lone.watcher(), lone.open());
+    let slow = lone.watcher();
+    let other = lone.open();
     for round in 0..3 {
         let event = lone.command(other, 2 * round + 1, "!tell a");
         lone.pass(TIMEOUT * 4 / 5, &[slow, other]);
@@ -435,7 +460,8 @@ fn e6_an_acknowledgement_makes_contacts_count_again() {
 #[test]
 fn e6_a_retry_passes_the_same_test() {
     let mut lone = Lone::new(|_| ());
-    let (watcher, mut other) = (lone.watcher(), lone.open());
+    let watcher = lone.watcher();
+    let mut other = lone.open();
     let event = lone.command(other, 1, "!tell a");
     lone.attach(&mut other, 0);
     lone.command(other, 1, "!tell a");
@@ -452,7 +478,8 @@ fn e6_a_retry_passes_the_same_test() {
 fn e6_a_retry_at_another_leader_passes_the_same_test() {
     for acknowledged in [false, true] {
         let mut lone = Lone::new(|_| ());
-        let (mut watcher, mut other) = (lone.watcher(), lone.open());
+        let mut watcher = lone.watcher();
+        let mut other = lone.open();
         let event = lone.command(other, 1, "!tell a");
         if acknowledged {
             lone.acknowledge(watcher, event);
@@ -484,7 +511,8 @@ fn e6_a_retry_at_another_leader_passes_the_same_test() {
 #[test]
 fn hostile_acknowledgements_change_nothing() {
     let mut lone = Lone::new(|options| options.outbox_events = 8);
-    let (watcher, other) = (lone.watcher(), lone.open());
+    let watcher = lone.watcher();
+    let other = lone.open();
     let event = lone.command(other, 1, "!tell a");
     let stranger = lone.solo.greeted_by(client(None));
     let last = lone.last_index();

@@ -38,7 +38,8 @@ fn s7_silence_ends_no_session_without_a_commit() {
 #[test]
 fn s7_an_input_gets_a_time_after_its_arrival() {
     let mut lone = Lone::new(|_| ());
-    let (now, calls) = (lone.solo.now, RefCell::new(Vec::new()));
+    let now = lone.solo.now;
+    let calls = RefCell::new(Vec::new());
     let mut inputs = vec![vec![Input::Tick], vec![Input::Tick]];
     let clock = || {
         calls.borrow_mut().push("clock");
@@ -72,7 +73,8 @@ fn s6_a_new_leader_confirms_no_contact_before_its_own_no_op() {
     let PeerMessage::AppendEntries(mut append) = heartbeat(1) else { unreachable!() };
     append.leader_commit = Index(1);
     for (index, entry) in (1..).zip(entries) {
-        let (id, time) = (EntryId::new(Term(1), Index(index)), append.time);
+        let id = EntryId::new(Term(1), Index(index));
+        let time = append.time;
         append.entries.push(Entry { id, time, kind: EntryKind::Session, payload: entry.encode() });
     }
     let mut solo = Solo::member(3);
@@ -99,7 +101,8 @@ fn s6_a_new_leader_confirms_no_contact_before_its_own_no_op() {
     solo.ask(link, ClientRequest::KeepAlive(alive));
     for _ in 0..4 {
         solo.wait(Duration::from_millis(50));
-        let (round, outcome) = (solo.engine.raft().unwrap().round(), AppendOutcome::Durable(Index(2)));
+        let round = solo.engine.raft().unwrap().round();
+        let outcome = AppendOutcome::Durable(Index(2));
         let reply = AppendEntriesReply { term, round, room: true, abstains: false, outcome };
         hear(&mut solo, PeerMessage::AppendEntriesReply(reply));
     }

@@ -36,7 +36,8 @@ fn d5_a_leader_whose_disk_fails_gives_leadership_away_first() {
     let client = world.client(None);
     assert_eq!(world.write(client, "a"), "1");
     let leader = world.leader().expect("one");
-    let (term, start) = (world.status(leader).term, world.now);
+    let term = world.status(leader).term;
+    let start = world.now;
     for line in ["b", "c", "d"] {
         world.submit(client, line);
     }

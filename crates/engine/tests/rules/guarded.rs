@@ -39,7 +39,8 @@ impl Open {
 }
 
 pub(crate) fn opening(kind: &str, path: &str) -> Bytes {
-    let (path, kind) = (path.into(), kind.into());
+    let path = path.into();
+    let kind = kind.into();
     Envelope::Open(OpenResource { path, kind, configuration: Bytes::new(), sharing: Sharing::Shared })
         .encode()
 }

@@ -27,7 +27,8 @@ fn leadership_is_handed_over_on_request() {
     for named in [false, true] {
         let mut world = formed();
         let leader = world.leader().expect("one");
-        let (term, before) = (world.status(leader).term, elections(&world));
+        let term = world.status(leader).term;
+        let before = elections(&world);
         let to = named.then(|| world.id((leader + 2) % 3));
         let desk = world.desk(leader);
         let ManageOutcome::Transferred(other) = world.ordered(desk, 1, ManageAction::Transfer(to)) else {
@@ -43,7 +44,8 @@ fn leadership_is_handed_over_on_request() {
 fn what_can_not_be_handed_over_is_refused() {
     let mut world = formed();
     let leader = world.leader().expect("one");
-    let (desk, own) = (world.desk(leader), world.id(leader));
+    let desk = world.desk(leader);
+    let own = world.id(leader);
     for (ticket, to) in [(1, own), (2, ServerId(9))] {
         let outcome = world.ordered(desk, ticket, ManageAction::Transfer(Some(to)));
         assert_eq!(not_transferred(outcome), TransferRefused::NotATarget(to));
@@ -118,7 +120,8 @@ fn a_session_is_opened_though_a_hand_over_fails_meanwhile() {
     let mut world = formed();
     let leader = world.leader().expect("one");
     let target = (leader + 1) % 3;
-    let (desk, to) = (world.desk(leader), Some(world.id(target)));
+    let desk = world.desk(leader);
+    let to = Some(world.id(target));
     world.order(desk, 1, ManageAction::Transfer(to));
     world.isolate(target);
     let client = world.client(None);
@@ -132,7 +135,8 @@ fn a_leader_that_is_shut_down_hands_over_first() {
     let client = world.client(None);
     assert_eq!(world.write(client, "a"), "1");
     let leader = world.leader().expect("one");
-    let (term, before) = (world.status(leader).term, elections(&world));
+    let term = world.status(leader).term;
+    let before = elections(&world);
     world.step(leader, Input::HandOver);
     assert!(world.engine(leader).is_handing_over());
     world.until("its end", |world| !world.engine(leader).is_handing_over());

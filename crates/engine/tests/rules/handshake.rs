@@ -132,7 +132,8 @@ fn i5_nothing_else_is_parsed_before_the_handshake() {
 #[test]
 fn i5_a_link_without_a_handshake_closes_in_time() {
     let mut solo = Solo::member(3);
-    let (accepted, dialed) = (solo.accept(), solo.dialed(&address(2)));
+    let accepted = solo.accept();
+    let dialed = solo.dialed(&address(2));
     solo.wait(Duration::from_millis(4_900));
     assert!(!solo.is_closed(accepted) && !solo.is_closed(dialed));
     solo.wait(Duration::from_millis(200));
@@ -218,7 +219,8 @@ fn i5_a_stranger_can_not_answer_for_the_older_process() {
     let mut solo = Solo::member(3);
     let older = solo.greeted_by(peer(2));
     let newer = solo.greeted_by(again(2));
-    let (bystander, client) = (solo.greeted_by(peer(3)), solo.greeted_by(client(None)));
+    let bystander = solo.greeted_by(peer(3));
+    let client = solo.greeted_by(client(None));
     let probe = probe_on(&solo, older);
     for link in [bystander, client, newer] {
         solo.hear(link, &Frame::Pong(probe));
@@ -304,7 +306,8 @@ fn i5_a_server_refused_as_a_duplicate_stops() {
 #[test]
 fn i5_a_client_can_not_stop_a_server() {
     let mut solo = Solo::member(3);
-    let (link, silent) = (solo.greeted_by(client(None)), solo.accept());
+    let link = solo.greeted_by(client(None));
+    let silent = solo.accept();
     for link in [link, silent] {
         solo.hear(link, &refusal(RefusalReason::DuplicateIdentity));
         assert!(solo.is_closed(link));

@@ -195,7 +195,8 @@ fn broken_frames_never_panic() {
 #[test]
 fn bytes_that_are_no_frame_close_their_link() {
     let ping = Frame::Ping(300).encode(GroupId::DEFAULT);
-    let (cut, of_another_group) = (&ping[..ping.len() - 1], Frame::Ping(300).encode(GroupId(1)));
+    let cut = &ping[..ping.len() - 1];
+    let of_another_group = Frame::Ping(300).encode(GroupId(1));
     for bytes in [&[][..], &[0xff; FIXED], cut, &[&ping[..], &[0]].concat(), &of_another_group] {
         for state in 0..STATES {
             let (mut solo, link) = solo_in(state);

@@ -252,7 +252,8 @@ fn n12_another_cluster_at_a_members_address_is_refused_both_ways() {
     let mut other = World::new(3).seeded(1);
     other.start_all();
     other.until("one cluster", |world| (0..3).all(|server| world.status(server).votes));
-    let (ours, theirs) = (world.status(0).cluster, other.status(0).cluster);
+    let ours = world.status(0).cluster;
+    let theirs = other.status(0).cluster;
     assert_ne!(ours, theirs);
     world.crash(2);
     world.until("another leader", |world| world.leader().is_some_and(|leader| leader != 2));

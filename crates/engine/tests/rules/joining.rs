@@ -306,7 +306,8 @@ fn i3_a_joiner_takes_no_place_that_it_is_known_to_have_lost() {
         }
         configuration
     };
-    let (address, incarnation) = (solo::address(3), solo::incarnation(3));
+    let address = solo::address(3);
+    let incarnation = solo::incarnation(3);
     let report =
         BootstrapMessage::Report { address, incarnation, configuration: Some(configuration(7, None)) };
     joiner.hear(asked, &Frame::Bootstrap(report));
@@ -509,7 +510,8 @@ impl Joiner {
         let mut configuration = solo::configuration(4);
         configuration.members.remove(0);
         configuration.cluster = cluster;
-        let (address, incarnation) = (solo::address(server), solo::incarnation(server));
+        let address = solo::address(server);
+        let incarnation = solo::incarnation(server);
         let configuration = Some(configuration);
         let report = BootstrapMessage::Report { address, incarnation, configuration };
         self.solo.hear(link, &Frame::Bootstrap(report));

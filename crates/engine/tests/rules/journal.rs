@@ -29,7 +29,9 @@ impl Journal {
 
     /// All lines, as a query returns them.
     pub(crate) fn lines_of(machine: &dyn StateMachine) -> String {
-        let (index, time, levels) = (Index::ZERO, ClusterTime::default(), &Levels::default());
+        let index = Index::ZERO;
+        let time = ClusterTime::default();
+        let levels = &Levels::default();
         let context = QueryContext { index, time, session: SessionId(0), levels };
         String::from_utf8_lossy(&machine.query(&context, &Bytes::new())).into_owned()
     }
@@ -93,7 +95,8 @@ impl StateMachine for Journal {
         let ids = |sessions: &[SessionId]| -> String {
             sessions.iter().map(|session| session.0.to_string()).collect::<Vec<_>>().join(",")
         };
-        let (leaving, watchers) = (ids(&self.leaving), ids(&self.watchers));
+        let leaving = ids(&self.leaving);
+        let watchers = ids(&self.watchers);
         Box::new(Bytes::from(format!("{leaving}\n{watchers}\n{}", self.lines.join(","))))
     }
 

@@ -41,7 +41,9 @@ fn replace(world: &mut World, server: usize, kinds: &'static [(&'static str, u16
 }
 
 fn open(kind: &str) -> Bytes {
-    let (path, kind, configuration) = ("/it".into(), kind.into(), Bytes::new());
+    let path = "/it".into();
+    let kind = kind.into();
+    let configuration = Bytes::new();
     Envelope::Open(OpenResource { path, kind, configuration, sharing: Sharing::Shared }).encode()
 }
 

@@ -115,7 +115,9 @@ fn a4_a_session_has_a_limited_number_of_handles() {
 fn a4_bytes_in_flight_are_free_again_after_the_reply() {
     let (mut world, _) =
         World::without_rules(1, |options| options.limits = [(Limit::BytesInFlight, 2_500)].into());
-    let (greedy, other, body) = (world.named("greedy"), world.named("other"), Bytes::from(vec![0; 1_000]));
+    let greedy = world.named("greedy");
+    let other = world.named("other");
+    let body = Bytes::from(vec![0; 1_000]);
     world.run(Duration::from_secs(1));
     for _ in 0..3 {
         let beside = world.begin(other, body.clone());
@@ -153,7 +155,8 @@ fn a4_waiting_queries_count_until_their_link_closes() {
 fn a4_a_client_that_retries_gets_its_rate_and_no_more() {
     let (mut world, _) =
         World::without_rules(1, |options| options.limits = [(Limit::LogRate, 10_640)].into());
-    let (end, mut count) = (world.now + Duration::from_secs(5), 0);
+    let end = world.now + Duration::from_secs(5);
+    let mut count = 0;
     while world.now < end {
         // A new session does not renew the rate.
         let greedy = world.named("greedy");

@@ -103,7 +103,8 @@ impl Lone {
     /// Gives the session another link, and sends the last event that the client has.
     pub(crate) fn attach(&mut self, user: &mut User, last_event: u64) {
         user.link = self.solo.greeted_by(client(None));
-        let (session, last_event) = (user.session, Index(last_event));
+        let session = user.session;
+        let last_event = Index(last_event);
         self.ask(
             user.link,
             ClientRequest::Attach(Attach { session, key: KEY, last_event, read_only: false }),
@@ -136,7 +137,8 @@ impl Lone {
     }
 
     pub(crate) fn keep_alive(&mut self, user: User, contact: u64, event: u64) {
-        let (acknowledged_event, lowest_unanswered) = (Index(event), Sequence::ZERO);
+        let acknowledged_event = Index(event);
+        let lowest_unanswered = Sequence::ZERO;
         self.ask(
             user.link,
             ClientRequest::KeepAlive(KeepAlive { contact, acknowledged_event, lowest_unanswered }),

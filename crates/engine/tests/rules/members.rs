@@ -115,7 +115,8 @@ fn r7_a_leader_removes_itself() {
     let reader = world.client(world.leader());
     assert_eq!((world.write(client, "a"), world.write(reader, "b")), ("1".into(), "2".into()));
     let leader = world.leader().expect("one");
-    let (id, term) = (world.id(leader), world.status(leader).term);
+    let id = world.id(leader);
+    let term = world.status(leader).term;
     let configuration = world.changed(|change| change.remove = vec![id]);
     assert_eq!(configuration.members.len(), 2);
     let others: Vec<usize> = (0..3).filter(|server| *server != leader).collect();

@@ -50,7 +50,8 @@ fn rejoins(world: &mut World, server: usize) -> bool {
 #[test]
 fn a6_only_the_certificate_of_a_member_has_rights_as_a_client() {
     let (mut world, _, follower) = secured();
-    let (by_address, by_id) = (world.certificates[&follower].clone(), of_server(world.id(follower)));
+    let by_address = world.certificates[&follower].clone();
+    let by_id = of_server(world.id(follower));
     let denial = |world: &mut World, name: &str, feature_level, request| {
         let hello = Frame::Hello(Hello { feature_level, ..client(None) });
         match world.exchange(Some(name), &[hello, Frame::Request(request)]).1[..] {
@@ -121,7 +122,8 @@ fn a6_a_removed_server_joins_with_the_token_of_a_manager() {
 #[test]
 fn a6_the_certificate_from_before_a_move_does_not_join() {
     let (mut world, _, follower) = secured();
-    let (old, address) = (world.certificates[&follower].clone(), world.servers[follower].address.clone());
+    let old = world.certificates[&follower].clone();
+    let address = world.servers[follower].address.clone();
     world.crash(follower);
     world.servers[follower].address = "moved".into();
     world.certificates.insert(follower, format!("{old} {}", of_server("moved")));

@@ -54,7 +54,9 @@ fn set_up(seed: u64) -> (World, Open, [Open; 2]) {
 /// Writes and changes the rules under faults. Returns the sequences of the changes, and the writes.
 fn play(seed: u64, world: &mut World, permissions: Open, writer: Open) -> (Vec<u64>, Vec<Write>) {
     let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
-    let (operator, mut changes, mut writes) = (permissions.client, Vec::new(), Vec::<Write>::new());
+    let operator = permissions.client;
+    let mut changes = Vec::new();
+    let mut writes = Vec::<Write>::new();
     for _ in 0..60 {
         disturb(world, &mut random);
         if random.next_u64() % 4 == 0 {
@@ -100,7 +102,8 @@ fn run(seed: u64) -> [u64; 4] {
     mend(&mut world);
     let changed: Vec<_> =
         changes.iter().map(|change| world.ending(operator, *change).expect("changed").index).collect();
-    let (mut counts, mut hidden) = ([0; 4], Vec::new());
+    let mut counts = [0; 4];
+    let mut hidden = Vec::new();
     for Write { sequence, completed, begun } in writes {
         let had_right = completed % 2 == 1;
         match world.ending(writer.client, sequence) {

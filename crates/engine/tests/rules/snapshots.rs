@@ -296,7 +296,8 @@ fn r6_a_chunk_waits_for_the_publication_of_an_own_snapshot() {
     solo.write();
     assert_eq!(position(&solo, WRITE_CHUNK), None, "beginning anew would drop what is not published yet");
     solo.step(Input::Published(last));
-    let (compact, chunk) = (position(&solo, COMPACT), position(&solo, WRITE_CHUNK));
+    let compact = position(&solo, COMPACT);
+    let chunk = position(&solo, WRITE_CHUNK);
     assert!(compact.is_some() && chunk.is_some() && compact < chunk);
     assert_eq!(solo.engine.status(solo.now).snapshot_index, last.index);
     assert_eq!(solo.engine.status(solo.now).counters.snapshots_taken, 1);

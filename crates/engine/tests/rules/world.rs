@@ -233,7 +233,8 @@ impl World {
     }
 
     pub(crate) fn client_with(&mut self, change: impl FnOnce(&World, &mut ClientOptions)) -> usize {
-        let (key, attempt) = (SessionKey(self.draw()), self.draw() as u64);
+        let key = SessionKey(self.draw());
+        let attempt = self.draw() as u64;
         let servers = self.servers.iter().map(|server| server.address.clone()).collect();
         let mut options = ClientOptions {
             client: ClientId(attempt.into()),

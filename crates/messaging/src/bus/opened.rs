@@ -36,7 +36,8 @@ impl Opened {
 
     /// Tells all clients where this one listens, and which names it serves. Completes when they know.
     pub(super) fn show(self: &Arc<Self>) -> impl Future<Output = Result<(), BusError>> + Send + use<> {
-        let (opened, view) = (self.clone(), self.view.clone());
+        let opened = self.clone();
+        let view = self.view.clone();
         // An attempt in a later session names the consumers of that time.
         let shown = self
             .handle

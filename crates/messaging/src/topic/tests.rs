@@ -74,9 +74,10 @@ fn atomic_messages_are_sent_to_all_subscribers_before_the_publish_operation_comp
 fn a_slow_subscriber_loses_its_stream_and_nothing_else() {
     let loopback = loopback();
     let (slow, quick) = (loopback.session(), loopback.session());
-    let (topic, publisher) = (open(&slow), open(&quick));
-    let (mut missed, mut messages) =
-        (ready(topic.on_message()).unwrap(), ready(publisher.on_message()).unwrap());
+    let topic = open(&slow);
+    let publisher = open(&quick);
+    let mut missed = ready(topic.on_message()).unwrap();
+    let mut messages = ready(publisher.on_message()).unwrap();
     loopback.mute(slow.id());
     for number in 0..limits::ROOM_EVENTS + 10 {
         ready(publisher.publish(&number)).unwrap();
@@ -99,7 +100,8 @@ fn a_slow_subscriber_loses_its_stream_and_nothing_else() {
 fn a_new_stream_does_not_end_for_what_an_earlier_one_has_missed() {
     let loopback = loopback();
     let (slow, quick) = (loopback.session(), loopback.session());
-    let (topic, publisher) = (open(&slow), open(&quick));
+    let topic = open(&slow);
+    let publisher = open(&quick);
     let _missed = ready(topic.on_message()).unwrap();
     loopback.mute(slow.id());
     for number in 0..limits::ROOM_EVENTS + 10 {

@@ -83,7 +83,8 @@ fn check<T: Debug + PartialEq>(
     encode: fn(&T) -> Bytes,
     decode: fn(&Bytes) -> Result<T, DecodeError>,
 ) {
-    let (mut runner, edits) = (TestRunner::deterministic(), edits());
+    let mut runner = TestRunner::deterministic();
+    let edits = edits();
     let (mut accepted, mut refused) = (BTreeSet::new(), BTreeSet::new());
     for message in messages {
         let bytes = encode(message);

@@ -149,7 +149,8 @@ impl Durability {
         if self.in_flight.is_some() {
             return None;
         }
-        let (before, configuration) = ((self.written, self.truncate), self.configuration);
+        let before = (self.written, self.truncate);
+        let configuration = self.configuration;
         let mut batch = WriteBatch::default();
         if !self.refused.fields {
             batch.abstention = repaired.then_some(None);

@@ -84,7 +84,8 @@ impl Leading<'_> {
         let members = self.server.log.configuration().members.iter();
         members.filter(|m| m.kind == MemberKind::Voter && m.id != self.server.id).filter_map(move |m| {
             let progress = self.leader.progress.get(&m.id)?;
-            let (durable, room) = (progress.match_index(), progress.room);
+            let durable = progress.match_index();
+            let room = progress.room;
             let eligible = self.leader.answers(self.server, self.now, m.id) && !progress.repairing;
             eligible.then_some(Successor { id: m.id, priority: m.priority, durable, room })
         })
@@ -100,7 +101,8 @@ impl Leading<'_> {
     /// Sends the successor a TimeoutNow once it holds the whole log durably. Before that it could not win.
     pub(super) fn pursue_hand_over(&mut self) {
         let Some(hand_over) = &mut self.leader.hand_over else { return };
-        let (to, last) = (hand_over.to, self.server.log.last().index);
+        let to = hand_over.to;
+        let last = self.server.log.last().index;
         if self.leader.progress.get(&to).is_some_and(|progress| progress.match_index() >= last) {
             hand_over.sent = true;
             let message = self.timeout_now();
@@ -155,7 +157,8 @@ impl Leading<'_> {
     /// The pause before the next such hand-over holds across terms. Otherwise disks that fill up in turn
     /// would keep moving the leadership.
     pub(super) fn yield_for_room(&mut self) {
-        let (server, first) = (&mut *self.server, self.leader.first);
+        let server = &mut *self.server;
+        let first = self.leader.first;
         if server.room || self.now < server.yield_full_at || server.commit_index < first || !self.may_yield()
         {
             return;

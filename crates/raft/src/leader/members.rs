@@ -70,7 +70,8 @@ impl Leader {
 impl Leading<'_> {
     /// Adds and removes followers after a change of the configuration in use.
     pub(super) fn follow_members(&mut self) {
-        let (index, last) = (self.server.log.configuration().index, self.server.log.last().index);
+        let index = self.server.log.configuration().index;
+        let last = self.server.log.last().index;
         let holders = quorum::log_holders(self.server.log.configuration());
         for (id, progress) in &mut self.leader.progress {
             if !holders.contains(id) {
@@ -84,12 +85,14 @@ impl Leading<'_> {
 
     /// Records the heartbeat that is about to begin, and drops removed servers that know of their removal.
     pub(super) fn update_members(&mut self) {
-        let (last, commit, longest) =
-            (self.server.log.last().index, self.server.commit_index, self.server.config.election_timeout.1);
+        let last = self.server.log.last().index;
+        let commit = self.server.commit_index;
+        let longest = self.server.config.election_timeout.1;
         let next = self.leader.reads.round.next();
         self.leader.record_heartbeat(Heartbeat { at: self.now, last, round: next }, longest);
         self.leader.progress.retain(|_, progress| {
-            let (matched, answered) = (progress.match_index(), progress.round);
+            let matched = progress.match_index();
+            let answered = progress.round;
             let Some(removal) = &mut progress.removal else { return true };
             if removal.informed_by.is_none() && matched >= removal.index && commit >= removal.index {
                 removal.informed_by = Some(next);

@@ -48,7 +48,8 @@ impl Leading<'_> {
 
     /// Sends entries while the window allows. Returns whether it sent any.
     fn replicate_to(&mut self, to: ServerId) -> bool {
-        let (last, bytes) = (self.server.log.last().index, self.server.config.append_bytes);
+        let last = self.server.log.last().index;
+        let bytes = self.server.config.append_bytes;
         let mut sent = false;
         loop {
             let Some(progress) = self.leader.progress.get_mut(&to) else { return sent };

@@ -72,7 +72,8 @@ impl Leading<'_> {
     fn read_chunk(&mut self, to: ServerId) {
         let Some(transfer) = self.leader.transfer_to(to) else { return };
         if let Some(offset) = transfer.next_read(self.server.config.snapshot_bytes_in_flight) {
-            let (meta, bytes) = (transfer.meta.clone(), self.server.config.snapshot_chunk_bytes);
+            let meta = transfer.meta.clone();
+            let bytes = self.server.config.snapshot_chunk_bytes;
             self.server.outputs.push(Output::ReadChunk { to, meta, offset, bytes });
         }
     }
@@ -114,14 +115,17 @@ impl Leading<'_> {
     /// Sends a chunk that storage has read. Without data, a newer snapshot has replaced the one that is being
     /// sent.
     pub(crate) fn on_chunk_read(&mut self, to: ServerId, last: EntryId, offset: u64, data: Option<Bytes>) {
-        let (round, retry, term) = (self.leader.reads.round, self.retry(), self.server.hard_state.term);
+        let round = self.leader.reads.round;
+        let retry = self.retry();
+        let term = self.server.hard_state.term;
         let Some(transfer) = self.leader.transfer_to(to).filter(|t| t.meta.last == last) else { return };
         if transfer.read(offset) {
             // An empty chunk would be sent again without end.
             let data = data.filter(|data| !data.is_empty() || transfer.meta.size == 0);
             let Some(data) = data else { return self.restart_transfer(to) };
             let done = transfer.send(data.len() as u64, retry);
-            let (meta, time) = (transfer.meta.clone(), self.server.cluster_time(self.now));
+            let meta = transfer.meta.clone();
+            let time = self.server.cluster_time(self.now);
             let message = InstallSnapshot { term, meta, offset, data, done, time, round };
             self.server.send(to, PeerMessage::InstallSnapshot(message));
         }

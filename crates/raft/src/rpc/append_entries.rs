@@ -147,7 +147,9 @@ impl Server {
             AppendOutcome::Durable(_) => self.following.promised,
         };
         self.following.answered = self.following.answered.max(round);
-        let (term, room, abstains) = (self.hard_state.term, self.room, self.is_repairing());
+        let term = self.hard_state.term;
+        let room = self.room;
+        let abstains = self.is_repairing();
         let reply = AppendEntriesReply { term, round, room, abstains, outcome };
         self.send(to, PeerMessage::AppendEntriesReply(reply));
     }

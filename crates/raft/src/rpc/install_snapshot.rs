@@ -87,7 +87,8 @@ impl Server {
         if next - written > self.config.snapshot_bytes_in_flight.saturating_mul(UNWRITTEN_WINDOWS) {
             return; // No correct leader sends so far ahead.
         }
-        let (next, stage) = (next + data.len() as u64, Stage::Gathering);
+        let next = next + data.len() as u64;
+        let stage = Stage::Gathering;
         let receiving = Receiving { from, term, meta: meta.clone(), next, written, ended: done, stage };
         self.snapshots.receiving = Some(receiving);
         self.snapshots.writing += 1;

@@ -14,7 +14,8 @@ impl Server {
     /// Requests a vote that the candidate lacks.
     pub(crate) fn send_request_vote(&mut self, ballot: &Ballot, to: ServerId) {
         if to != self.id && !ballot.granted.contains(&to) && quorum::votes(self.log.configuration(), to) {
-            let (term, last) = (self.hard_state.term, self.log.last());
+            let term = self.hard_state.term;
+            let last = self.log.last();
             let transfer = ballot.transfer.map(|(_, round)| round);
             self.send(to, PeerMessage::RequestVote(RequestVote { term, last, transfer }));
         }

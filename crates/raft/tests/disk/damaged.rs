@@ -19,7 +19,8 @@ fn damaged(until: u64, terms: &[u64]) -> Machine {
 
 fn recovered(until: u64, terms: &[u64], configuration: Configuration) -> Machine {
     let hard_state = HardState { term: Term(2), voted_for: None };
-    let (entries, abstention) = (log(terms), Some(Index(until)));
+    let entries = log(terms);
+    let abstention = Some(Index(until));
     let recovered = Recovered { hard_state, configuration, snapshot: None, entries, abstention };
     Machine::recovered(Config::default(), 1, recovered)
 }
@@ -227,7 +228,8 @@ fn with_snapshot(hard_term: u64, last: EntryId, until: u64) -> Machine {
         checksum: 0,
     };
     let hard_state = HardState { term: Term(hard_term), voted_for: None };
-    let (snapshot, abstention) = (Some(meta), Some(Index(until)));
+    let snapshot = Some(meta);
+    let abstention = Some(Index(until));
     let recovered =
         Recovered { hard_state, configuration: configuration(3, 0), snapshot, entries: vec![], abstention };
     Machine::recovered(Config::default(), 1, recovered)
@@ -251,9 +253,12 @@ fn d4_a_snapshot_of_the_leaders_term_shows_that_it_has_committed_something() {
 #[test]
 fn d4_a_snapshot_that_is_installed_is_not_the_end() {
     let mut machine = damaged(10, &[1, 1]);
-    let (last, time) = (id(2, 8), ClusterTime(80));
+    let last = id(2, 8);
+    let time = ClusterTime(80);
     let meta = SnapshotMeta { last, time, configuration: configuration(3, 0), size: 2, checksum: 0 };
-    let (term, data, round) = (Term(2), Bytes::from_static(b"ab"), Round(1));
+    let term = Term(2);
+    let data = Bytes::from_static(b"ab");
+    let round = Round(1);
     let chunk = InstallSnapshot { term, meta, offset: 0, data, done: true, time, round };
     machine.hear(2, PeerMessage::InstallSnapshot(chunk));
     machine.input(Input::ChunkWritten { last, outcome: ChunkOutcome::Whole });

@@ -80,7 +80,8 @@ fn d5_full_disks_do_not_pass_leadership_around() {
             machine.persist();
         }
         for follower in [2, 3] {
-            let (round, last) = (machine.raft.round().0, machine.raft.last().index.0);
+            let round = machine.raft.round().0;
+            let last = machine.raft.last().index.0;
             machine.hear(follower, durable(1, round, last));
         }
         machine.input(Input::Room(beat % 2 == 0));

@@ -192,7 +192,8 @@ fn d4_a_repairing_learner_is_not_promoted() {
     cluster.persist(DAMAGED);
     (0..10).for_each(|_| beat(&mut cluster));
     // The learner has acknowledged the whole log. Its disk is still recording the end of the repair.
-    let (raft, last) = (cluster.raft(DAMAGED), cluster.raft(LEADER).last().index);
+    let raft = cluster.raft(DAMAGED);
+    let last = cluster.raft(LEADER).last().index;
     assert!(
         raft.durable_index() == last && raft.repair_until().is_some() && cluster.server(DAMAGED).is_writing()
     );

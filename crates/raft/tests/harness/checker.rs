@@ -44,7 +44,8 @@ impl Checker {
 
     /// Checks election safety, and that the new leader has all committed entries.
     pub(super) fn elected(&mut self, raft: &Raft) {
-        let (server, term) = (raft.server(), raft.term());
+        let server = raft.server();
+        let term = raft.term();
         let first = *self.leaders.entry(term).or_insert(server);
         assert!(first == server, "election safety: {first} and {server} both lead term {term}");
         for (_, Entry { id, .. }) in self.ledger.range(raft.snapshot_index().next()..) {
@@ -93,7 +94,8 @@ impl Checker {
             assert!(self.is_committed(before), "membership: {id} changes {before}, which is not committed");
             let established = self.ledger.values().any(|entry| entry.id.term == id.term);
             assert!(established, "membership: {id} comes before anything of its term is committed");
-            let (before, next) = (&self.configurations[&before], &self.configurations[&id]);
+            let before = &self.configurations[&before];
+            let next = &self.configurations[&id];
             assert_eq!(follows(before, next), Ok(()), "membership: {id}: {before:?}, {next:?}");
         }
     }
@@ -101,7 +103,8 @@ impl Checker {
     /// Checks that a server uses the configuration of the latest entry that carries one. If its log does not
     /// contain the committed configuration that it knows, it uses that one.
     pub(super) fn check_configuration_of(&self, raft: &Raft) {
-        let (server, carried) = (raft.server(), self.carried_by(raft.last()));
+        let server = raft.server();
+        let carried = self.carried_by(raft.last());
         let Some(latest) = carried.last() else { return };
         let is_known = |id: &EntryId| self.configurations[id] == *raft.committed_configuration();
         let expected = match carried.iter().any(is_known) {
@@ -114,7 +117,8 @@ impl Checker {
 
     /// Checks durability and state machine safety. `holds` returns whether the disk of a server has an entry.
     pub(super) fn committed(&mut self, raft: &Raft, entries: &[Entry], holds: impl Fn(u64, EntryId) -> bool) {
-        let (server, last) = (raft.server(), entries[entries.len() - 1].id);
+        let server = raft.server();
+        let last = entries[entries.len() - 1].id;
         // The configuration of the last entry decides. The latest one also does, if the one before it is
         // committed.
         let mut governing = Vec::from_iter(self.carried_by(last).last().map(|id| &self.configurations[id]));

@@ -414,7 +414,8 @@ impl Cluster {
     /// Calls a server and carries out its outputs. Returns `None` if the server is down or paused.
     fn call<T>(&mut self, id: u64, act: impl FnOnce(&mut Raft, LocalTime) -> T) -> Option<T> {
         let server = self.servers.get_mut(&id).filter(|server| !server.paused)?;
-        let (now, raft) = (server.local(self.now), server.raft.as_mut()?);
+        let now = server.local(self.now);
+        let raft = server.raft.as_mut()?;
         let before = (raft.role(), raft.term());
         let outcome = act(raft, now);
         if raft.role() == Role::Leader && before != (Role::Leader, raft.term()) {

@@ -60,7 +60,8 @@ impl Machine {
         let configuration = recovered.configuration.clone();
         let now = LocalTime::from_millis(10_000);
         let raft = Raft::new(config, server(own), recovered, 7, LocalTime::from_millis(9_700));
-        let (outputs, write) = (Vec::new(), None);
+        let outputs = Vec::new();
+        let write = None;
         Machine { raft, now, outputs, write, applies: true, disk, configuration }
     }
 
@@ -85,7 +86,8 @@ impl Machine {
     /// If the server does not become a candidate.
     pub(crate) fn campaign(&mut self) {
         self.pass(700);
-        let (current, voters) = (self.raft.term(), self.configuration.voters().collect::<Vec<_>>());
+        let current = self.raft.term();
+        let voters = self.configuration.voters().collect::<Vec<_>>();
         for voter in voters {
             if self.raft.role() == Role::PreCandidate && voter != self.raft.server() {
                 self.hear(voter.0, pre_vote_granted(current.next().0, current.0));

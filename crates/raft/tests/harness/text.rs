@@ -272,7 +272,8 @@ fn plan_of(plan: &Plan) -> Vec<String> {
 
 fn members_of(cluster: &Cluster, id: u64) -> String {
     let raft = cluster.raft(id);
-    let (used, committed) = (raft.configuration(), raft.committed_configuration());
+    let used = raft.configuration();
+    let committed = raft.committed_configuration();
     format!("{id}: in use {}; committed {}", members::describe(used), committed.index)
 }
 

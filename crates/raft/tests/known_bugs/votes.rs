@@ -107,7 +107,8 @@ fn the_longer_log_wins_over_the_later_term() {
 
 /// Delivers the messages between two servers until both are silent.
 fn deliver(one: &mut Machine, other: &mut Machine, mut outputs: Vec<Output>) {
-    let (mut from, mut to) = (one, other);
+    let mut from = one;
+    let mut to = other;
     for _ in 0..20 {
         let meant = to.raft.server();
         let messages: Vec<PeerMessage> = outputs

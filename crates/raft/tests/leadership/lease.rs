@@ -98,7 +98,8 @@ fn promised() -> Single {
 }
 
 fn request(term: u64, transfer: Option<u64>) -> PeerMessage {
-    let (term, last) = (Term(term), EntryId::new(Term(3), Index(9)));
+    let term = Term(term);
+    let last = EntryId::new(Term(3), Index(9));
     PeerMessage::RequestVote(RequestVote { term, last, transfer: transfer.map(Round) })
 }
 
@@ -210,7 +211,8 @@ fn etcd_12704_a_timeout_now_lifts_promises_through_the_round_it_names() {
 fn a_promise_that_could_not_be_kept_across_a_restart_is_not_made() {
     let mut machine = promised();
     let answer = |round, outcome| append_reply(Term(3), Round(round), outcome);
-    let (durable, unpromised) = (AppendOutcome::Durable(Index(0)), AppendOutcome::Unpromised);
+    let durable = AppendOutcome::Durable(Index(0));
+    let unpromised = AppendOutcome::Unpromised;
     let said = machine.hear(1, append(3, 6, 301));
     assert_eq!(
         said,
@@ -235,7 +237,8 @@ fn a_snapshot_chunk_promises_nothing() {
     let until = leader.raft.lease_until().expect("a lease");
     leader.pass(50);
     let outcome = InstallOutcome::Next(0);
-    let (term, round) = (leader.raft.term(), leader.raft.round());
+    let term = leader.raft.term();
+    let round = leader.raft.round();
     let reply = InstallSnapshotReply { term, round, last: EntryId::ZERO, outcome };
     leader.hear(2, PeerMessage::InstallSnapshotReply(reply));
     assert_eq!(leader.raft.lease_until(), Some(until));
@@ -248,7 +251,8 @@ fn a_snapshot_chunk_promises_nothing() {
 fn a_promise_that_is_refused_extends_no_lease_and_holds_up_no_read() {
     let mut leader = one_of_three(1, config(), Term(0));
     leader.lead();
-    let (term, outcome) = (leader.raft.term(), AppendOutcome::Durable(Index(1)));
+    let term = leader.raft.term();
+    let outcome = AppendOutcome::Durable(Index(1));
     let durable = append_reply(term, Round(0), outcome);
     leader.hear(2, durable.clone());
     leader.raft.read(leader.now, 7).unwrap();

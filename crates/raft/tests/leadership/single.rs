@@ -78,7 +78,8 @@ impl Single {
     /// Makes this server the leader, with the vote of server 2.
     pub(crate) fn lead(&mut self) {
         self.pass(700);
-        let (current, asked) = (self.raft.term(), self.raft.term().next());
+        let current = self.raft.term();
+        let asked = self.raft.term().next();
         self.hear(
             2,
             PeerMessage::PreVoteReply(PreVoteReply { asked, granted: true, current, sticky: false }),
@@ -97,7 +98,8 @@ impl Single {
 
 /// Returns a reply of a follower with free disk space and a whole log.
 pub(crate) fn append_reply(term: Term, round: Round, outcome: AppendOutcome) -> PeerMessage {
-    let (room, abstains) = (true, false);
+    let room = true;
+    let abstains = false;
     PeerMessage::AppendEntriesReply(AppendEntriesReply { term, round, room, abstains, outcome })
 }
 

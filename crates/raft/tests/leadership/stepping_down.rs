@@ -18,7 +18,8 @@ fn hashicorp_raft_503_a_leader_whose_disk_hangs_hands_over() {
     let before = term(&cluster, 1);
     cluster.propose(1, "command").unwrap();
     cluster.run(250);
-    let (leader, last) = (cluster.leader(), cluster.raft(1).last().index);
+    let leader = cluster.leader();
+    let last = cluster.raft(1).last().index;
     assert_eq!(leader, Some(1), "a disk may be slow");
     assert_eq!(cluster.committed(), last, "the followers' copies are enough (§10.2.1)");
     cluster.run(150);

@@ -175,7 +175,8 @@ fn m16_a_timeout_now_that_means_nothing_does_nothing() {
     assert_eq!((machine.raft.term(), machine.raft.counters().elections), (Term(4), 1));
     // A leader ignores a TimeoutNow from itself and from another server.
     let mut cluster = three();
-    let (led, round) = (term(&cluster, 1), cluster.raft(1).round());
+    let led = term(&cluster, 1);
+    let round = cluster.raft(1).round();
     for from in [2, 3] {
         let message = PeerMessage::TimeoutNow(TimeoutNow { term: led, round });
         cluster.input(1, Input::Received { from: ServerId(from), message });

@@ -137,7 +137,9 @@ fn what_is_recovered_is_the_latest_that_may_count() {
         size: 0,
         checksum: 0,
     };
-    let (one, two, three) = (&[1][..], &[1, 2][..], &[1, 2, 3][..]);
+    let one = &[1][..];
+    let two = &[1, 2][..];
+    let three = &[1, 2, 3][..];
     for (kept, snapshot, entries, used, committed) in [
         // The log continues behind the stored configuration.
         (configuration(0, one), None, entries(1, 4, &[(3, two)]), 3, 0),

@@ -9,7 +9,8 @@ use super::*;
 use crate::harness::{Cluster, Settings};
 
 fn refuses(cluster: &mut Cluster, of: u64, change: &Change, expected: ChangeRefused) {
-    let (before, last) = (in_use(cluster, of).clone(), cluster.raft(of).last());
+    let before = in_use(cluster, of).clone();
+    let last = cluster.raft(of).last();
     assert_eq!(cluster.plan(of, change).refused, Some(expected.clone()), "{change:?}");
     assert_eq!(cluster.change(of, change), Err(expected), "{change:?}");
     assert_eq!((in_use(cluster, of), cluster.raft(of).last()), (&before, last));
@@ -44,7 +45,8 @@ fn not_before_an_entry_of_its_own_term_is_committed() {
 #[test]
 fn not_while_another_is_on_its_way() {
     let mut cluster = led_by_1(3, 1);
-    let (early, late) = (make(&cluster, 1, &[(4, Voter)]), add(&cluster, 1, Learner));
+    let early = make(&cluster, 1, &[(4, Voter)]);
+    let late = add(&cluster, 1, Learner);
     let begun = cluster.change(1, &early).unwrap();
     refuses(&mut cluster, 1, &late, ChangeRefused::Pending(begun.index));
     // The joint configuration is committed, and the final one is in the log.

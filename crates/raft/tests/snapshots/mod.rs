@@ -390,7 +390,8 @@ fn r6_a_follower_a_little_behind_gets_entries_of_the_tail_instead_of_a_snapshot(
         (1, 2_000, 1, false),
     ] {
         let cluster = a_little_behind(memory, tail, more);
-        let (leader, follower) = (cluster.raft(LEADER).stats(), cluster.raft(AWAY).stats());
+        let leader = cluster.raft(LEADER).stats();
+        let follower = cluster.raft(AWAY).stats();
         let case = format!("memory {memory}, tail {tail}, {more} more: {leader:?}");
         assert_eq!(follower.snapshot_installed, u64::from(!served), "{case}");
         assert_eq!(leader.served_from_tail > 0, served, "{case}");

@@ -17,7 +17,8 @@ fn last() -> EntryId {
 
 /// Returns two bytes of a snapshot of six bytes, from the leader of this term.
 fn chunk(term: u64, offset: u64) -> InstallSnapshot {
-    let (time, size) = (ClusterTime(80), 6);
+    let time = ClusterTime(80);
+    let size = 6;
     let meta = SnapshotMeta { last: last(), time, configuration: configuration(3, 0), size, checksum: 0 };
     let data = Bytes::from_static(b"ab");
     let done = offset + 2 == size;

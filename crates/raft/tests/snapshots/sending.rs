@@ -82,7 +82,8 @@ impl Sender {
     }
 
     fn answer(&mut self, outcome: InstallOutcome) {
-        let (round, last) = (self.leader.raft.round(), self.meta.last);
+        let round = self.leader.raft.round();
+        let last = self.meta.last;
         let reply = InstallSnapshotReply { term: Term(2), round, last, outcome };
         self.leader.hear(FOLLOWER, PeerMessage::InstallSnapshotReply(reply));
     }
@@ -90,7 +91,8 @@ impl Sender {
     /// Sends a heartbeat, which server 2 answers.
     fn beat(&mut self) {
         self.leader.pass(50);
-        let (round, last) = (self.leader.raft.round().0, self.leader.raft.last().index.0);
+        let round = self.leader.raft.round().0;
+        let last = self.leader.raft.last().index.0;
         self.leader.hear(2, durable(2, round, last));
         self.leader.persist();
     }

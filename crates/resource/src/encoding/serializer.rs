@@ -18,7 +18,8 @@ pub(super) fn encode<F: Write, T: Serialize + ?Sized>(
     bytes: usize,
 ) -> Result<Vec<u8>> {
     stack::with_room(MOST_ROOM, |room| {
-        let (mut out, limits) = (Vec::with_capacity(128), Limits { levels, bytes, room });
+        let mut out = Vec::with_capacity(128);
+        let limits = Limits { levels, bytes, room };
         value.serialize(Encoder::<F>::new(&mut out, levels, &limits))?;
         limits.check_length(out.len())?;
         Ok(out)

@@ -98,7 +98,8 @@ pub(crate) fn refusal_in(reply: &[u8]) -> Option<FenceRefusal> {
 /// were a kind, so the leader refuses it until all servers have that level. `path` is any path that the
 /// client has open.
 pub(super) fn announcement(path: &str) -> Bytes {
-    let (path, kind) = (path.into(), LEVEL.into());
+    let path = path.into();
+    let kind = LEVEL.into();
     Envelope::Open(OpenResource { path, kind, configuration: Bytes::new(), sharing: Sharing::Shared })
         .encode()
 }
@@ -124,7 +125,8 @@ mod tests {
     #[test]
     fn a_marked_command_decodes_as_the_released_one() {
         for instance in [0, 1, 127, 128, 16_384, (1 << 63) - 1] {
-            let (plain, marked) = (command(instance).encode(), mark(command(instance).encode()));
+            let plain = command(instance).encode();
+            let marked = mark(command(instance).encode());
             assert!(is_marked(&marked) && !is_marked(&plain), "{instance}");
             assert_eq!(Envelope::decode(&marked), Ok(command(instance)));
         }

@@ -71,7 +71,8 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
     /// Nothing is granted yet.
     #[must_use]
     pub fn new(capacity: C) -> Self {
-        let (held, queue) = (OrdMap::new(), WaitQueue::default());
+        let held = OrdMap::new();
+        let queue = WaitQueue::default();
         let revoked = Index::ZERO;
         Grants { capacity, held, revoked, queue, rest: None, deleting: false, event: PhantomData }
     }

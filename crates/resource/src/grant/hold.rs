@@ -285,7 +285,8 @@ pub(super) async fn ended(session: &dyn Session) {
 
 /// Output of the future that is ready first: of `one`, if both are. The other is dropped.
 pub(super) async fn first<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
-    let (mut one, mut other) = (pin!(one), pin!(other));
+    let mut one = pin!(one);
+    let mut other = pin!(other);
     poll_fn(|cx| match one.as_mut().poll(cx) {
         Poll::Ready(output) => Poll::Ready(output),
         Poll::Pending => other.as_mut().poll(cx),

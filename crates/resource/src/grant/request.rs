@@ -86,7 +86,8 @@ impl<G> Request<G> {
         until: Option<LocalTime>,
     ) -> Granted<G> {
         let requests = self.requests.clone();
-        let (session, session_ended) = (requests.session(), || Denied::Resource(requests.session_ended()));
+        let session = requests.session();
+        let session_ended = || Denied::Resource(requests.session_ended());
         let mut time_up = pin!(sleep_until(session.clone(), until));
         let (index, grant) = self.decision(reply, time_up.as_mut(), session_ended).await?;
         let Some(request) = self.decided() else { return Err(ResourceError::Undecodable.into()) };

@@ -78,8 +78,10 @@ struct InSession<S: Granting> {
 impl<S: Granting> InSession<S> {
     /// Follows the events of the resource.
     fn new(handle: Handle<S>) -> Self {
-        let (waiting, revocations) = (Arc::new(Waiting::new()), Arc::<Revocations>::default());
-        let (told, revocable) = (waiting.clone(), revocations.clone());
+        let waiting = Arc::new(Waiting::new());
+        let revocations = Arc::<Revocations>::default();
+        let told = waiting.clone();
+        let revocable = revocations.clone();
         let events = handle.events(move |index, event| match event.map(S::told) {
             Ok(Some(GrantEvent::Decided { request, verdict: Verdict::Refused(Refusal::Revoked) })) => {
                 revocable.revoke(request);
@@ -327,7 +329,8 @@ impl<S: Granting> Requests<S> {
     {
         let handle = self.handle.present();
         let present = self.present.of(&handle, || InSession::new(handle.clone()));
-        let (mut joined, mut revocable) = (None, None);
+        let mut joined = None;
+        let mut revocable = None;
         let call = handle.command_numbered(command, |request| {
             joined = Some((request, present.waiting.join(request)));
             revocable = S::REVOKES_SINGLE_GRANTS.then(|| present.revocations.add(request));

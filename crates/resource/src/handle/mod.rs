@@ -226,7 +226,8 @@ impl<R: Resource> Handle<R> {
     #[doc(hidden)]
     pub fn check_again(&self, is_same: impl Fn(Self) -> Checking + Send + Sync + 'static) {
         if let Opened::Again(reopened) = &self.opened {
-            let (path, sharing) = (self.path.clone(), self.sharing);
+            let path = self.path.clone();
+            let sharing = self.sharing;
             let check = move |place| is_same(Handle::new(Opened::Once(place), None, path.clone(), sharing));
             // A handle is configured once.
             let _ = reopened.again.is_as_configured.set(Box::new(check));
@@ -313,7 +314,9 @@ impl<R: Resource> Handle<R> {
         R: Apply<O>,
         O: Operation<Reply: Send>,
     {
-        let (opened, client, call) = (self.opened.clone(), self.client.clone(), self.command(command));
+        let opened = self.opened.clone();
+        let client = self.client.clone();
+        let call = self.command(command);
         async move {
             let (index, reply) = call.await?;
             let place = opened.place();

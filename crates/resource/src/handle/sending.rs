@@ -59,7 +59,8 @@ impl<R: Resource> Handle<R> {
             return attach(present);
         };
         let (attached, subscription) = oneshot::channel();
-        let (handle, pending) = (self.clone(), Mutex::new(Some((attach, attached))));
+        let handle = self.clone();
+        let pending = Mutex::new(Some((attach, attached)));
         let waiting = client.submit_patiently(CallKind::Query, 0, move || {
             let present = handle.present();
             if present.session().state().is_final() {
@@ -123,8 +124,10 @@ impl<R: Resource> Handle<R> {
         send: impl Fn(&dyn Session, Bytes) -> Completion + Send + Sync + 'static,
     ) -> Call<O::Reply> {
         let Some(client) = self.patient_client() else { return self.call(operation, send) };
-        let (opened, place) = (self.opened.clone(), self.opened.place());
-        let (first, head_of) = (place.instance, head::<O> as fn(InstanceId) -> Bytes);
+        let opened = self.opened.clone();
+        let place = self.opened.place();
+        let first = place.instance;
+        let head_of = head::<O> as fn(InstanceId) -> Bytes;
         let completion = self.encode(first, operation).map(|encoded| {
             client.submit_patiently(kind, encoded.len(), move || {
                 let place = opened.place();

@@ -79,7 +79,8 @@ impl<R: Resource> Handle<R> {
             let subscribed = subscribe.lock().unwrap_or_else(PoisonError::into_inner)(present);
             async move { subscribed.await.map(|()| events) }
         };
-        let (handle, first) = (self.clone(), self.in_open_session(attempt.clone()));
+        let handle = self.clone();
+        let first = self.in_open_session(attempt.clone());
         async move { Ok(Resubscribing::new(&handle, first.await?, |_| Interruption::Gap, attempt)) }
     }
 

@@ -251,7 +251,8 @@ impl<T> Stream for EventStream<T> {
 impl<T> Drop for EventStream<T> {
     fn drop(&mut self) {
         let mut queue = locked(&self.queue);
-        let (end, events) = (queue.end.unwrap_or(StreamEnd::Ended), std::mem::take(&mut queue.events));
+        let end = queue.end.unwrap_or(StreamEnd::Ended);
+        let events = std::mem::take(&mut queue.events);
         queue.discard(end);
         let reader = queue.reader.take();
         // An event may use the session when it is dropped, and the session may wait for this queue.

@@ -100,7 +100,8 @@ impl<T: 'static, E: 'static> Resubscribing<T, E> {
         F: Future<Output = Result<S, ResourceError>> + Send + 'static,
         E: From<ResourceError> + Clone + Send,
     {
-        let (handle, mut phase) = (handle.clone(), Phase::<S, A, E>::Reading(first, Some(subscribe)));
+        let handle = handle.clone();
+        let mut phase = Phase::<S, A, E>::Reading(first, Some(subscribe));
         Self::from_source(move |cx| {
             loop {
                 match &mut phase {

@@ -103,7 +103,8 @@ impl Updates {
 
     /// Waits for the earlier updates of an encoded key in this client.
     pub async fn begin<'a>(&'a self, session: &'a Arc<dyn Session>, key: &[u8]) -> Update<'a> {
-        let (key, now) = (KeyHash::of(key), session.now());
+        let key = KeyHash::of(key);
+        let now = session.now();
         let (sender, mut first) = oneshot::channel();
         let (ticket, is_first) = {
             let mut queues = self.queues();
@@ -247,7 +248,8 @@ impl Update<'_> {
     async fn take_turn<R: TakesTurns>(&mut self, handle: Handle<R>) -> bool {
         let sequence = Arc::new(OnceLock::new());
         let (sender, begun) = oneshot::channel();
-        let (own, mut sender) = (sequence.clone(), Some(sender));
+        let own = sequence.clone();
+        let mut sender = Some(sender);
         let sink = move |_: Index, event: &Bytes| {
             let is_own = codec::from_bytes::<Sequence>(event).is_ok_and(|event| own.get() == Some(&event));
             if let Some(sender) = sender.take_if(|_| is_own) {

@@ -80,7 +80,8 @@ impl<R: Content> ViewChanges<R> {
     /// Makes the stream go on after it has lagged. At a gap, the program reads the view again. A recovery
     /// causes no gap.
     pub fn resubscribing(self) -> Resubscribing<ViewChange<R::Key, R::Value>, StreamEnd> {
-        let (view, handle) = (self.view.clone(), self.view.keeper.handle.clone());
+        let view = self.view.clone();
+        let handle = self.view.keeper.handle.clone();
         let interruption =
             |end: &StreamEnd| if *end == StreamEnd::Lagged { Interruption::Gap } else { Interruption::End };
         Resubscribing::new(&handle, self, interruption, move |_| ready(Ok(view.changes())))

@@ -141,7 +141,8 @@ impl<R: Content> Keeper<R> {
         let (registered, call) = Watch::begin::<R, _, R::Unwatch>(handle, &R::watch(), events);
         let (since, _) = call.await?;
         self.copy().registered(number, since);
-        let (mut values, mut after) = (OrdMap::new(), None);
+        let mut values = OrdMap::new();
+        let mut after = None;
         loop {
             let page = handle.query(&R::Page::from(after), Consistency::Sequential);
             let (_, page) = page.await?;

@@ -55,7 +55,9 @@ async fn a_heartbeat_round_overtakes_waiting_client_work() {
     }
 
     // Nothing here waits, so all requests are there before the leader sends the heartbeat.
-    let (consistency, after_index, after_sequence) = (Consistency::Linearizable, Index::ZERO, Sequence(0));
+    let consistency = Consistency::Linearizable;
+    let after_index = Index::ZERO;
+    let after_sequence = Sequence(0);
     let read = QueryHeader { ticket: 1, consistency, after_index, after_sequence };
     send(&mut reader, Frame::Request(ClientRequest::Query(read, Bytes::new())), 1).await;
     for link in &mut busy {

@@ -34,7 +34,8 @@ impl Recorded {
     }
 
     fn count(&self, name: &'static str, server: &'static str) -> u64 {
-        let (wanted, values) = (Key::from_parts(name, &[("server", server)]), self.values.borrow());
+        let wanted = Key::from_parts(name, &[("server", server)]);
+        let values = self.values.borrow();
         values.iter().find(|(key, _)| *key == wanted).expect(name).1.load(Ordering::Relaxed)
     }
 
@@ -89,7 +90,8 @@ async fn the_documents_name_the_metrics_of_a_running_server() {
     let server = start(&MemoryNetwork::new(), &MemoryStorage::new(), alone()).await.expect("it starts");
     within(server.ready()).await.expect("it leads");
 
-    let (values, manual) = (recorded.values.borrow(), document("monitoring.md"));
+    let values = recorded.values.borrow();
+    let manual = document("monitoring.md");
     let registered: BTreeSet<_> = values.iter().map(|(key, _)| key.name()).collect();
     let rows = manual.lines().filter(|line| line.starts_with("| `atomix_"));
     let listed: BTreeSet<_> = rows.filter_map(|row| metrics_in(row).next()).collect();
@@ -110,7 +112,9 @@ async fn the_documents_name_the_metrics_of_a_running_server() {
 
 #[tokio::test]
 async fn metrics_follow_each_server_of_a_process() {
-    let (network, recorded, mut options) = (MemoryNetwork::new(), Recorded::default(), alone());
+    let network = MemoryNetwork::new();
+    let recorded = Recorded::default();
+    let mut options = alone();
     let _installed = metrics::set_default_local_recorder(&recorded);
     options.snapshot_log_bytes = 1000;
     let server = start(&network, &MemoryStorage::new(), options).await.expect("it starts");
@@ -161,7 +165,8 @@ async fn spans_follow_a_command_from_the_client_to_the_log_and_back() {
     // The subscriber is global, because `tracing` remembers for all threads whether a span is enabled.
     let format = tracing_subscriber::fmt().without_time().with_level(false).with_ansi(false);
     format.with_max_level(Level::TRACE).with_writer(|| ThreadLog).init();
-    let (network, mut options) = (MemoryNetwork::new(), alone());
+    let network = MemoryNetwork::new();
+    let mut options = alone();
     options.command_bytes = 10;
     let _server = start(&network, &MemoryStorage::new(), options).await.expect("it starts");
     let session = connect(&network).await.session();

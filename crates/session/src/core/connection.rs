@@ -194,7 +194,8 @@ impl Core {
         let key = self.options.key;
         let request = match self.session {
             Some(session) => {
-                let (last_event, read_only) = (self.events.last(), role == LinkRole::Reader);
+                let last_event = self.events.last();
+                let read_only = role == LinkRole::Reader;
                 ClientRequest::Attach(Attach { session, key, last_event, read_only })
             }
             None => {

@@ -143,7 +143,8 @@ impl Core {
             return;
         }
         if let Some(link) = self.link.as_ref().filter(|link| link.is_bound()) {
-            let (link, event) = (link.id, self.events.acknowledged());
+            let link = link.id;
+            let event = self.events.acknowledged();
             self.send(link, &Frame::Request(ClientRequest::Acknowledge { event }));
         }
         self.events.pause();

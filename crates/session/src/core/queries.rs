@@ -170,7 +170,8 @@ impl Queries {
             if query.closings >= ONE_BY_ONE {
                 self.sole_ticket = ticket;
             }
-            let (consistency, after_sequence) = (query.consistency, query.after_sequence);
+            let consistency = query.consistency;
+            let after_sequence = query.after_sequence;
             frames
                 .push((QueryHeader { ticket, consistency, after_index, after_sequence }, query.body.clone()));
         }

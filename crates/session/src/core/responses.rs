@@ -200,7 +200,8 @@ impl Core {
     /// Sends commands again after a gap. The server reports the gap for each later command in flight. Only
     /// the first report causes an immediate resend.
     fn on_gap(&mut self, now: LocalTime, expected: Sequence) {
-        let (lowest, last) = (self.window.lowest_unanswered(), self.window.last_admitted());
+        let lowest = self.window.lowest_unanswered();
+        let last = self.window.last_admitted();
         // A server that expects a sequence outside the window lags behind, or answers an old request.
         let plausible = (lowest..=last).contains(&expected);
         if plausible && self.resend.due.is_none() && self.resend.answered_gap != Some(expected) {

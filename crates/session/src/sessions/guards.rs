@@ -37,7 +37,8 @@ impl GuardOrigin {
 
 impl fmt::Display for GuardOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (file, line) = (self.location.file(), self.location.line());
+        let file = self.location.file();
+        let line = self.location.line();
         match &self.path {
             Some(path) => write!(f, "the guard of {path:?}, taken at {file}:{line}"),
             None => write!(f, "the guard taken at {file}:{line}"),

@@ -207,8 +207,10 @@ impl Call {
     }
 
     fn start_timer(self: &Arc<Self>, client: &Arc<Sessions>) -> Option<Subscription> {
-        let (deadline, session) = (self.deadline?, client.present());
-        let (call, weak_client) = (Arc::downgrade(self), Arc::downgrade(client));
+        let deadline = self.deadline?;
+        let session = client.present();
+        let call = Arc::downgrade(self);
+        let weak_client = Arc::downgrade(client);
         Some(client.spawn(Box::pin(async move {
             session.sleep_until(deadline).await;
             if let (Some(call), Some(client)) = (Weak::upgrade(&call), Weak::upgrade(&weak_client)) {

@@ -100,7 +100,8 @@ impl Table {
     /// Opens a session. A retry of the same attempt finds the session open. Another attempt of the same
     /// client replaces its session.
     fn apply_open(&mut self, open: Open, machine: &mut dyn StateMachine, effects: &mut Vec<Effect>) {
-        let (client, attempt) = (open.client, open.attempt);
+        let client = open.client;
+        let attempt = open.attempt;
         let mut predecessor = None;
         if let Some((session, record)) = self.state.session_of(client) {
             if record.attempt == attempt && record.key == open.key {
@@ -163,7 +164,8 @@ impl Table {
             None => (ReplyOutcome::Skipped, Bytes::new()),
         };
         // The events come before the reply, because the reply names the session's last event.
-        let (atomic, holds_reply) = (self.published.atomic, self.published.holds_reply);
+        let atomic = self.published.atomic;
+        let holds_reply = self.published.holds_reply;
         let is_held = self.fill_outboxes(atomic, effects) && holds_reply;
         effects.push(self.keep(session, header.sequence, outcome, reply, is_held));
     }

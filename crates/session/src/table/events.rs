@@ -165,8 +165,8 @@ fn number(numbers: &mut BTreeMap<Bytes, u32>, body: &Bytes) -> (Bytes, u32) {
     if let Some((known, number)) = numbers.get_key_value(body) {
         return (known.clone(), *number);
     }
-    let (own, number) =
-        (Bytes::copy_from_slice(body), u32::try_from(numbers.len()).expect("fewer bodies than bytes"));
+    let own = Bytes::copy_from_slice(body);
+    let number = u32::try_from(numbers.len()).expect("fewer bodies than bytes");
     numbers.insert(own.clone(), number);
     (own, number)
 }

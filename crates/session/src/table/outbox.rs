@@ -138,7 +138,8 @@ impl Outbox {
     }
 
     pub(super) fn backlog(&self, after: Index) -> Backlog {
-        let (all, before) = (self.total_through(self.last), self.total_through(after));
+        let all = self.total_through(self.last);
+        let before = self.total_through(after);
         Backlog { events: all.events - before.events, bytes: all.bytes - before.bytes }
     }
 

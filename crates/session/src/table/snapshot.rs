@@ -351,7 +351,8 @@ impl SessionImage {
 
     fn into_record(self, bodies: &mut Bodies) -> Result<Record, RestoreError> {
         let kept = self.replies.len() as u64;
-        let (lowest, next) = (self.record.lowest_unanswered, self.record.last_sequence.next());
+        let lowest = self.record.lowest_unanswered;
+        let next = self.record.last_sequence.next();
         let first = next.since(Sequence(kept));
         if lowest < Sequence(1) || lowest > next || (kept > 0 && first < lowest.0) {
             return Err(malformed("the sequences of a session are inconsistent"));

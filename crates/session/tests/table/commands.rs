@@ -70,7 +70,8 @@ fn header(session: SessionId, sequence: u64, lowest: u64) -> CommandHeader {
 }
 
 fn opened(session: u64, client: u128, attempt: u64, new: bool) -> Effect {
-    let (session, client) = (SessionId(session), ClientId(client));
+    let session = SessionId(session);
+    let client = ClientId(client);
     Effect::Opened { session, client, attempt, timeout: Duration::from_secs(5), new }
 }
 
@@ -388,7 +389,8 @@ fn golden_bytes_of_the_sessions_part() {
     replica.command_from(one, 3, 2, "timer 500");
     let entry = SessionEntry::Command(header(one, 4, 2), Bytes::from_static(b"!send 1 hi"));
     assert_eq!(replica.apply(&entry).len(), 2);
-    let (bytes, machine) = (replica.bytes(), atomix_protocol::codec::to_bytes(&replica.machine));
+    let bytes = replica.bytes();
+    let machine = atomix_protocol::codec::to_bytes(&replica.machine);
     let part = bytes.len() - machine.len() - 8 - 18;
     let golden = [
         "0873657373696f6e7302004c00000000000000", // name, version, length
@@ -507,7 +509,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
     #[test]
     fn the_table_matches_its_reference_model(steps in proptest::collection::vec(step(), 1..120)) {
-        let (mut replica, mut model) = (Replica::small(), Model::default());
+        let mut replica = Replica::small();
+        let mut model = Model::default();
         for step in steps {
             let index = replica.table.applied().0.next().0;
             let pick = |place: usize| model.sessions.keys().nth(place).copied().unwrap_or(1_000);

@@ -18,7 +18,8 @@ struct Leader {
 
 impl Leader {
     fn new() -> Self {
-        let (replica, mut deliveries) = (Replica::with_sessions(2), Deliveries::new(MOST));
+        let replica = Replica::with_sessions(2);
+        let mut deliveries = Deliveries::new(MOST);
         assert!(!deliveries.attached(&replica.table, ONE, Index::ZERO));
         Leader { replica, deliveries }
     }

@@ -89,7 +89,9 @@ impl Replica {
     }
 
     pub(crate) fn acknowledge(&mut self, session: u64, event: u64) -> Vec<Effect> {
-        let (session, event, lowest_unanswered) = (SessionId(session), Index(event), Sequence::ZERO);
+        let session = SessionId(session);
+        let event = Index(event);
+        let lowest_unanswered = Sequence::ZERO;
         self.apply(&SessionEntry::Acknowledge(vec![Acknowledged { session, event, lowest_unanswered }]))
     }
 

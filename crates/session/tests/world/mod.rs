@@ -254,7 +254,8 @@ impl World {
         let keep = self.below(self.wires[wire].to_server.len() as u64 + 1) as usize;
         self.wires[wire].to_server.truncate(keep);
         if tell {
-            let (client, link) = (self.wires[wire].client, self.wires[wire].link);
+            let client = self.wires[wire].client;
+            let link = self.wires[wire].link;
             self.input(client, Input::Closed(LinkId(link)));
         }
     }
@@ -284,7 +285,8 @@ impl World {
                 if self.faults.cuts > 0 && self.below(8) == 0 {
                     self.cut(wire, true);
                 } else {
-                    let (client, link) = (self.wires[wire].client, self.wires[wire].link);
+                    let client = self.wires[wire].client;
+                    let link = self.wires[wire].link;
                     self.input(client, Input::Dialed(LinkId(link)));
                 }
                 continue;
@@ -296,7 +298,8 @@ impl World {
                     self.serve(wire, &frame);
                 }
                 if let Some(frame) = self.wires[wire].to_client.pop_front() {
-                    let (client, link) = (self.wires[wire].client, self.wires[wire].link);
+                    let client = self.wires[wire].client;
+                    let link = self.wires[wire].link;
                     self.input(client, Input::Frame(LinkId(link), frame));
                 }
             }

@@ -160,7 +160,8 @@ impl World {
             return self.greet(wire, &frame);
         }
         let Frame::Request(request) = frame else { panic!("not a request: {frame:?}") };
-        let (server, read_only) = (self.wires[wire].server, self.wires[wire].read_only);
+        let server = self.wires[wire].server;
+        let read_only = self.wires[wire].read_only;
         match request {
             // The servers of this cluster are never restored from a backup.
             ClientRequest::Seen(_) => return,
@@ -354,7 +355,8 @@ impl World {
                 response = Some(ClientResponse::Answer(header, body));
             } else if read.until <= self.real {
                 self.coverage.late_reads += 1;
-                let (ticket, reason) = (header.ticket, NotAnswered::TimedOut);
+                let ticket = header.ticket;
+                let reason = NotAnswered::TimedOut;
                 response = Some(ClientResponse::NotAnswered { ticket, reason });
             }
             let (client, link) = read.wire;

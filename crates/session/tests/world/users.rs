@@ -36,7 +36,8 @@ impl World {
         let body = Bytes::copy_from_slice(body.as_bytes());
         let deadline = deadline.map(|within| now + within);
         let limited = deadline.is_some();
-        let (core, command) = (&mut self.clients[client].core, command_of(instance, &body));
+        let core = &mut self.clients[client].core;
+        let command = command_of(instance, &body);
         let result =
             if detached { core.submit_detached(now, command) } else { core.submit(now, command, deadline) };
         let sequence = match result {

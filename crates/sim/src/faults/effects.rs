@@ -176,7 +176,8 @@ impl State {
 
     fn pause_vm(&mut self, machine: usize, until: Time) {
         self.pause(machine, until, "stands still with its clock", "");
-        let (now, clock) = (self.now, &mut self.machines[machine].clock);
+        let now = self.now;
+        let clock = &mut self.machines[machine].clock;
         clock.change(now, until, clock.rate);
         let missed = self.machines[machine].missed.clone();
         // The wall clock is corrected a moment later.

@@ -139,7 +139,8 @@ impl World {
         let fault = *kinds.choose(&mut self.faults)?;
         let victims = self.victims(fault);
         let random = &mut self.faults;
-        let (victim, prefers_leader) = (*victims.choose(random)?, random.random_ratio(1, 5));
+        let victim = *victims.choose(random)?;
+        let prefers_leader = random.random_ratio(1, 5);
         let (now, leader) = {
             let state = state();
             (state.now, state.leader)

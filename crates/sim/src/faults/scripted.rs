@@ -31,7 +31,8 @@ impl World {
     /// If no machine has this name, or the fault can't hit that machine.
     #[track_caller]
     pub fn inject(&mut self, machine: &str, fault: Fault, time: Duration) {
-        let (name, machine) = (machine, self.machine(machine));
+        let name = machine;
+        let machine = self.machine(machine);
         let hits_network = matches!(fault, Fault::PauseAtCall | Fault::Isolate | Fault::Partition);
         assert!(
             hits_network || self.slots[machine].kind != Kind::Service,
@@ -45,7 +46,8 @@ impl World {
         let has_disk = state().servers.contains(&machine);
         let hits_disk = matches!(fault, Fault::SlowDisk | Fault::FullDisk);
         assert!(has_disk || !hits_disk, "`{name}` runs no server, so {fault:?} can't hit it");
-        let (until, detail) = (state().now + micros(time), self.faults.random());
+        let until = state().now + micros(time);
+        let detail = self.faults.random();
         self.begin(Strike { fault, machine, until, detail, drawn_until: None });
     }
 

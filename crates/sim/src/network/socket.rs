@@ -192,7 +192,8 @@ impl End {
         let end = {
             let mut state = state();
             let (machine, port) = state.resolve(life, address)?;
-            let (socket, far) = (state.network.sockets.len(), state.life(machine));
+            let socket = state.network.sockets.len();
+            let far = state.life(machine);
             state
                 .network
                 .sockets
@@ -272,7 +273,8 @@ impl End {
             socket.reader = Some(context.waker().clone());
             return Poll::Pending;
         }
-        let (taken, machine) = (take(&mut socket.inbox), socket.life.machine);
+        let taken = take(&mut socket.inbox);
+        let machine = socket.life.machine;
         let sender = &mut state.network.sockets[self.0 ^ 1];
         sender.unread -= taken;
         if let Some(writer) = sender.writer.take() {

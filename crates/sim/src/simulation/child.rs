@@ -74,7 +74,8 @@ pub(super) fn outcome(
     let thread = thread::current().name().map(String::from);
     let thread =
         thread.expect("a simulation must start on the test's own thread, whose name is that of the test");
-    let (earlier, place) = (EARLIER.with_borrow(Vec::clone), Location::caller().to_string());
+    let earlier = EARLIER.with_borrow(Vec::clone);
+    let place = Location::caller().to_string();
     let outcome = match &*ORDERS {
         None => search(&Runner { test: Some(thread).filter(|name| name != "main"), earlier, place }),
         Some(orders) => match orders.earlier.get(earlier.len()) {

@@ -119,7 +119,8 @@ impl Drop for PanicHook {
 
 /// Waits for the end of the run. Ends it if it makes no step within the patience.
 fn watch(patience: Duration) -> &'static Run {
-    let (mut steps, mut looks) = (0, 0);
+    let mut steps = 0;
+    let mut looks = 0;
     let parent = parent_id();
     loop {
         thread::park_timeout(patience / LOOKS);
@@ -236,7 +237,9 @@ impl State {
             self.say(self.current.map(|life| life.machine), Source::Failure, failure.to_string());
         }
         let journal = mem::take(&mut self.journal);
-        let (time, faults, digest) = (Duration::from_micros(self.now), journal.drawn, journal.digest);
+        let time = Duration::from_micros(self.now);
+        let faults = journal.drawn;
+        let digest = journal.digest;
         Run {
             seed: self.seed,
             failure,

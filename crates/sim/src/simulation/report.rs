@@ -28,7 +28,8 @@ fn short(timeline: &[Line]) -> String {
     let lines: Vec<&Line> = timeline.iter().filter(|line| line.source != Source::Library).collect();
     let faults: Vec<usize> = (0..lines.len()).filter(|at| lines[*at].source == Source::Fault).collect();
     let around = if faults.len() <= FEW_FAULTS { AROUND_FAULT } else { 0 };
-    let (mut text, mut next) = (String::new(), 0);
+    let mut text = String::new();
+    let mut next = 0;
     for (at, line) in lines.iter().enumerate() {
         if lines.len() - at <= LAST_LINES || faults.iter().any(|fault| fault.abs_diff(at) <= around) {
             let gap = if at > next { "    ...\n" } else { "" };

@@ -17,7 +17,8 @@ const SHRINK_RUNS: usize = 200;
 /// Calls `job` for the numbers below `count`, on all cores, until it returns a result. Returns the result of
 /// the lowest number.
 fn first_of<T: Send>(count: usize, job: impl Fn(usize) -> Option<T> + Sync) -> Option<T> {
-    let (next, found) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let next = AtomicUsize::new(0);
+    let found = Mutex::new(Vec::new());
     let work = || {
         loop {
             let number = next.fetch_add(1, Ordering::Relaxed);
@@ -87,9 +88,11 @@ fn explain(runner: &Runner, failed: Run) -> Result<String, String> {
 /// one.
 fn shrink(runner: &Runner, failed: Run) -> (Case, Run) {
     let place = |run: &Run| run.failure.as_ref().map(|failure| failure.place.clone());
-    let (seed, wanted) = (failed.seed, place(&failed));
+    let seed = failed.seed;
+    let wanted = place(&failed);
     let mut kept: Vec<u32> = (1..=failed.faults).collect();
-    let (mut smallest, mut group) = (failed, kept.len());
+    let mut smallest = failed;
+    let mut group = kept.len();
     let runs = AtomicUsize::new(0);
     while group > 0 && runs.load(Ordering::Relaxed) < SHRINK_RUNS {
         let groups: Vec<&[u32]> = kept.chunks(group).collect();

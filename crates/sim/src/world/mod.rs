@@ -180,7 +180,8 @@ impl World {
         program: impl AsyncFnOnce(Process) -> Result<T> + 'static,
     ) -> T {
         let result = Rc::new(Cell::new(None));
-        let (program, ended) = (Cell::new(Some(program)), result.clone());
+        let program = Cell::new(Some(program));
+        let ended = result.clone();
         let machine = self.visit(name, async move |process| {
             if let Some(program) = program.take() {
                 ended.set(Some(program(process).await));

@@ -183,7 +183,8 @@ impl World {
     fn step_thread(&mut self, thread: usize) {
         let (life, mut work) = {
             let mut state = state();
-            let (now, life) = (state.now, state.threads[thread].life);
+            let now = state.now;
+            let life = state.threads[thread].life;
             if state.threads[thread].due.take_if(|due| *due == now).is_none() {
                 return;
             }

@@ -173,7 +173,8 @@ fn acknowledged_writes_survive_blackouts_between_write_and_sync() {
 fn without_drawn_faults_timers_are_exact() {
     check(|world| {
         world.complete("alice", SECOND, async |_| {
-            let (begun, millisecond) = (Instant::now(), Duration::from_millis(1));
+            let begun = Instant::now();
+            let millisecond = Duration::from_millis(1);
             assert!(timeout(2 * millisecond, sleep(8 * millisecond)).await.is_err());
             for _ in 0..20 {
                 sleep(10 * millisecond).await;

@@ -50,8 +50,8 @@ fn a_stream_waits_for_a_paused_reader_and_loses_nothing() {
         world.inject("echo", Fault::Pause, 5 * SECOND);
         world.complete("alice", 10 * SECOND, async |process| {
             let (mut reader, mut writer) = tokio::io::split(process.dial("echo:7").await?);
-            let (sent, mut received) =
-                (Vec::from_iter((0..1 << 20).map(|at: u32| (at % 251) as u8)), Vec::new());
+            let sent = Vec::from_iter((0..1 << 20).map(|at: u32| (at % 251) as u8));
+            let mut received = Vec::new();
             let send = async {
                 writer.write_all(&sent).await?;
                 assert!(now() >= 6 * SECOND, "the writer has not waited");

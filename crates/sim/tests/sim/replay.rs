@@ -35,7 +35,8 @@ fn a_cluster_under_faults_replays() {
 fn select_hash_maps_clocks_and_blocking_tasks_replay() {
     assert_replays(|world| {
         world.complete("careless", 2 * SECOND, async |_| {
-            let (begun, random) = (Instant::now(), rand::rngs::SysRng.try_next_u64()?);
+            let begun = Instant::now();
+            let random = rand::rngs::SysRng.try_next_u64()?;
             let map = || HashMap::<u8, u8>::from_iter((0..9).zip(0..));
             let blocking = spawn_blocking(move || info!("{:?} {:?}", map(), SystemTime::now()));
             for _ in 0..20 {

@@ -113,7 +113,9 @@ impl FolderDisk {
         restrict_to_owner(path, &handle)
             .map_err(|error| unusable("can't keep others out of the data directory", error))?;
         let may_be_a_copy = atomix_storage::may_be_a_copy(&lock);
-        let (lock, open, expected) = (Some(lock), Mutex::default(), Mutex::default());
+        let lock = Some(lock);
+        let open = Mutex::default();
+        let expected = Mutex::default();
         let folder = Folder { path: path.to_owned(), handle, _lock: lock, read_only: false, open, expected };
         let mut disk = FolderDisk::new(Arc::new(folder), may_be_a_copy);
         let files = disk.list().map_err(|error| unusable("can't read the data directory", error))?;
@@ -146,7 +148,8 @@ impl FolderDisk {
         if let Err(TryLockError::WouldBlock) = handle.try_lock_shared() {
             return Err(StorageError::InUse(path.display().to_string()));
         }
-        let (path, open) = (path.to_owned(), Mutex::default());
+        let path = path.to_owned();
+        let open = Mutex::default();
         let folder = Folder { path, handle, _lock: lock, read_only: true, open, expected: Mutex::default() };
         Ok(FolderDisk::new(Arc::new(folder), false))
     }
@@ -377,7 +380,8 @@ impl Disk for FolderDisk {
                 return;
             }
         }
-        let (folder, file) = (self.folder.clone(), name.to_owned());
+        let folder = self.folder.clone();
+        let file = name.to_owned();
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
         let run = move || folder.zeros(&file, length, &stopped);
@@ -437,7 +441,8 @@ impl Disk for FolderDisk {
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         self.folder.writable()?;
-        let (mut open, mut expected) = (self.folder.open.lock(), self.folder.expected.lock());
+        let mut open = self.folder.open.lock();
+        let mut expected = self.folder.expected.lock();
         std::fs::rename(self.folder.path.join(from), self.folder.path.join(to))?;
         expected.remove(from);
         expected.insert(to.to_owned());

@@ -38,7 +38,8 @@ fn what_the_folder_has_lost_is_not_synced() {
 
 #[test]
 fn a_sync_fails_after_another_file_with_data_was_removed() {
-    let (segment, snapshot) = (names::segment(1), names::snapshot(atomix_protocol::EntryId::ZERO));
+    let segment = names::segment(1);
+    let snapshot = names::snapshot(atomix_protocol::EntryId::ZERO);
     for removed in [names::MANIFESTS[0], &segment, &snapshot, names::RESERVE] {
         let place = tempfile::tempdir().unwrap();
         std::fs::write(place.path().join(names::MANIFESTS[0]), "of an earlier start").unwrap();
@@ -67,7 +68,8 @@ fn a_folder_without_its_lock_file_is_still_in_use() {
 #[test]
 fn d5_what_failed_in_the_background_is_not_tried_again() {
     let place = tempfile::tempdir().unwrap();
-    let (path, kind) = (place.path(), |result: io::Result<()>| result.map_err(|error| error.kind()));
+    let path = place.path();
+    let kind = |result: io::Result<()>| result.map_err(|error| error.kind());
     let mut disk = FolderDisk::open(path).unwrap();
     made_in_background(&mut disk, "gone/one");
     std::fs::create_dir(path.join("gone")).unwrap();

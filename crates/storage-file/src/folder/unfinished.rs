@@ -160,7 +160,8 @@ fn names_in(path: &Path) -> io::Result<Vec<String>> {
 /// Gives a file to the owner of its directory. After root has restored, the server's user must be able to
 /// open the files.
 fn give_to_owner(directory: &Path, name: &str) -> io::Result<()> {
-    let (owner, file) = (directory.metadata()?, directory.join(name));
+    let owner = directory.metadata()?;
+    let file = directory.join(name);
     if file.symlink_metadata()?.uid() == owner.uid() {
         return Ok(());
     }

@@ -188,7 +188,8 @@ fn walk_segment(
         return Ok(());
     }
     let seed = survey.scanned.seed(segment, survey.manifest().identity);
-    let (limit, file) = (limit(survey, segment), Arc::<str>::from(names::segment(segment.number)));
+    let limit = limit(survey, segment);
+    let file = Arc::<str>::from(names::segment(segment.number));
     let mut read = |number, offset, buffer: &mut [u8]| {
         let name = names::segment(number);
         disk.read_at(&name, offset, buffer).map_err(failed("read", &name))

@@ -282,8 +282,13 @@ fn segments(survey: &Survey, holds: &BTreeMap<u64, Holds>) -> Vec<SegmentFile> {
         (names::RESERVE, survey.listing.reserve, Part::Reserve),
     ];
     let beside = beside.into_iter().filter_map(|(name, bytes, part)| {
-        let (file, bytes) = (name.to_owned(), bytes?);
-        let (number, end, follows, batches, entries) = (None, 0, None, None, None);
+        let file = name.to_owned();
+        let bytes = bytes?;
+        let number = None;
+        let end = 0;
+        let follows = None;
+        let batches = None;
+        let entries = None;
         Some(SegmentFile { file, number, bytes, end, part, follows, batches, entries })
     });
     log.chain(beside).collect()

@@ -74,7 +74,10 @@ pub(crate) fn ending(
     let newest = segments.iter().find(|segment| segment.number == manifest.segment);
     let lost = manifest.segment > segment && newest.and_then(Segment::header).is_none();
     let (evidence, behind, words) = if let Some(mark) = synced {
-        let (there, offset, batch, last) = (mark.segment, mark.offset, mark.batch, mark.last);
+        let there = mark.segment;
+        let offset = mark.offset;
+        let batch = mark.batch;
+        let last = mark.last;
         let there = names::segment(there);
         let text =
             format!("{fails}, but the log was synced to {there} at {offset}: batch {batch}, entry {last}");
@@ -126,7 +129,8 @@ struct Search {
 
 impl Search {
     fn new(tail: u64, failing: u64, at: u64) -> Self {
-        let (remains_in, reach) = (Vec::new(), Index::ZERO);
+        let remains_in = Vec::new();
+        let reach = Index::ZERO;
         Search { tail, failing, later: None, at, remains: at, remains_in, reach, batches: 0 }
     }
 

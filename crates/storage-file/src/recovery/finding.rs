@@ -151,14 +151,17 @@ fn of_missing(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     let scanned = &survey.scanned;
     if !survey.ending.words.is_empty() {
-        let (what, follows) = (survey.ending.words.clone(), follows.clone());
+        let what = survey.ending.words.clone();
+        let follows = follows.clone();
         findings.push(match scanned.tail {
             Some(tail) => Finding::of(names::segment(tail.segment), what, follows).at(tail.offset),
             None => Finding { file: None, offset: None, what: format!("the log: {what}"), follows },
         });
     }
-    let (base, last) = (scanned.catalog.base(), scanned.catalog.last());
-    let (start, newest) = (survey.usable_snapshot(), survey.newest_snapshot().unwrap_or_default());
+    let base = scanned.catalog.base();
+    let last = scanned.catalog.last();
+    let start = survey.usable_snapshot();
+    let newest = survey.newest_snapshot().unwrap_or_default();
     let what = match survey.facts.fit {
         Fit::Joined | Fit::Conflicting => return findings,
         Fit::Short => {

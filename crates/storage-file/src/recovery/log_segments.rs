@@ -48,7 +48,8 @@ pub(crate) fn heads(files: &[(u64, u64)], read: &mut Read<'_>) -> Result<Vec<Seg
 /// Returns the segments that form the log, ascending. The scan checks whether their
 /// batches really continue each other.
 pub(crate) fn log_segments(segments: &[Segment]) -> Vec<Segment> {
-    let (mut log_segments, mut limit) = (Vec::new(), u64::MAX);
+    let mut log_segments = Vec::new();
+    let mut limit = u64::MAX;
     // If the previous segment is missing or has lost its header, take the nearest earlier one. The gap then
     // shows that something is missing.
     for segment in segments.iter().rev() {

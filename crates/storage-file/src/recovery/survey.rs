@@ -87,7 +87,8 @@ impl Survey {
             && manifest.repair_until.is_none();
         let lasting = manifest.truncated.map_or(Index(u64::MAX), |(_, lowest)| lowest);
         let lasting = if certain { lasting } else { Index::ZERO };
-        let (mut none, start) = (|_| (), usable.unwrap_or_default());
+        let mut none = |_| ();
+        let start = usable.unwrap_or_default();
         let begins =
             |segment: &&Segment| segment.header().is_some_and(|header| header.base.index <= start.index);
         let first = log_segments.iter().rev().find(begins).map_or(0, |segment| segment.number);

@@ -67,7 +67,8 @@ impl Player {
 
     /// Checks what is found after damage, and while it is being repaired.
     fn weigh(&mut self, found: &Opened, allowed: &[Model]) {
-        let (recovered, entries) = (&found.recovered, &found.entries);
+        let recovered = &found.recovered;
+        let entries = &found.entries;
         let fields = |recovered: &Recovered| {
             (recovered.identity, recovered.hard_state, recovered.configuration.clone())
         };

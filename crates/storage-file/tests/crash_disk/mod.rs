@@ -385,7 +385,8 @@ impl Disk for CrashDisk {
     }
 
     fn allocate(&mut self, name: &str, length: u64) -> io::Result<()> {
-        let (name, length) = (name.to_owned(), length as usize);
+        let name = name.to_owned();
+        let length = length as usize;
         let mut state = self.state.lock().unwrap();
         if state.prepared.take() == Some((name.clone(), length as u64)) && state.now.names.contains_key(&name)
         {
@@ -403,7 +404,8 @@ impl Disk for CrashDisk {
             return;
         }
         state.prepared = Some((name.to_owned(), length));
-        let (name, length) = (name.to_owned(), length as usize);
+        let name = name.to_owned();
+        let length = length as usize;
         drop(
             state
                 .run(|now| Ok(Operation::Allocate { name, file: now.files.len(), length, background: true })),
@@ -420,7 +422,8 @@ impl Disk for CrashDisk {
     }
 
     fn write_at(&mut self, name: &str, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        let (offset, bytes) = (offset as usize, parts.concat());
+        let offset = offset as usize;
+        let bytes = parts.concat();
         let mut state = self.state.lock().unwrap();
         let file = find(&state.now, name)?;
         if state.full && offset + bytes.len() > state.now.files[file].len() {

@@ -14,7 +14,8 @@ pub(crate) fn crashes(workload: &Workload) -> Tally {
     let ran = ran(workload);
     let mut tally = Tally { operations: ran.disk.operations().len(), ..Tally::default() };
     for prefix in 0..=tally.operations {
-        let (allowed, name) = (ran.allowed(prefix), workload.name);
+        let allowed = ran.allowed(prefix);
+        let name = workload.name;
         let point = ran.disk.crash_point(prefix);
         tally.drawn += each_image(&point, prefix, &mut Seen::default(), |fingerprint, image, fates| {
             tally.images += 1;
@@ -34,7 +35,8 @@ pub(crate) fn crashes(workload: &Workload) -> Tally {
 
 /// Crashes again at every operation of the recovery, then continues.
 fn survives(disk: &CrashDisk, model: Model, tally: &mut Tally, text: &dyn Fn() -> String) {
-    let (allowed, mut seen) = ([model], Seen::default());
+    let allowed = [model];
+    let mut seen = Seen::default();
     for prefix in 0..=disk.operations().len() {
         let point = disk.crash_point(prefix);
         let fingerprints = Fingerprints::new(&point);

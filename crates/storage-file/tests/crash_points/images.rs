@@ -94,7 +94,8 @@ pub(crate) fn each_image(
 ) -> usize {
     let pending = point.pending.len();
     let fates: Vec<Vec<Fate>> = (0..pending).map(|place| fates(point, place, salt(seed + place))).collect();
-    let (fingerprints, mut drawn) = (Fingerprints::new(point), 0);
+    let fingerprints = Fingerprints::new(point);
+    let mut drawn = 0;
     let mut draw = |chosen: &[Fate]| {
         drawn += 1;
         let (fingerprint, image) = fingerprints.image(|place| chosen[place]);
@@ -169,6 +170,7 @@ fn tears(offset: usize, length: usize, salt: u64) -> Vec<Fate> {
         // The mark or a header, which is a single piece.
         cuts = vec![1, length / 2, length - 1];
     }
-    let (masks, cuts) = (BTreeSet::from_iter(masks), BTreeSet::from_iter(cuts));
+    let masks = BTreeSet::from_iter(masks);
+    let cuts = BTreeSet::from_iter(cuts);
     masks.into_iter().map(Fate::Sectors).chain(cuts.into_iter().map(Fate::FirstBytes)).collect()
 }

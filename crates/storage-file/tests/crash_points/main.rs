@@ -34,7 +34,8 @@ const IMAGES: usize = 100_000;
 #[test]
 fn every_crash_point() {
     let workloads = all();
-    let (next, tallies) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let next = AtomicUsize::new(0);
+    let tallies = Mutex::new(Vec::new());
     let work = || {
         while let Some(workload) = workloads.get(next.fetch_add(1, Ordering::Relaxed)) {
             let tally = crashes(workload);

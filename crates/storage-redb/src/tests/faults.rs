@@ -106,7 +106,8 @@ fn a_snapshot_that_finds_no_room_is_begun_again() {
 /// Uses a storage until an operation fails. Returns the last acknowledged entry, whether the identity was
 /// written, and the error.
 fn live(device: &Device) -> (u64, bool, Option<StorageError>) {
-    let (mut acknowledged, mut identified) = (0, false);
+    let mut acknowledged = 0;
+    let mut identified = false;
     let mut storage = None;
     let mut run = || {
         let storage = storage.insert(try_start(device)?.0);
@@ -172,7 +173,8 @@ fn side_objects_say_what_failed() {
     let (mut storage, ..) = start(&device);
     storage.write(&batch(entries(1..=9))).expect("writes");
     snapshot(&mut storage, id(1, 5), b"5");
-    let (mut reader, mut writer) = (storage.reader().expect("one"), storage.snapshot_writer().expect("one"));
+    let mut reader = storage.reader().expect("one");
+    let mut writer = storage.snapshot_writer().expect("one");
     device.fail(Call::Sync, 0);
     let failed = storage.write(&batch(entries(10..=10))).expect_err("the sync fails");
     assert!(matches!(failed, StorageError::Failed(_)), "{failed:?}");

@@ -94,7 +94,8 @@ impl Loopback {
     /// Creates a loop-back with this state machine: a `Registry`, or any boxed one.
     pub fn new(machine: impl Into<Box<dyn StateMachine>>) -> Self {
         let machine = machine.into();
-        let (table, clock) = (empty_table(&*machine), watch::Sender::new(LocalTime::ZERO));
+        let table = empty_table(&*machine);
+        let clock = watch::Sender::new(LocalTime::ZERO);
         let world = World { table, machine, clock, clients: BTreeMap::new(), asked: Vec::new() };
         Loopback { world: Arc::new(Mutex::new(world)) }
     }
@@ -293,7 +294,8 @@ impl World {
             }
             let backlog = self.table.backlog(*session, Index::ZERO);
             if backlog.events > MOST_UNACKNOWLEDGED || backlog.bytes > MOST_UNACKNOWLEDGED_BYTES {
-                let (event, lowest_unanswered) = (client.delivered, client.sequence.next());
+                let event = client.delivered;
+                let lowest_unanswered = client.sequence.next();
                 let acknowledged = Acknowledged { session: *session, event, lowest_unanswered };
                 more.extend(self.append_one(&SessionEntry::Acknowledge(vec![acknowledged])));
             }
@@ -315,7 +317,8 @@ impl World {
             _ => None,
         });
         let (session, timeout) = opened.unwrap_or_else(|| panic!("a session was not opened: {effects:?}"));
-        let (state, heard) = (watch::Sender::new(SessionState::Connected), self.now());
+        let state = watch::Sender::new(SessionState::Connected);
+        let heard = self.now();
         let client = Client {
             state,
             timeout,
@@ -400,7 +403,8 @@ impl World {
     fn expire(&mut self, session: SessionId) {
         let client = self.client(session).expect("only an open session can expire");
         client.silent = true;
-        let (valid_until, timeout) = (client.valid_until(), client.heard + client.timeout);
+        let valid_until = client.valid_until();
+        let timeout = client.heard + client.timeout;
         self.advance_to(valid_until);
         self.clients[&session].state.send_replace(SessionState::Suspended);
         self.advance_to(timeout);

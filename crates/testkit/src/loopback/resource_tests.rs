@@ -97,7 +97,8 @@ fn an_item_whose_client_has_gone() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
     let open = |session| ready(DistributedQueue::<u64>::open(session, "/queue")).unwrap();
-    let (queue, other) = (open(&ada), open(&bob));
+    let queue = open(&ada);
+    let other = open(&bob);
     ready(queue.push(&1)).unwrap();
     let _taken = ready(queue.take()).unwrap();
     loopback.expire(ada.id());
@@ -132,9 +133,11 @@ fn group(session: Arc<dyn Session>) -> DistributedMembershipGroup {
 #[test]
 fn a_task_whose_caller_recovers() {
     static RUNS: AtomicU32 = AtomicU32::new(0);
-    let (loopback, cx) = (loopback(), &mut task::Context::from_waker(Waker::noop()));
+    let loopback = loopback();
+    let cx = &mut task::Context::from_waker(Waker::noop());
     let client = loopback.recovering();
-    let (caller, member) = (group(client.clone()), group(loopback.session()));
+    let caller = group(client.clone());
+    let member = group(loopback.session());
     let mut serving = pin!(member.serve(counted(&RUNS)));
     ready(member.join()).unwrap();
     let members = ready(caller.members()).unwrap();
@@ -153,7 +156,8 @@ fn a_task_whose_caller_recovers() {
 #[test]
 fn a_task_of_a_member_that_was_replaced() {
     static RUNS: AtomicU32 = AtomicU32::new(0);
-    let (loopback, cx) = (loopback(), &mut task::Context::from_waker(Waker::noop()));
+    let loopback = loopback();
+    let cx = &mut task::Context::from_waker(Waker::noop());
     let [caller, first, second] = [0; 3].map(|_| group(loopback.session()));
     let mut serving = [pin!(first.serve(counted(&RUNS))), pin!(second.serve(counted(&RUNS)))];
     ready(first.join_as("worker", &())).unwrap();

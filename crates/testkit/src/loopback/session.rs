@@ -63,7 +63,8 @@ impl Session for LoopbackSession {
         client.last_sink += 1;
         let number = client.last_sink;
         client.sinks.insert(number, (instance, sink));
-        let (world, session) = (Arc::downgrade(&self.world), self.id);
+        let world = Arc::downgrade(&self.world);
+        let session = self.id;
         Subscription::new(move || {
             let Some(world) = world.upgrade() else { return };
             let mut world = world.lock();

@@ -123,9 +123,11 @@ fn timers_fire_at_their_deadlines_in_order() {
 #[test]
 fn a_silent_session_ends_after_its_timeout_and_is_cleaned_up_in_slices() {
     let loopback = diary();
-    let (ada, bob) = (loopback.session_with_timeout(Duration::from_millis(1_050)), loopback.session());
+    let ada = loopback.session_with_timeout(Duration::from_millis(1_050));
+    let bob = loopback.session();
     loopback.advance(Duration::from_secs(1));
-    let (states, valid_until) = (ada.states(), ada.valid_until());
+    let states = ada.states();
+    let valid_until = ada.valid_until();
     assert_eq!(valid_until, millis(1_950));
     loopback.expire(ada.id());
     assert_eq!(*states.borrow(), SessionState::Expired);

@@ -23,7 +23,8 @@ pub fn a_mark_from_before_a_truncation() -> Result<(), String> {
     if abstention.is_some() || !damage.is_empty() {
         return Err(format!("L5: repairs until {abstention:?} for {damage:?}, and nothing was damaged"));
     }
-    let (last, expected) = (found.entries.last().map(|entry| entry.id), Some(no_op(2, 3).id));
+    let last = found.entries.last().map(|entry| entry.id);
+    let expected = Some(no_op(2, 3).id);
     if last == expected { Ok(()) } else { Err(format!("I15: the log ends with {last:?}, not {expected:?}")) }
 }
 

@@ -43,7 +43,8 @@ impl Client {
     fn ended(&mut self, state: SessionState, model: &Model) -> Check {
         self.contender.forget();
         let (SessionState::Expired, Some(_)) = (state, self.session.id) else { return Ok(()) };
-        let (end, ahead) = (self.ask_core(Core::end).flatten(), self.session.ahead);
+        let end = self.ask_core(Core::end).flatten();
+        let ahead = self.session.ahead;
         if ahead || end == Some(SessionEnd::Restored) {
             let is_right = self.session.outlived && end == Some(SessionEnd::Restored);
             return check!("S12", is_right, "the end is {end:?}; had it seen more than the servers? {ahead}");

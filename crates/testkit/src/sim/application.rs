@@ -39,7 +39,8 @@ pub(super) struct Application {
 
 impl Application {
     pub(super) fn new(seed: u64, line: Arc<Line>, shared: &Shared<'_>) -> Self {
-        let (board, mut random) = (Rc::<RefCell<Board>>::default(), Random::of(seed));
+        let board = Rc::<RefCell<Board>>::default();
+        let mut random = Random::of(seed);
         let sessions = seed.is_multiple_of(2).then(|| Sessions::new(line.clone()));
         let user = || User {
             session: sessions.clone().map_or::<Arc<dyn Session>, _>(line.clone(), |sessions| sessions),
@@ -147,7 +148,8 @@ impl Line {
 
     /// Gives the answers to the handles. Returns each query with its answer.
     pub(super) fn take_answered(&self) -> Vec<(Bytes, Outcome)> {
-        let (mut cx, mut answered) = (Context::from_waker(Waker::noop()), Vec::new());
+        let mut cx = Context::from_waker(Waker::noop());
+        let mut answered = Vec::new();
         let asked = std::mem::take(&mut *self.asked.lock());
         for mut asked in asked {
             let Poll::Ready(result) = Pin::new(&mut asked.answer).poll(&mut cx) else {
@@ -177,7 +179,8 @@ impl Session for Line {
     }
 
     fn submit_detached(&self, command: Bytes) {
-        let (now, body) = (self.now(), command.clone());
+        let now = self.now();
+        let body = command.clone();
         // `CoreSession` does the same, but does not return the sequence number.
         if let Ok(sequence) = self.session.shared().with(|core| core.submit_detached(now, command)) {
             self.submitted.lock().push((sequence, body));

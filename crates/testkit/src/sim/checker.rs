@@ -72,7 +72,8 @@ pub(super) fn name_of(server: usize) -> String {
 
 impl Checker {
     pub(super) fn new(servers: usize) -> Self {
-        let (shadows, seen) = (vec![Shadow::default(); servers], vec![Seen::default(); servers]);
+        let shadows = vec![Shadow::default(); servers];
+        let seen = vec![Seen::default(); servers];
         Checker { shadows, seen, directories: (0..servers).collect(), ..Checker::default() }
     }
 
@@ -113,7 +114,8 @@ impl Checker {
     /// A write is durable. Durable term and vote never go back.
     pub(super) fn written(&mut self, server: usize, token: u64) -> Check {
         let shadow = &mut self.shadows[self.directories[server]];
-        let (before, was_repairing) = (shadow.durable_hard_state, shadow.repair_until.is_some());
+        let before = shadow.durable_hard_state;
+        let was_repairing = shadow.repair_until.is_some();
         shadow.done(token);
         shadow.acknowledged = true;
         let after = shadow.durable_hard_state;

@@ -128,7 +128,8 @@ impl World {
     fn dial_console(&mut self, server: Node, action: ManageAction, redirections: u32) {
         self.hang_up();
         self.console.links += 1;
-        let (link, term) = (LinkId(self.console.links), Term::default());
+        let link = LinkId(self.console.links);
+        let term = Term::default();
         self.console.asking = Some(Asking { link, server, action, since: self.now, redirections, term });
         self.network.dial(self.now, self.console_node(), link, server);
         self.settle_network();
@@ -159,7 +160,9 @@ impl World {
 
     fn put_request(&mut self) -> Check {
         let Some(asking) = &mut self.console.asking else { return Ok(()) };
-        let (link, server, action) = (asking.link, asking.server, asking.action.clone());
+        let link = asking.link;
+        let server = asking.server;
+        let action = asking.action.clone();
         asking.term = self.servers[server].raft().map(Raft::term).unwrap_or_default();
         let frame = Frame::Request(ClientRequest::Manage(Manage { ticket: link.0, action: action.clone() }));
         self.send_frame(self.console_node(), link, frame.encode(GroupId::DEFAULT));

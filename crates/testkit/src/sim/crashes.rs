@@ -40,7 +40,8 @@ impl World {
 
     /// Ends a process. `loss` decides whether the machine loses power too.
     pub(super) fn crash(&mut self, server: Node, loss: Loss, silent: bool, random: &mut Random) {
-        let (wear, at) = (self.wear(), &mut self.servers[server]);
+        let wear = self.wear();
+        let at = &mut self.servers[server];
         if at.process.is_none() {
             return;
         }
@@ -108,7 +109,8 @@ impl World {
         if self.is_foreign(server) {
             return self.boot_foreign(server);
         }
-        let (id, segment_bytes) = (id_of(server), self.settings.segment_bytes);
+        let id = id_of(server);
+        let segment_bytes = self.settings.segment_bytes;
         let failed = |why: &dyn std::fmt::Display| format!("server {id} can't start: {why}");
         let (threads, found, job) = match Threads::open(&self.servers[server].disk, segment_bytes) {
             Ok(opened) => opened,
@@ -135,7 +137,8 @@ impl World {
             return Ok(());
         }
         self.servers[server].disk.lock().complete(job);
-        let (hard_state, snapshot) = (found.recovered.hard_state, found.recovered.snapshot.clone());
+        let hard_state = found.recovered.hard_state;
+        let snapshot = found.recovered.snapshot.clone();
         self.checker.check_found(server, &found).context(|| name_of(server))?;
         self.trace.change(self.now, || format!("server {id} starts: {hard_state:?} {snapshot:?}"));
         let damage = found.recovered.damage.clone();

@@ -182,8 +182,10 @@ fn cut_links(shape: Shape, servers: usize, victim: usize, random: &mut Random) -
         drawn.fill(true);
     }
     let is_cut = |from: usize, to: usize| {
-        let (a, b) = (place(from), place(to));
-        let (low, high) = (a.min(b), a.max(b));
+        let a = place(from);
+        let b = place(to);
+        let low = a.min(b);
+        let high = a.max(b);
         match shape {
             Shape::Isolate => low == 0,
             Shape::Moving => (a <= others) != (b <= others),

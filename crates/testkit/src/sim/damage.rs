@@ -111,7 +111,8 @@ impl World {
         let Server { disk, damage, armed, .. } = &mut self.servers[server];
         disk.lock().looked_over();
         damage.amnesia = false;
-        let (manifest, gap) = (std::mem::take(&mut damage.manifest), std::mem::take(&mut damage.gap));
+        let manifest = std::mem::take(&mut damage.manifest);
+        let gap = std::mem::take(&mut damage.gap);
         let mended = manifest && disk.lock().has_whole_manifest();
         self.coverage.count(Situation::ManifestMended, u64::from(mended));
         self.coverage.count(Situation::SegmentMissed, u64::from(gap && !reported.is_empty()));
@@ -123,8 +124,10 @@ impl World {
         let delay = self.settings.write_time(1);
         match random.below(10) {
             0..=2 => {
-                let (down, seed) = (random.exponential(self.settings.longest_election()), random.next());
-                let (moment, loss) = (Moment::Write, Loss::Power);
+                let down = random.exponential(self.settings.longest_election());
+                let seed = random.next();
+                let moment = Moment::Write;
+                let loss = Loss::Power;
                 *armed = Some(Armed { class: Class::D1, moment, loss, silent: false, down, seed });
             }
             3..=5 => self.relapse_after(random.exponential(8 * delay), server, random.next()),

@@ -338,7 +338,8 @@ mod tests {
     fn what_rots_stays_so_over_a_power_cut() {
         for (harm, most) in [(Harm::Bit, 1), (Harm::Zeros, SECTOR), (Harm::Noise, SECTOR)] {
             for seed in 0..20 {
-                let (disk, random) = (disk(), &mut Random::of(seed));
+                let disk = disk();
+                let random = &mut Random::of(seed);
                 assert!(disk.lock().rot(Part::Log, harm, random).is_some());
                 let harmed = log(&disk);
                 assert!((1..=most).contains(&changed(&disk)), "{harm:?}");
@@ -433,7 +434,8 @@ mod tests {
     fn a_mark_outlives_a_power_cut_where_something_was_harmed() {
         let kept = |harmed: bool| {
             let one = |seed| {
-                let (mut disk, random) = (disk(), &mut Random::of(seed));
+                let mut disk = disk();
+                let random = &mut Random::of(seed);
                 disk.allocate("mark", 8).unwrap();
                 if harmed {
                     disk.lock().rot(Part::Log, Harm::Bit, random);

@@ -228,7 +228,8 @@ impl Image {
 
     pub(super) fn put(&mut self, inode: Inode, offset: u64, data: Vec<u8>) {
         let file = self.files.entry(inode).or_default();
-        let (before, length_before) = (file.bytes(offset, data.len()), file.length);
+        let before = file.bytes(offset, data.len());
+        let length_before = file.length;
         file.put(offset, &data);
         self.record(Write { inode, offset, data, before, length_before });
         // If the file is never synced, its oldest write becomes durable.
@@ -273,7 +274,8 @@ impl Operation {
         *length_before = end.max(*length_before);
         before.resize(data.len(), 0);
         for at in *from.max(offset)..end.min(*offset + data.len() as u64) {
-            let (here, byte) = ((at - *offset) as usize, new[(at - from) as usize]);
+            let here = (at - *offset) as usize;
+            let byte = new[(at - from) as usize];
             (before[here], data[here]) = (byte, byte);
         }
     }

@@ -64,7 +64,8 @@ impl World {
         let at = &mut self.servers[server];
         let Some((role, applied)) = at.raft().map(|raft| (raft.role(), raft.applied_index())) else { return };
         let is_leader = role == Role::Leader || self.checker.seen[server].role == Some(Role::Leader);
-        let (local, age) = (at.clock.read(self.now), self.settings.heartbeat * HEARTBEATS);
+        let local = at.clock.read(self.now);
+        let age = self.settings.heartbeat * HEARTBEATS;
         for (query, heard) in asked {
             let hears = heard.at.is_some_and(|heard| local.since(heard) <= age);
             if is_leader || hears && applied >= heard.commit {

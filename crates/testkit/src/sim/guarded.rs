@@ -40,7 +40,8 @@ impl Guarded {
 
     /// Copies the file and its disk.
     pub(super) fn copy(&self, seed: u64) -> Self {
-        let (disk, random) = (self.disk.copy(), Random::stream(seed, Component::Fence, 1));
+        let disk = self.disk.copy();
+        let random = Random::stream(seed, Component::Fence, 1);
         Guarded { accepted: self.accepted.clone(), remembered: self.remembered.clone(), disk, random }
     }
 

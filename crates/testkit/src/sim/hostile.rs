@@ -87,7 +87,8 @@ impl World {
 
 /// Draws an invalid message.
 pub(super) fn absurd(r: &mut Random, receiver: &Raft) -> PeerMessage {
-    let (current, last) = (receiver.term(), receiver.last());
+    let current = receiver.term();
+    let last = receiver.last();
     let number = r.pick(&ABSURD).unwrap_or(0);
     let other = r.pick(&ABSURD).unwrap_or(0);
     // The term is either past, or too high to be accepted.
@@ -131,7 +132,10 @@ pub(super) fn absurd(r: &mut Random, receiver: &Raft) -> PeerMessage {
         // A chunk after the end of any snapshot.
         7 => {
             let meta = SnapshotMeta { last: any, time, configuration, size: other, checksum: 0 };
-            let (offset, data, done, round) = (number, Bytes::from("absurd"), r.chance(0.5), Round(other));
+            let offset = number;
+            let data = Bytes::from("absurd");
+            let done = r.chance(0.5);
+            let round = Round(other);
             PeerMessage::InstallSnapshot(InstallSnapshot { term, meta, offset, data, done, time, round })
         }
         8 => PeerMessage::InstallSnapshotReply(InstallSnapshotReply {

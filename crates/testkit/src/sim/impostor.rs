@@ -85,7 +85,8 @@ impl World {
                 let link = LinkId(self.impostor.links);
                 self.network.accepted(connection, link);
                 let server = self.network.other_end(self.impostor_node(), link).unwrap_or(0);
-                let (guise, id) = (Guise::Foreign, self.servers[self.settings.servers - 1].id);
+                let guise = Guise::Foreign;
+                let id = self.servers[self.settings.servers - 1].id;
                 self.impostor.at = Some(Visit { link, guise, id, server, called: true, rival: None });
             }
             (Told::Dialed(link), Some(visit)) if link == visit.link => self.greet(visit),
@@ -114,7 +115,8 @@ impl World {
     }
 
     fn hear(&mut self, visit: Visit, frame: &Bytes) -> Check {
-        let (same_cluster, server) = (visit.guise != Guise::Foreign, visit.server + 1);
+        let same_cluster = visit.guise != Guise::Foreign;
+        let server = visit.server + 1;
         // Damaged frames don't count.
         let allowed = same_cluster || Frame::decode(frame).is_err() || !CONSENSUS.contains(&frame[0]);
         check!("I14", allowed, "server {server} speaks of consensus to a server of another cluster")?;
@@ -215,15 +217,19 @@ impl World {
 /// Draws an invalid client request.
 fn nonsense(r: &mut Random) -> ClientRequest {
     let number = r.pick(&[0, 1, 1 << 32, u64::MAX - 1, u64::MAX]).unwrap_or(0);
-    let (session, key) = (SessionId(number), SessionKey(r.token()));
-    let (index, sequence, server) = (Index(number), Sequence(number), ServerId(number));
+    let session = SessionId(number);
+    let key = SessionKey(r.token());
+    let index = Index(number);
+    let sequence = Sequence(number);
+    let server = ServerId(number);
     let removal = Change { expected: index, remove: vec![server], ..Change::default() };
     let manage = |action| ClientRequest::Manage(Manage { ticket: number, action });
     match r.below(8) {
         0 => ClientRequest::Command(Bytes::from_static(b"\xFF\xFF\xFF\xFF\xFF")),
         1 => ClientRequest::Attach(Attach { session, key, last_event: index, read_only: r.chance(0.5) }),
         2 => {
-            let (ticket, consistency) = (number, Consistency::Linearizable);
+            let ticket = number;
+            let consistency = Consistency::Linearizable;
             let header = QueryHeader { ticket, consistency, after_index: index, after_sequence: sequence };
             ClientRequest::Query(header, Bytes::from_static(b"\xFF"))
         }

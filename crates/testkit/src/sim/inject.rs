@@ -62,7 +62,9 @@ impl World {
             }
             Fault::Crash { victim, .. } if self.servers[self.victim(victim)].process.is_none() => {}
             Fault::Crash { victim, loss, silent, armed: true, down } => {
-                let (server, moment, seed) = (self.victim(victim), Moment::Write, random.next());
+                let server = self.victim(victim);
+                let moment = Moment::Write;
+                let seed = random.next();
                 self.servers[server].armed = Some(Armed { class, moment, loss, silent, down, seed });
             }
             Fault::Crash { victim, loss, silent, armed: false, down } => {

@@ -56,7 +56,8 @@ fn images<T: serde::de::DeserializeOwned>(machine: &dyn StateMachine, kind: &str
 fn resources(machine: &dyn StateMachine) -> Vec<(String, String, Bytes)> {
     let mut bytes = Vec::new();
     machine.snapshot().write_to(&mut bytes).expect("memory can always be written");
-    let (mut rest, mut resources) = (Bytes::from(bytes), Vec::new());
+    let mut rest = Bytes::from(bytes);
+    let mut resources = Vec::new();
     while let Ok(part) = codec::take_part(&mut rest) {
         if let Ok(((name, _), body)) = codec::take_from_bytes::<(String, u16)>(&part)
             && name == RESOURCE

@@ -58,7 +58,8 @@ impl World {
     pub(super) fn check_leases(&self, elected: Node) -> Check {
         let Some(term) = self.servers[elected].raft().map(Raft::term) else { return Ok(()) };
         self.servers.iter().try_for_each(|other| {
-            let (id, local) = (id_of(other.number), other.clock.read(self.now));
+            let id = id_of(other.number);
+            let local = other.clock.read(self.now);
             let until = other.raft().filter(|raft| raft.term() < term).and_then(Raft::lease_until);
             check!("I24", until < Some(local), "elected, and at {local:?} {id} has a lease until {until:?}")
         })

@@ -90,7 +90,8 @@ impl World {
 
     /// The configuration that results from a change which the leader has received but not handled.
     fn late_change(&self) -> Option<Configuration> {
-        let (change, leader) = (self.console.late.as_ref()?, &self.servers[self.leader()?]);
+        let change = self.console.late.as_ref()?;
+        let leader = &self.servers[self.leader()?];
         let plan = leader.raft()?.plan(leader.clock.read(self.now), change);
         plan.refused.is_none().then_some(plan.configuration)
     }

@@ -156,7 +156,9 @@ impl Model {
     /// Applies the next committed entry. Returns the session that it ended.
     pub(super) fn apply(&mut self, entry: &Entry) -> Result<Option<(SessionId, EndReason)>, Broken> {
         self.applied = entry.id.index;
-        let (term, decoded, mut ended) = (entry.id.term, session_entry(entry), None);
+        let term = entry.id.term;
+        let decoded = session_entry(entry);
+        let mut ended = None;
         let Done { reply, events } = self.reference.apply(entry);
         match decoded {
             Some(SessionEntry::Open(open)) => ended = self.open(open),

@@ -218,7 +218,8 @@ impl Network {
 
     /// A frame reached no process. The sender soon notices, or late if the machine does not answer.
     fn bounce(&mut self, now: Time, id: ConnectionId, end: usize, peer: Reach) {
-        let (soon, late) = (self.delay(), self.random.range(SECOND / 2, 3 * SECOND));
+        let soon = self.delay();
+        let late = self.random.range(SECOND / 2, 3 * SECOND);
         let Some((a, b)) = self.nodes_of(id) else { return };
         let answers = !self.is_blocked(a, b) && !self.is_blocked(b, a) && peer != Reach::Silent;
         self.notice_break(now + if answers { soon } else { late }, id, end);
@@ -404,7 +405,8 @@ impl Network {
         connection.dead = true;
         let at = &mut connection.ends[end];
         let was_open = std::mem::take(&mut at.open);
-        let (node, link) = (at.node, at.link.filter(|_| was_open)?);
+        let node = at.node;
+        let link = at.link.filter(|_| was_open)?;
         self.links[node].remove(&link);
         self.forget(id);
         Some((node, Told::Closed(link)))

@@ -39,7 +39,8 @@ impl Place {
     /// The command that opens the resource.
     pub(super) fn open(self) -> Command {
         let kind = if self == Place::Map { MapState::KIND } else { LockState::KIND }.into();
-        let (path, configuration) = (self.path(), Bytes::new());
+        let path = self.path();
+        let configuration = Bytes::new();
         let open = Envelope::Open(OpenResource { path, kind, configuration, sharing: Sharing::Shared });
         Command { purpose: Purpose::Open(self), to: None, body: open.encode() }
     }

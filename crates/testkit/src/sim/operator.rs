@@ -112,7 +112,8 @@ impl World {
         match (self.servers[leader].process.as_mut().map(|process| &mut process.machine), action) {
             (Some(Machine::Core(bare)), ManageAction::Change(change)) => {
                 let early = !bare.raft.is_established() && self.swarm.has(Class::M1);
-                let (plan, answer) = (bare.raft.plan(local, &change), bare.raft.change(local, &change));
+                let plan = bare.raft.plan(local, &change);
+                let answer = bare.raft.change(local, &change);
                 self.trace.change(self.now, || format!("answer: {answer:?}"));
                 let agree = plan.refused.as_ref() == answer.as_ref().err();
                 check!("I13", agree, "{change:?} is planned as {plan:?}, and answered {answer:?}")?;
@@ -350,7 +351,8 @@ impl World {
         if self.has_foreign() {
             return Ok(());
         }
-        let (at, whole) = (&self.servers[node], self.profile == Profile::Full);
+        let at = &self.servers[node];
+        let whole = self.profile == Profile::Full;
         let was_member = if whole { at.id.is_some() } else { at.given.is_some() };
         if was_member {
             let mut random = Random::of(self.randoms.operator.next());
@@ -360,7 +362,8 @@ impl World {
         if whole {
             return self.boot(node);
         }
-        let (at, random) = (&self.servers[node], &mut self.randoms.operator);
+        let at = &self.servers[node];
+        let random = &mut self.randoms.operator;
         change.add.push(NewMember {
             incarnation: at.incarnation,
             peer_address: at.address(),

@@ -83,7 +83,8 @@ mod tests {
     fn passes(times: &[(u64, u64)]) -> bool {
         let mut pace = Pace::default();
         times.iter().zip(1..).all(|((cluster_time, true_time), index)| {
-            let (id, time) = (EntryId::new(Term(1), Index(index)), ClusterTime(*cluster_time));
+            let id = EntryId::new(Term(1), Index(index));
+            let time = ClusterTime(*cluster_time);
             pace.stamped.insert(id, true_time * MILLISECOND);
             pace.committed(&Entry { id, time, kind: EntryKind::NoOp, payload: bytes::Bytes::new() }).is_ok()
         })

@@ -396,8 +396,12 @@ impl World {
         let one = |server: &Server| {
             let id = id_of(server.number);
             let Some(raft) = server.raft() else { return format!("[{id}: no consensus]") };
-            let (role, term, leader) = (raft.role().as_str(), raft.term(), raft.leader());
-            let (last, commit, applied) = (raft.last(), raft.commit_index(), raft.applied_index());
+            let role = raft.role().as_str();
+            let term = raft.term();
+            let leader = raft.leader();
+            let last = raft.last();
+            let commit = raft.commit_index();
+            let applied = raft.applied_index();
             format!(
                 "[{id}: {role} of {term} under {leader:?}, last {last}, commit {commit}, applied {applied}]"
             )

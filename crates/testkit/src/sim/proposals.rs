@@ -24,7 +24,8 @@ pub(super) struct Proposals {
 
 impl Proposals {
     pub(super) fn new(seed: u64) -> Self {
-        let (random, completed) = (Random::stream(seed, Component::Workload, 0), Index::ZERO);
+        let random = Random::stream(seed, Component::Workload, 0);
+        let completed = Index::ZERO;
         Proposals { random, acknowledged: BTreeMap::new(), reads: BTreeMap::new(), last: 0, completed }
     }
 

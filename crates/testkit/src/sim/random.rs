@@ -80,7 +80,8 @@ impl Random {
 
     /// From `low` to `high`, evenly distributed over the orders of magnitude.
     pub(super) fn scale(&mut self, low: u64, high: u64) -> u64 {
-        let (from, to) = ((low.max(1) as f64).ln(), (high.max(1) as f64).ln());
+        let from = (low.max(1) as f64).ln();
+        let to = (high.max(1) as f64).ln();
         ((from + (to - from) * self.unit()).exp() as u64).clamp(low, high)
     }
 

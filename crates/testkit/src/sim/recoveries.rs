@@ -239,7 +239,8 @@ impl Start<'_> {
         if self.is_whole(shadow) {
             return None;
         }
-        let (last, chain) = (shadow.durable.last().index, shadow.durable.last_chain());
+        let last = shadow.durable.last().index;
+        let chain = shadow.durable.last_chain();
         let holds = |index: Index, chain| {
             self.base.index > index || self.log.at(index).is_some_and(|(_, found)| found == chain)
         };
@@ -251,7 +252,8 @@ impl Start<'_> {
 
     /// Checks that a server repairs its log exactly if it has lost data, and up to the right index.
     fn check_repair_until(&self, shadow: &Shadow, missing: Option<Index>) -> Check {
-        let (found, durable) = (self.found.abstention, shadow.repair_until);
+        let found = self.found.abstention;
+        let durable = shadow.repair_until;
         let asked: Vec<_> = shadow.asked(|write| write.batch.abstention).collect();
         let before = if asked.contains(&found) {
             found
@@ -262,7 +264,8 @@ impl Start<'_> {
         } else {
             durable
         };
-        let (least, last) = (before.max(missing), self.log.last());
+        let least = before.max(missing);
+        let last = self.log.last();
         let checked = check!("I15", found >= least, "repairs until {found:?}, not {least:?}");
         checked.context(|| format!("durable was {durable:?}, missing {missing:?}, found {last}"))?;
         // A server may report a torn write as damage, as long as it still votes.

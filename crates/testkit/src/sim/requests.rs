@@ -41,7 +41,8 @@ impl Client {
         if !self.active || is_loaded || id.is_none() || self.is_over() {
             return;
         }
-        let (wanted, has_map) = (self.places(shared.settings), handles.contains_key(&Place::Map));
+        let wanted = self.places(shared.settings);
+        let has_map = handles.contains_key(&Place::Map);
         let opens = |place| commands.values().any(|sent| sent.command.purpose == Purpose::Open(place));
         if let Some(place) = wanted.iter().find(|place| !handles.contains_key(place) && !opens(**place)) {
             self.submit(place.open(), Waiting::Forever, shared);
@@ -66,7 +67,8 @@ impl Client {
     fn change_watches(&mut self, shared: &mut Shared<'_>) {
         let Watcher { random, watches, .. } = &mut self.watcher;
         if watches.len() < 2 && random.chance(if watches.is_empty() { 0.6 } else { 0.05 }) {
-            let (all, key) = (random.chance(0.6), key_bytes(random.below(shared.settings.keys)));
+            let all = random.chance(0.6);
+            let key = key_bytes(random.below(shared.settings.keys));
             self.watch(if all { op::Scope::All } else { op::Scope::Key(key) }, shared);
         } else if random.chance(0.03)
             && let Some(watch) = watches.pop()
@@ -130,7 +132,8 @@ impl Client {
     fn use_map(&mut self, shared: &mut Shared<'_>) {
         for _ in 0..=self.random.below(shared.settings.burst) {
             if self.random.chance(0.35) {
-                let (consistency, query) = (self.draw_consistency(), self.draw_query(shared.settings));
+                let consistency = self.draw_consistency();
+                let query = self.draw_query(shared.settings);
                 self.ask(Place::Map, &query, consistency, self.deadline(shared.settings), shared);
             } else {
                 let write = self.draw_write(shared.settings);
@@ -201,7 +204,8 @@ impl Client {
 
     /// Submits a command. Returns its sequence number, or `None` if the session refuses it.
     fn submit(&mut self, command: Command, waiting: Waiting, shared: &mut Shared<'_>) -> Option<Sequence> {
-        let (now, body) = (self.shown.now(), command.body.clone());
+        let now = self.shown.now();
+        let body = command.body.clone();
         let taken = self.core.as_ref()?.with(|core| match waiting {
             Waiting::Forever => core.submit(now, body, None),
             Waiting::Limited => core.submit(now, body, self.deadline(shared.settings)),
@@ -220,10 +224,12 @@ impl Client {
         deadline: Option<LocalTime>,
         shared: &mut Shared<'_>,
     ) -> Option<u64> {
-        let (now, query) = (self.shown.now(), query.encode(self.session.handles.get(&place)?.instance));
+        let now = self.shown.now();
+        let query = query.encode(self.session.handles.get(&place)?.instance);
         let number =
             self.core.as_ref()?.with(|core| core.query(now, query.clone(), consistency, deadline)).ok()?;
-        let (completed, after) = (*shared.completed, self.session.last_submitted);
+        let completed = *shared.completed;
+        let after = self.session.last_submitted;
         self.session.queries.insert(number, Asked { place, query, consistency, completed, after });
         Some(number)
     }

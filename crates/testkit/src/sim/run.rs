@@ -70,7 +70,8 @@ pub fn run(seed: u64, options: &Options) -> Report {
     let mut world = World::new(seed, options);
     let ended = catch_unwind(AssertUnwindSafe(|| world.run_phases(options)));
     let ended = ended.unwrap_or_else(|panic| fail!("assert", "{}", said(panic.as_ref())));
-    let (profile, at) = (options.profile, Duration::from_micros(world.now));
+    let profile = options.profile;
+    let at = Duration::from_micros(world.now);
     let replay = match (&options.plan, &options.program) {
         (_, Some(program)) if program.slips => format!("check_slips({seed}..{})", seed + 1),
         (_, Some(_)) => format!("check_resource({seed}..{}, …)", seed + 1),

@@ -360,7 +360,8 @@ pub(super) fn configuration(servers: usize) -> Configuration {
         kind: Voter,
         priority: 0,
     };
-    let (members, next_server_id) = ((0..servers).map(member).collect(), servers as u64 + 1);
+    let members = (0..servers).map(member).collect();
+    let next_server_id = servers as u64 + 1;
     Configuration { cluster: ClusterId(1), members, next_server_id, ..Configuration::default() }
 }
 

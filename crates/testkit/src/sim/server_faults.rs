@@ -57,7 +57,8 @@ impl World {
         down: Time,
         random: &mut Random,
     ) -> Check {
-        let (server, seed) = (self.victim(victim), random.next());
+        let server = self.victim(victim);
+        let seed = random.next();
         let crash = Armed { class, moment: Moment::Write, loss: Loss::Process, silent: false, down, seed };
         let at = &mut self.servers[server];
         match how {
@@ -125,7 +126,8 @@ impl World {
 
     /// A storage task has failed. If that was planned, the server stops, and its next process recovers.
     pub(super) fn task_fails(&mut self, server: Node, lane: usize, error: &StorageError) -> Check {
-        let (epoch, at) = (self.servers[server].epoch, &mut self.servers[server]);
+        let epoch = self.servers[server].epoch;
+        let at = &mut self.servers[server];
         let is_damage = matches!(error, StorageError::Corrupt(_) | StorageError::BadSnapshot(_));
         if let Some(armed) = at.faults.failing.filter(|_| at.disk.lock().failed) {
             // After a failed write or sync, the storage must refuse all further writes.

@@ -44,7 +44,8 @@ impl World {
     /// Pauses the leader while it confirms a read. Other classes stop the leader, if there are open sessions.
     pub(super) fn on_client_fault(&mut self, class: Class) -> Check {
         let Some(leader) = self.leader() else { return Ok(()) };
-        let (election, random) = (self.settings.longest_election(), &mut self.randoms.side);
+        let election = self.settings.longest_election();
+        let random = &mut self.randoms.side;
         let fault = match class {
             Class::S15 => Fault::pause(leader, false, random.range(election / 2, 3 * election)),
             _ if self.model.open.is_empty() => return Ok(()),
@@ -95,7 +96,8 @@ impl World {
         }
         let election = self.settings.longest_election();
         let down = self.randoms.side.range(MILLISECOND, 2 * election);
-        let (client, swarm) = (&self.clients[number], &self.swarm);
+        let client = &self.clients[number];
+        let swarm = &self.swarm;
         let is_open = client.session.id.is_some();
         if client.watcher.watches.len() >= MANY && swarm.has(Class::S19) {
             self.lose_client(Class::S19, number, down);

@@ -50,7 +50,8 @@ impl World {
         let expected: BTreeSet<_> = self.model.open_at(applied).collect();
         let invariant = if found.is_superset(&expected) { "I7" } else { "I21" };
         check!(invariant, found == expected, "sessions at {applied} are {found:?}, must be {expected:?}")?;
-        let (levels, expected) = (engine.table().levels(), self.model.reference.levels_at(applied));
+        let levels = engine.table().levels();
+        let expected = self.model.reference.levels_at(applied);
         check!("M3", *levels == expected, "the levels at {applied} are {levels:?}, must be {expected:?}")
     }
 }

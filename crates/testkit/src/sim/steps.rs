@@ -321,7 +321,8 @@ impl World {
         }
         self.checker.check_identity(server, raft)?;
         let seen = self.checker.observe(server, raft)?;
-        let (id, receives) = (raft.server(), raft.is_installing());
+        let id = raft.server();
+        let receives = raft.is_installing();
         let at = &mut self.servers[server];
         let joined = at.id.replace(id).is_none() && at.joins;
         self.coverage.count(Situation::Joined, u64::from(joined));

@@ -132,7 +132,8 @@ impl Threads {
     pub(super) fn open(disk: &SimDisk, segment_bytes: u64) -> Result<(Self, Found, Job), StorageError> {
         let job = disk.lock().begin();
         let (mut storage, mut found) = recover(disk, segment_bytes)?;
-        let (writer, mut reader) = (storage.snapshot_writer()?, storage.reader()?);
+        let writer = storage.snapshot_writer()?;
+        let mut reader = storage.reader()?;
         if let Some(meta) = &found.recovered.snapshot {
             found.snapshot = Some(atomix_storage::load(reader.as_mut(), meta)?);
         }

@@ -78,8 +78,8 @@ impl World {
     /// Whether the log allows operations that a server's version lacks.
     fn is_outrun(&self, server: Node) -> bool {
         let at = &self.servers[server];
-        let (through, known) =
-            (at.raft().map_or(Index::ZERO, Raft::commit_index), self.checker.ledger.last());
+        let through = at.raft().map_or(Index::ZERO, Raft::commit_index);
+        let known = self.checker.ledger.last();
         let news = (known.0 + 1..=through.0).filter_map(|index| self.checker.logged(server, Index(index)));
         let raises: Vec<RaiseLevel> = news.filter_map(raise_in).collect();
         let more = |raise: &RaiseLevel| raise.level > at.version.level(&raise.kind);

@@ -108,7 +108,8 @@ impl World {
 
     /// Traces and checks what a client has received.
     fn check_client(&mut self, number: usize, output: &Output) -> Check {
-        let (seed, now) = (self.seed, self.now);
+        let seed = self.seed;
+        let now = self.now;
         self.trace.event(now, || format!("client {number} {}", brief(output)));
         match output {
             Output::Opened(id) => self.trace.change(now, || format!("client {number} opened session {id}")),
@@ -149,7 +150,8 @@ impl World {
         if client.core.is_none() || client.retired {
             return Ok(());
         }
-        let (epoch, wait) = (client.epoch, client.think(&self.settings));
+        let epoch = client.epoch;
+        let wait = client.think(&self.settings);
         if client.paused > 0 {
             self.client_after(wait, number, move |world| world.on_think(number));
             return Ok(());
@@ -174,7 +176,8 @@ impl World {
         self.client_after(wait, number, move |world| world.on_think(number));
         for guard in std::mem::take(&mut self.clients[number].contender.writes) {
             // Some writes of holders reach the guarded file very late.
-            let (random, late) = (&mut self.randoms.guarded, 2 * self.settings.session_timeout.1);
+            let random = &mut self.randoms.guarded;
+            let late = 2 * self.settings.session_timeout.1;
             let wait =
                 if random.chance(0.7) { random.exponential(5 * MILLISECOND) } else { random.below(late) };
             self.call_after(wait, move |world| world.guarded.write(guard, &world.model, &mut world.coverage));

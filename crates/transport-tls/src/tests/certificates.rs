@@ -34,7 +34,8 @@ async fn refused(dialer: &dyn Transport, server: &dyn Transport, label: &str, wo
 
 #[tokio::test(start_paused = true)]
 async fn both_ends_name_the_cause_of_a_refusal() {
-    let (mut world, stranger) = (World::new(), World::new().ca);
+    let mut world = World::new();
+    let stranger = World::new().ca;
     let other = Authority::new("test", valid()).unwrap();
     let bundle = [other.certificate_pem(), world.ca.certificate_pem()].concat();
     world.ca = Authority::from_pem(bundle, world.ca.key_pem()).unwrap();
@@ -44,7 +45,8 @@ async fn both_ends_name_the_cause_of_a_refusal() {
         (&stranger, valid(), "unknown_issuer", "unknown issuer"),
         (&other, valid(), "other_cluster", "another cluster"),
     ] {
-        let (client, server) = (ca.client("x", validity).unwrap(), ca.server(&[ADDRESS], validity).unwrap());
+        let client = ca.client("x", validity).unwrap();
+        let server = ca.server(&[ADDRESS], validity).unwrap();
         refused(&showing(world.client(), &client, &client), &world.server(), label, words).await;
         refused(&world.client(), &showing(world.server(), &server, &server), label, words).await;
         let bus = showing(world.client(), &client, &client).between_clients().unwrap();
@@ -120,7 +122,8 @@ fn unclear_identities_are_refused() {
 
 #[test]
 fn unusable_files_are_named_at_the_start() {
-    let (world, directory) = (World::new(), tempfile::tempdir().unwrap());
+    let world = World::new();
+    let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("own.pem");
     let start = || TlsTransport::new(world.network.clone(), world.trust().identity(&path, &path));
     says(start().unwrap_err(), "own.pem: can't read it");
@@ -128,7 +131,8 @@ fn unusable_files_are_named_at_the_start() {
         ca.client("x", validity).map(|own| [own.key_pem(), own.certificate_pem()].concat()).unwrap()
     };
     let own = world.ca.client("x", valid()).unwrap();
-    let (certificate, key) = (own.certificate_pem(), own.key_pem());
+    let certificate = own.certificate_pem();
+    let key = own.key_pem();
     let mut without_host = rcgen::CertificateParams::default();
     without_host.extended_key_usages.push(rcgen::ExtendedKeyUsagePurpose::ServerAuth);
     let without_host = world.ca.issue(without_host, "server", &[ADDRESS], valid()).unwrap();
@@ -158,7 +162,9 @@ fn unusable_files_are_named_at_the_start() {
 #[cfg(unix)]
 #[tokio::test(start_paused = true)]
 async fn changed_files_are_taken_and_half_replaced_ones_are_not() {
-    let (world, next, directory) = (World::new(), World::new().ca, tempfile::tempdir().unwrap());
+    let world = World::new();
+    let next = World::new().ca;
+    let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     let install = |version: &str, ca: &str, certificate: &Issued, key: &Issued| {
         fs::create_dir(path(version)).unwrap();
@@ -168,8 +174,8 @@ async fn changed_files_are_taken_and_half_replaced_ones_are_not() {
         std::os::unix::fs::symlink(version, path("link")).unwrap();
         fs::rename(path("link"), path("data")).unwrap();
     };
-    let (old, new) =
-        (world.ca.server(&[ADDRESS], valid()).unwrap(), next.server(&[ADDRESS, "8"], valid()).unwrap());
+    let old = world.ca.server(&[ADDRESS], valid()).unwrap();
+    let new = next.server(&[ADDRESS, "8"], valid()).unwrap();
     let bundle = [world.ca.certificate_pem(), next.certificate_pem()].concat();
     install("1", world.ca.certificate_pem(), &old, &old);
     let server = world.with(TlsFiles::new(path("data/ca")).identity(path("data/crt"), path("data/key")));
@@ -190,9 +196,11 @@ async fn changed_files_are_taken_and_half_replaced_ones_are_not() {
 
 #[test]
 fn a_replacement_moves_the_expiry_and_keeps_the_role() {
-    let (world, metrics) = (World::new(), Metrics::default());
+    let world = World::new();
+    let metrics = Metrics::default();
     let _recording = metrics::set_default_local_recorder(&metrics);
-    let (server, end) = (world.server(), SystemTime::UNIX_EPOCH + Duration::from_secs(5_000_000_000));
+    let server = world.server();
+    let end = SystemTime::UNIX_EPOCH + Duration::from_secs(5_000_000_000);
     server
         .replace(
             world

@@ -46,7 +46,8 @@ async fn the_longest_frame_is_sent_in_one_poll() {
 #[tokio::test(start_paused = true)]
 async fn incomplete_oversized_and_changed_frames_end_the_connection() {
     let world = World::new();
-    let (client, mut listener) = (world.client(), world.server().listen(ADDRESS).await.unwrap());
+    let client = world.client();
+    let mut listener = world.server().listen(ADDRESS).await.unwrap();
     for (plain, flip, words) in [
         (b"\x02\0\0\0a", 0, "within 30s"),
         (b"\x01\0\x40\0a", 0, "above the limit"),
@@ -66,7 +67,8 @@ async fn incomplete_oversized_and_changed_frames_end_the_connection() {
         );
         let mut seal =
             |plain: &[u8]| tls.writer().write_all(plain).and_then(|()| outgoing(&mut tls)).unwrap();
-        let (good, mut bad) = (seal(b"\x02\0\0\0ok"), seal(plain).to_vec());
+        let good = seal(b"\x02\0\0\0ok");
+        let mut bad = seal(plain).to_vec();
         bad[9] ^= flip;
         near.inner.sender.send(&mut vec![good, bad.into()]).await.unwrap();
         assert_eq!(receive(&mut far).await.unwrap(), ["ok"]);
@@ -102,7 +104,8 @@ async fn an_end_without_tls_is_named() {
 async fn silent_connections_do_not_keep_honest_ones_out() {
     let world = World::new();
     let mut listener = world.server().listen(ADDRESS).await.unwrap();
-    let (start, mut silent) = (Instant::now(), Vec::new());
+    let start = Instant::now();
+    let mut silent = Vec::new();
     for _ in 0..2_000 {
         silent.push(world.network.connect(ADDRESS).await.unwrap());
     }
@@ -120,9 +123,12 @@ async fn silent_connections_do_not_keep_honest_ones_out() {
 #[tokio::test(start_paused = true)]
 async fn connections_that_stop_after_their_first_flight_make_room_too() {
     let world = World::new();
-    let (client, mut listener) = (world.client(), world.server().listen(ADDRESS).await.unwrap());
+    let client = world.client();
+    let mut listener = world.server().listen(ADDRESS).await.unwrap();
     let mut tls = client.store.current().dial(client.endpoint, "one".try_into().unwrap()).unwrap();
-    let (start, hello, mut stopped) = (Instant::now(), outgoing(&mut tls).unwrap(), Vec::new());
+    let start = Instant::now();
+    let hello = outgoing(&mut tls).unwrap();
+    let mut stopped = Vec::new();
     for _ in 0..2 * HANDSHAKES {
         let mut connection = world.network.connect(ADDRESS).await.unwrap();
         connection.sender.send(&mut vec![hello.clone()]).await.unwrap();

@@ -51,9 +51,12 @@ proptest! {
         let value: DistributedValue<u8> = ready(DistributedValue::open(&loopback.session(), "/v")).unwrap();
         let mut values = ready(value.watch()).unwrap();
         prop_assert_eq!(ready(values.next()), Ok(None));
-        let (mut model, mut until, mut now) = (None, None, 0);
+        let mut model = None;
+        let mut until = None;
+        let mut now = 0;
         for step in steps {
-            let (before, mut is_written) = (model, true);
+            let before = model;
+            let mut is_written = true;
             match step {
                 Step::Set(new, None) => {
                     ready(value.set(&new)).unwrap();

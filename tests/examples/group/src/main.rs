@@ -36,7 +36,8 @@ async fn join(servers: Vec<String>) -> Result<(Atomix, DistributedMembershipGrou
     let atomix = builder.connect(servers.iter().map(String::as_str)).await?;
     let group: DistributedMembershipGroup = atomix.group("group").await?;
     let id = group.join().await?.id().to_owned();
-    let (serving, name) = (group.clone(), id.clone());
+    let serving = group.clone();
+    let name = id.clone();
     tokio::spawn(async move {
         let print = move |Print { text }| {
             let name = name.clone();
@@ -65,7 +66,8 @@ async fn main() -> Result<()> {
     }
 
     let (_first, group, _) = join(addresses.clone()).await?;
-    let (mut joined, mut left) = (group.on_join().await?, group.on_leave().await?);
+    let mut joined = group.on_join().await?;
+    let mut left = group.on_leave().await?;
     let members = group.view().await?;
 
     // When another member's join has completed, this client knows the member.
@@ -81,7 +83,8 @@ async fn main() -> Result<()> {
         }
     };
     assert_eq!(printed, id);
-    let (began, delay) = (Instant::now(), Duration::from_secs(10));
+    let began = Instant::now();
+    let delay = Duration::from_secs(10);
     let scheduled = member.schedule(delay, &Print { text: "Printed after 10 seconds".into() }).await?;
     assert_eq!(scheduled.result().await?, id);
     assert!(began.elapsed() >= delay);

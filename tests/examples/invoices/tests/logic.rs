@@ -23,7 +23,8 @@ impl Database for Fake {
 #[tokio::test]
 async fn invoices_are_numbered_from_one() -> Result {
     let atomix = atomix_sim::atomix().await;
-    let (lock, database) = (atomix.lock("/invoices").await?, Fake::default());
+    let lock = atomix.lock("/invoices").await?;
+    let database = Fake::default();
     assert_eq!((issue(&lock, &database).await?, issue(&lock, &database).await?), (1, 2));
     assert_eq!(database.0.take(), [1, 2]);
     Ok(())

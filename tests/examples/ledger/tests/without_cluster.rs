@@ -23,7 +23,8 @@ fn the_ledger_does_what_a_naive_model_does() {
     for _ in 0..500 {
         chance = chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let (from, to, cents) = ((chance >> 33) % 4, (chance >> 40) % 4, (chance >> 50) % 20);
-        let (from, to) = (from.to_string(), to.to_string());
+        let from = from.to_string();
+        let to = to.to_string();
         if chance >> 63 == 0 {
             *model.entry(to.clone()).or_default() += cents;
             assert_eq!(ready(bank.deposit(to.clone(), cents)), Ok(model[&to]));

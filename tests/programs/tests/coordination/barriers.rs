@@ -173,7 +173,8 @@ async fn open_latch(atomix: &Atomix, number: u64) -> Result<DistributedCountDown
 }
 
 async fn count_down(client: &Client, model: &Model) -> Result {
-    let (number, by) = (model.latch.get(), client.random(1..3));
+    let number = model.latch.get();
+    let by = client.random(1..3);
     let latch = open_latch(&client.atomix, number).await?;
     let certain = model.steps(number).certain;
     model.change(number, |steps| steps.possible += by);

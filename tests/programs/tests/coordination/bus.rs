@@ -43,8 +43,10 @@ async fn program(client: &Client, model: &Model) -> Result {
     let address = format!("{name}:9000");
     assert_eq!(bus.open(&address).await?, address);
     mark("bus.open");
-    let (own, shared) = (bus.consumer(&name), bus.consumer(SHARED));
-    let (mut own, mut shared) = (own.await?, shared.await?);
+    let own = bus.consumer(&name);
+    let shared = bus.consumer(SHARED);
+    let mut own = own.await?;
+    let mut shared = shared.await?;
     model.programs.borrow_mut().insert(name);
     // A new consumer registers all names again, which would hide a recovery that does not.
     let offers = client.one_in(2);
@@ -75,7 +77,8 @@ async fn program(client: &Client, model: &Model) -> Result {
 async fn audit(atomix: &Atomix, model: &Model) -> Result {
     let bus = atomix.bus("/bus").await?;
     bus.open("auditor:9000").await?;
-    let (programs, offers) = (model.programs.borrow().clone(), model.offers.borrow().clone());
+    let programs = model.programs.borrow().clone();
+    let offers = model.offers.borrow().clone();
     for name in programs {
         let message = model.ledger.message(0);
         model.ledger.answered(message.number, bus.producer(&name).send(&message).await)?;
@@ -109,7 +112,8 @@ async fn consume_with_breaks(client: &Client, model: &Model, consumer: &mut Cons
 
 /// Sends a one-way request, and one for which it waits only briefly.
 async fn give_up(client: &Client, model: &Model, bus: &DistributedMessageBus) -> Result {
-    let (producer, message) = (bus.producer(SHARED), model.ledger.draw(client));
+    let producer = bus.producer(SHARED);
+    let message = model.ledger.draw(client);
     drop(producer.send::<_, Message>(&model.ledger.draw(client)));
     mark("bus.one_way");
     match timeout(client.millis(0..20), producer.send(&message)).await {
@@ -162,7 +166,8 @@ async fn ask(
     name: &str,
 ) -> Result<Vec<u64>, BusError> {
     let limit = client.millis(100..3_000);
-    let (producer, end) = (bus.producer(name).within(limit), Instant::now() + limit);
+    let producer = bus.producer(name).within(limit);
+    let end = Instant::now() + limit;
     let messages = (0..client.burst()).map(|_| model.ledger.draw(client));
     let calls: Vec<_> = messages.map(|message| (message.number, producer.send(&message))).collect();
     let mut outcomes = Vec::new();

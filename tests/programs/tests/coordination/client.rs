@@ -59,7 +59,8 @@ pub(crate) fn exercise<M: 'static>(
     program: impl AsyncFn(&Client, &M) -> Result + Copy + 'static,
     audit: impl AsyncFn(&Atomix, &M) -> Result + Copy + 'static,
 ) {
-    let (run, model) = (Rc::new(Run::default()), Rc::new(model));
+    let run = Rc::new(Run::default());
+    let model = Rc::new(model);
     let shared = (run.clone(), model.clone());
     deploy(world, async move |process: Process, atomix: Atomix| -> Result {
         let recovers = atomix.session().await?.client().is_some();

@@ -89,7 +89,8 @@ async fn watch(client: &Client, model: &Model, election: &DistributedLeaderElect
     let session = client.session().await?;
     let known = model.leaderships.greatest_token();
     let mut leaders = election.watch().await?;
-    let (end, mut last) = (Instant::now() + client.reading_time(), None);
+    let end = Instant::now() + client.reading_time();
+    let mut last = None;
     while let Ok(leader) = timeout_at(end, leaders.next()).await {
         if let Err(reason) = leader {
             assert!(reason == StreamEnd::Ended && session.state().is_final(), "the watch ends: {reason}");

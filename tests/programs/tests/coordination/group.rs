@@ -137,7 +137,8 @@ async fn program(client: &Client, model: &Model) -> Result {
 /// Stays a member, and reports the view to the auditor.
 async fn rest(client: &Client, model: &Model, group: &Group) -> Result {
     group.leave().await?;
-    let (member, view) = (group.join().await?, group.view().await?);
+    let member = group.join().await?;
+    let view = group.view().await?;
     loop {
         let report = (member.id().into(), listing(&view.all()));
         model.resting.borrow_mut().insert(client.process.name(), report);
@@ -148,7 +149,8 @@ async fn rest(client: &Client, model: &Model, group: &Group) -> Result {
 /// Checks that only the resting programs are members, that their views agree, and that each runs tasks.
 async fn audit(atomix: &Atomix, model: &Model) -> Result {
     let members = atomix.group::<u64>("/group").await?.members().await?;
-    let (found, resting) = (listing(&members), model.resting.borrow().clone());
+    let found = listing(&members);
+    let resting = model.resting.borrow().clone();
     expect("resting programs", resting.len(), PROGRAMS)?;
     expect("members", found.keys().collect::<BTreeSet<_>>(), resting.values().map(|(id, _)| id).collect())?;
     resting.iter().try_for_each(|(program, (_, view))| expect(program, view, &found))?;
@@ -257,8 +259,10 @@ async fn stay(
 /// Checks the local view for a while. The streams must report exactly its changes.
 async fn follow(client: &Client, model: &Model, group: &Group) -> Result {
     let view = group.view().await?;
-    let (mut changes, mut joined) = (group.on_change().await?, group.on_join().await?);
-    let (mut left, mut status) = (group.on_leave().await?, group.on_status().await?);
+    let mut changes = group.on_change().await?;
+    let mut joined = group.on_join().await?;
+    let mut left = group.on_leave().await?;
+    let mut status = group.on_status().await?;
     let mut copy = listing(&view.all());
     let end = now() + client.reading_time();
     while now() < end {
@@ -301,7 +305,8 @@ async fn assert_next(name: &'static str, stream: &mut MemberStream<u64>, expecte
 
 /// Checks that `members` has all completed changes. Sometimes removes a member.
 async fn list_and_remove(client: &Client, model: &Model, group: &Group) -> Result {
-    let (promises, gone) = (model.promises.borrow().clone(), model.gone.borrow().clone());
+    let promises = model.promises.borrow().clone();
+    let gone = model.gone.borrow().clone();
     let members = group.members().await?;
     mark("group.members");
     model.check(&promises, |id| members.iter().find(|member| member.id() == id).cloned());

@@ -197,7 +197,8 @@ impl<W, T, L> Ways<W, T, L> {
             Answer::Ok(match client.random(0..4) {
                 0 => (self.attempt.0, self.attempt.1().await?),
                 1 => {
-                    let (name, limit) = (self.limited.0, client.millis(1..600));
+                    let name = self.limited.0;
+                    let limit = client.millis(1..600);
                     let earliest = earliest_after(limit);
                     let guard = within(name, limit, self.limited.1(limit)).await?;
                     assert!(guard.is_some() || now() >= earliest, "{name} gives up before {limit:?}");

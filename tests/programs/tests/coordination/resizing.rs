@@ -64,7 +64,8 @@ async fn audit(atomix: &Atomix, _: &Model) -> Result {
 }
 
 async fn resize(client: &Client, model: &Model, semaphore: &DistributedSemaphore) -> Result {
-    let (was_set, permits) = (model.was_set.get(), client.random(0..u64::from(MOST) + 1) as u32);
+    let was_set = model.was_set.get();
+    let permits = client.random(0..u64::from(MOST) + 1) as u32;
     let Some(former) = client.impatiently(semaphore.set_permits(permits)).await.transpose()? else {
         return Ok(());
     };

@@ -70,7 +70,8 @@ impl Filled<'_> {
         if self.program.one_in(3) {
             self.program.beat().await;
         }
-        let (key, item) = (key(self.program.random(0..KEYS) | 1), Item::small(self.program.serial() * 2 + 1));
+        let key = key(self.program.random(0..KEYS) | 1);
+        let item = Item::small(self.program.serial() * 2 + 1);
         if self.program.one_in(3) {
             assert_eq!(self.map.remove(&key).await?, self.content.remove(&key));
         } else {
@@ -83,7 +84,8 @@ impl Filled<'_> {
     async fn read_pages(&mut self) -> Step {
         let is_backwards = self.program.one_in(2);
         let entries = self.map.starting_with("key/");
-        let (mut entries, mut read) = (if is_backwards { entries.backwards() } else { entries }, Vec::new());
+        let mut entries = if is_backwards { entries.backwards() } else { entries };
+        let mut read = Vec::new();
         while let Some(entry) = entries.next().await {
             read.push(entry?);
             if self.program.one_in(8) {
@@ -108,7 +110,8 @@ impl Filled<'_> {
         let mut of_key = self.map.watch_key(&key(0)).await?.current_first();
         assert!(matches!(of_key.next().await?, MapChange::Current { entry, .. } if entry.value.id == 0));
         mark("map.watch_key.current_first");
-        let (mut stream, mut copy) = (self.map.watch().await?.current_first(), BTreeMap::new());
+        let mut stream = self.map.watch().await?.current_first();
+        let mut copy = BTreeMap::new();
         while copy != self.content {
             if self.program.one_in(8) {
                 self.change().await?;

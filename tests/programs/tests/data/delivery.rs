@@ -133,7 +133,8 @@ async fn use_queue(program: &Program, queue: &DistributedQueue<Item>, ledger: &L
         let item = ledger.new_item(program);
         ledger.added(item, queue.push(&item).await)?;
     }
-    let (asked_at, limit) = (now(), Duration::from_millis(program.random(0..300).unsigned_abs()));
+    let asked_at = now();
+    let limit = Duration::from_millis(program.random(0..300).unsigned_abs());
     let (method, taken) = if program.one_in(2) {
         ("queue.take_for", queue.take_for(limit).await?)
     } else {

@@ -69,8 +69,8 @@ async fn step(program: &Program, resources: &Resources, entries: &Entries) -> St
     if !program.one_in(3) {
         return Ok(());
     }
-    let (key, ttl) =
-        (program.serial(), Duration::from_millis(program.random(100..LONGEST_MS).unsigned_abs()));
+    let key = program.serial();
+    let ttl = Duration::from_millis(program.random(100..LONGEST_MS).unsigned_abs());
     let record = |alive_until, stays| entries.borrow_mut().insert(key, Entry { alive_until, stays });
     // A timer can end early by the drift of the leader's clock, and by one millisecond (T2).
     let alive_until = now() + ttl.div_f64(1.05) - Duration::from_millis(1);

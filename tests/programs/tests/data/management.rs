@@ -23,7 +23,8 @@ fn resources_and_clients_begin_and_end() {
     check(MARKS, 6, |world| {
         let all_ids = Rc::new(RefCell::new(BTreeSet::new()));
         run(world, async move |program| {
-            let (ids, mut last_id) = (program.atomix.ids("/ids").await?, 0);
+            let ids = program.atomix.ids("/ids").await?;
+            let mut last_id = 0;
             let step = async || {
                 // The path belongs to this step alone.
                 let path = format!("/steps/{}", program.serial());
@@ -42,7 +43,8 @@ fn resources_and_clients_begin_and_end() {
 
 /// A handle of a deleted resource never reaches a later one, not even after its client has recovered.
 async fn create_and_delete(program: &Program, parent: &str) -> Step {
-    let (atomix, path) = (&program.atomix, &format!("{parent}/set"));
+    let atomix = &program.atomix;
+    let path = &format!("{parent}/set");
     assert_eq!(atomix.exists(path).await?, None);
     let (shared, own): (Set, Set) = (atomix.set(path).await?, atomix.create(path).await?);
     shared.add(&1).await?;

@@ -115,7 +115,8 @@ pub(crate) fn run_during(
     faults: Duration,
     program: impl AsyncFn(&Program) -> Step + 'static,
 ) {
-    let (shared, program) = (Rc::new(Shared::default()), Rc::new(program));
+    let shared = Rc::new(Shared::default());
+    let program = Rc::new(program);
     let of_programs = shared.clone();
     deploy_with(
         world,

@@ -84,7 +84,8 @@ fn a_burst_waits_for_the_limits_of_the_server() {
             server.limit(Limit::BytesInFlight, 50_000).limit(Limit::LogRate, 200_000)
         });
         world.complete("alice", MINUTE, async |process| {
-            let (map, text) = (process.atomix().await?.map::<u8, String>("/map").await?, "x".repeat(20_000));
+            let map = process.atomix().await?.map::<u8, String>("/map").await?;
+            let text = "x".repeat(20_000);
             for write in Vec::from_iter((0..30).map(|key| map.put(&key, &text))) {
                 write.await?;
             }
@@ -97,7 +98,8 @@ fn a_burst_waits_for_the_limits_of_the_server() {
 fn beyond_the_limit_a_call_is_not_done_but_a_release_waits() {
     calm(async |process| {
         let atomix = process.client().waiting_bytes(10_000).connect(process.servers()).await?;
-        let (count, lock) = (atomix.long("/count").await?, atomix.lock("/lock").await?);
+        let count = atomix.long("/count").await?;
+        let lock = atomix.lock("/lock").await?;
         let guard = lock.lock().await?;
         let calls = Vec::from_iter((0..1_200).map(|_| count.increment_and_get()));
         guard.unlock().await?;
@@ -133,7 +135,8 @@ fn reads_that_their_callers_gave_up_make_room() {
 fn a_batch_of_large_results_closes_no_connection() {
     calm(async |process| {
         let atomix = process.atomix().await?;
-        let (map, text) = (atomix.map::<u8, String>("/map").await?, "x".repeat(900_000));
+        let map = atomix.map::<u8, String>("/map").await?;
+        let text = "x".repeat(900_000);
         for write in Vec::from_iter((0..90).map(|key| map.put(&key, &text))) {
             write.await?;
         }
@@ -156,11 +159,13 @@ fn calls_wait_for_the_next_session_in_their_order() {
         let lock = atomix.lock("/lock").await?;
         one.put(&0, &0).await?;
         cut_off(&atomix).await?;
-        let (first, locking) = (other.put(&0, &1), lock.lock());
+        let first = other.put(&0, &1);
+        let locking = lock.lock();
         drop(one.put(&0, &2));
         recovering(&atomix).await?;
         drop(other.put(&0, &3));
-        let (last, read) = (one.put(&0, &4), other.get(&0));
+        let last = one.put(&0, &4);
+        let read = other.get(&0);
         assert_eq!((last.await?, read.await?, first.await?), (Some(3), Some(4), Some(0)));
         Ok(locking.await?.unlock().await?)
     });
@@ -177,7 +182,8 @@ fn a_call_waits_for_the_next_session_only_within_its_time_limit() {
             // A recovery that never completes.
             let client = atomix.session().await?.client().expect("it recovers");
             let _recovery = client.follow(client.present());
-            let (begun, write) = (Instant::now(), map.put(&0, &1));
+            let begun = Instant::now();
+            let write = map.put(&0, &1);
             assert_eq!(write.await, Err(not_done(NotDone::Recovering)));
             assert_eq!(begun.elapsed().as_secs(), 3, "in simulated time");
             Ok(())
@@ -246,8 +252,10 @@ fn calls_do_not_wait_long_for_a_guard() {
 }
 
 async fn names_its_guard(atomix: Atomix) -> Result {
-    let (map, downloads) = (atomix.map::<u8, u32>("/map").await?, atomix.semaphore("/downloads", 9).await?);
-    let (permit, line) = (downloads.acquire(1).await?, line!());
+    let map = atomix.map::<u8, u32>("/map").await?;
+    let downloads = atomix.semaphore("/downloads", 9).await?;
+    let permit = downloads.acquire(1).await?;
+    let line = line!();
     recovering(&atomix).await?;
     let name = format!("\"/downloads\", taken at {}:{line}", file!());
     let read = timeout(2 * SECOND, map.get(&0)).await?.expect_err("a guard is held");
@@ -310,7 +318,8 @@ fn each_time_limit_of_a_client_may_be_the_longest() {
 #[test]
 fn dropped_writes_that_wait_for_their_turn_go_on_in_the_next_session() {
     with_outage(6 * SECOND, AtomixBuilder::wait_for_recovery, async |atomix| {
-        let (count, text) = (atomix.long("/count").await?, "x".repeat(1_000_000));
+        let count = atomix.long("/count").await?;
+        let text = "x".repeat(1_000_000);
         let map = atomix.map::<u8, String>("/map").await?;
         // The outage has begun, but the client does not know that yet. These writes fill the bytes in flight.
         sleep(2 * SECOND).await;
@@ -346,7 +355,8 @@ fn a_worker_outlives_a_handler_that_panics_when_it_is_dropped() {
     with_outage(4 * SECOND, AtomixBuilder::recover, async |atomix| {
         let tasks = atomix.task_queue::<u8>("/tasks", atomix::QueueSettings::default()).await?;
         tasks.submit(&1).await?;
-        let (again, mut attempts) = (tokio::sync::Notify::new(), 0);
+        let again = tokio::sync::Notify::new();
+        let mut attempts = 0;
         let work = tasks.work(async |_| {
             attempts += 1;
             let _bomb = (attempts == 1).then(|| Bomb);

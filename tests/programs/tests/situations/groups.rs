@@ -31,7 +31,8 @@ impl Task for Job {
 
 /// Joins and serves. Returns the numbers that the member has noted.
 async fn work(atomix: &Atomix) -> Result<Arc<Mutex<Vec<u32>>>> {
-    let (group, notes) = (atomix.group::<()>("/workers").await?, Arc::<Mutex<Vec<u32>>>::default());
+    let group = atomix.group::<()>("/workers").await?;
+    let notes = Arc::<Mutex<Vec<u32>>>::default();
     let noted = notes.clone();
     tokio::spawn(group.serve(Tasks::new().on(move |job: Job| {
         let noted = noted.clone();

@@ -22,14 +22,17 @@ fn raise(count: Option<u32>) -> Option<u32> {
 /// Lets each client raise a key and a value in this many tasks, three times each. Returns the most attempts
 /// of one update.
 async fn most_attempts(clients: &[Atomix], tasks: u32) -> Result<u32> {
-    let (most, mut running) = (Arc::new(AtomicU32::new(0)), JoinSet::new());
+    let most = Arc::new(AtomicU32::new(0));
+    let mut running = JoinSet::new();
     for client in clients {
         for _ in 0..tasks {
-            let (map, value) = (client.map::<u8, u32>("/map").await?, client.value::<u32>("/value").await?);
+            let map = client.map::<u8, u32>("/map").await?;
+            let value = client.value::<u32>("/value").await?;
             let most = most.clone();
             running.spawn(async move {
                 let counted = || {
-                    let (mut attempts, most) = (0, &most);
+                    let mut attempts = 0;
+                    let most = &most;
                     move |count| {
                         attempts += 1;
                         most.fetch_max(attempts, Relaxed);
@@ -122,7 +125,8 @@ async fn waiting_updates_end_together_in_an_outage() -> Result {
     cluster.freeze(0)?;
     let begin = Instant::now();
     assert!(map.get(&0).await.is_err());
-    let (limit, mut running) = (begin.elapsed(), JoinSet::new());
+    let limit = begin.elapsed();
+    let mut running = JoinSet::new();
     for map in vec![map; 100] {
         running.spawn(async move { map.update(&0, raise).await.unwrap_err() });
     }
@@ -135,7 +139,8 @@ async fn waiting_updates_end_together_in_an_outage() -> Result {
 async fn expire_at_once(entries: u32, bytes: usize) -> Result<u64> {
     let cluster = atomix_sim::cluster(1).await?;
     let map = cluster.client().await?.map::<u32, String>("/cache").await?;
-    let (due, value) = (Instant::now() + 5 * SECOND, "x".repeat(bytes));
+    let due = Instant::now() + 5 * SECOND;
+    let value = "x".repeat(bytes);
     let writes: Vec<_> = (0..entries).map(|key| map.put_for(&key, &value, due - Instant::now())).collect();
     for write in writes {
         write.await?;
@@ -173,8 +178,10 @@ async fn large_entries_that_expire_at_once_end_no_watch() -> Result {
 #[tokio::test]
 async fn every_duration_may_be_the_longest() -> Result {
     let atomix = atomix_sim::atomix().await;
-    let (map, value) = (atomix.map::<u8, u8>("/map").await?, atomix.value::<u8>("/value").await?);
-    let (set, multimap) = (atomix.set::<u8>("/set").await?, atomix.multimap::<u8, u8>("/multimap").await?);
+    let map = atomix.map::<u8, u8>("/map").await?;
+    let value = atomix.value::<u8>("/value").await?;
+    let set = atomix.set::<u8>("/set").await?;
+    let multimap = atomix.multimap::<u8, u8>("/multimap").await?;
     map.put_for(&0, &0, Duration::MAX).await?;
     map.with_ttl(Duration::MAX).keeping_ttl().put(&1, &0).await?;
     value.with_ttl(Duration::MAX).set(&0).await?;
@@ -210,7 +217,8 @@ async fn a_rate_limiter_has_fixed_windows() -> Result {
 #[tokio::test]
 async fn heartbeats_keep_a_member_and_their_end_removes_it() -> Result {
     let atomix = atomix_sim::atomix().await;
-    let (set, multimap) = (atomix.set::<u8>("/online").await?, atomix.multimap::<u8, u8>("/services").await?);
+    let set = atomix.set::<u8>("/online").await?;
+    let multimap = atomix.multimap::<u8, u8>("/services").await?;
     for beat in 0..10 {
         let is_new = (set.add_for(&0, SECOND).await?, multimap.put_for(&0, &0, SECOND).await?);
         assert_eq!(is_new, (beat == 0, beat == 0));

@@ -98,7 +98,8 @@ async fn reports_pass_a_client_that_has_no_room() -> Result {
     queue.push("done").await?;
     queue.push("failed").await?;
     let (done, failed) = (queue.take().await?, queue.take().await?);
-    let (large, small) = ("x".repeat(100_000), String::new());
+    let large = "x".repeat(100_000);
+    let small = String::new();
     let items = std::iter::repeat_n(&large, 100).chain(std::iter::repeat_n(&small, 3_000));
     let pushes: JoinSet<_> = items.map(|item| queue.push(item)).collect();
     assert_eq!(tokio::join!(done.done(), failed.fail()), (Ok(true), Ok(())));
@@ -138,7 +139,8 @@ fn a_worker_reports_its_task_and_goes_on_after_a_full_disk() {
 async fn the_largest_items_reach_many_waiting_takes_of_one_client() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
     let (first, second) = (cluster.client().await?, cluster.client().await?);
-    let (own, other) = (first.queue::<String>("/items").await?, second.queue::<String>("/items").await?);
+    let own = first.queue::<String>("/items").await?;
+    let other = second.queue::<String>("/items").await?;
     let large = "x".repeat((1 << 20) - 100);
     let takes: JoinSet<_> = (0..100).map(|_| own.take()).collect();
     let pushes: JoinSet<_> = (0..100).map(|_| other.push(&large)).collect();

@@ -20,7 +20,8 @@ async fn a_burst_of_large_values_ends_no_watch() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
     let map = cluster.client().await?.map::<u32, String>("/documents").await?;
     let watched = cluster.client().await?.map::<u32, String>("/documents").await?;
-    let (mut changes, view) = (watched.watch().await?, watched.view().await?);
+    let mut changes = watched.watch().await?;
+    let view = watched.view().await?;
     let writes: JoinSet<_> =
         ('a'..='x').map(|letter| map.put(&1, &letter.to_string().repeat(1_000_000))).collect();
     for _ in 0..writes.len() {
@@ -114,7 +115,8 @@ fn readers_outlast_lost_sessions() {
         world.processes(["reader"], async move |process| read(process, noted.clone()).await);
         world.processes(["writer"], async |process| {
             let atomix = process.client().recover().connect(process.servers()).await?;
-            let (map, long) = (atomix.map::<u32, i64>("/map").await?, atomix.long("/long").await?);
+            let map = atomix.map::<u32, i64>("/map").await?;
+            let long = atomix.long("/long").await?;
             loop {
                 let count = long.get().await?;
                 map.put(&0, &40.min(count + 1)).await?;

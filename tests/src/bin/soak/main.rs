@@ -52,7 +52,8 @@ async fn main() -> ExitCode {
 async fn soak(binary: &Path, steps: usize) -> Result {
     let mut cluster = Cluster::start(binary, 3, &[])?;
     let service = Service::start(&cluster.addresses()).await?;
-    let (mut samples, mut kills) = (Vec::new(), 0);
+    let mut samples = Vec::new();
+    let mut kills = 0;
     println!("resident MiB of the service, the spared server and the two others");
     for step in 0..steps {
         sleep(STEP).await;
@@ -102,7 +103,8 @@ fn check_flat(samples: &[[f64; 4]]) -> Result {
         println!("a run of less than 15 minutes does not show whether memory is flat");
         return Ok(());
     }
-    let (early, late) = (&samples[PERIOD..2 * PERIOD], &samples[samples.len() - PERIOD..]);
+    let early = &samples[PERIOD..2 * PERIOD];
+    let late = &samples[samples.len() - PERIOD..];
     for (column, name) in ["the service", "the spared server"].into_iter().enumerate() {
         let [early, late] =
             [early, late].map(|period| median(period.iter().map(|sample| sample[column]).collect()));

@@ -64,7 +64,8 @@ impl Service {
     /// Starts what lasts for the whole run: a view, a stream and a worker.
     async fn follow(&self) -> Result {
         let map = self.bob.map::<u64, String>("/documents").await?;
-        let (view, mut changes) = (map.view().await?, map.watch().await?.resubscribing());
+        let view = map.view().await?;
+        let mut changes = map.watch().await?.resubscribing();
         tokio::spawn(async move { while view.changed().await.is_ok() {} });
         tokio::spawn(async move { while changes.next().await.is_ok() {} });
         let tasks = self.bob.task_queue::<u64>("/tasks", QueueSettings::default()).await?;
@@ -151,9 +152,10 @@ async fn burst(ada: Atomix, _: Atomix, run: u64) -> Result {
 }
 
 async fn map(ada: Atomix, bob: Atomix, run: u64) -> Result {
-    let (ours, theirs) =
-        (ada.map::<u64, String>("/documents").await?, bob.map::<u64, String>("/documents").await?);
-    let (mut changes, view) = (theirs.watch_key(&(run % 8)).await?, theirs.view().await?);
+    let ours = ada.map::<u64, String>("/documents").await?;
+    let theirs = bob.map::<u64, String>("/documents").await?;
+    let mut changes = theirs.watch_key(&(run % 8)).await?;
+    let view = theirs.view().await?;
     ours.put_for(&(run % 8), &format!("{run:60000}"), PATIENCE).await?;
     changes.next().await?;
     view.refresh().await?;
@@ -207,7 +209,8 @@ async fn locks(ada: Atomix, bob: Atomix, run: u64) -> Result {
 async fn election(ada: Atomix, bob: Atomix, _: u64) -> Result {
     let mut first = ada.election("/election").await?.on_election().await?;
     let election = bob.election("/election").await?;
-    let (mut second, mut leaders) = (election.on_election().await?, election.watch().await?);
+    let mut second = election.on_election().await?;
+    let mut leaders = election.watch().await?;
     first.next().await?.resign().await?;
     let _leadership = second.next().await?;
     leaders.next().await?;
@@ -216,7 +219,8 @@ async fn election(ada: Atomix, bob: Atomix, _: u64) -> Result {
 
 async fn barriers(ada: Atomix, bob: Atomix, run: u64) -> Result {
     let path = format!("/barriers/{run}");
-    let (ours, theirs) = (ada.barrier(&path, 2).await?, bob.barrier(&path, 2).await?);
+    let ours = ada.barrier(&path, 2).await?;
+    let theirs = bob.barrier(&path, 2).await?;
     tokio::try_join!(ours.wait(), theirs.wait())?;
     let latch = ada.latch("/latch", 1).await?;
     let open = latch.wait();
@@ -227,8 +231,10 @@ async fn barriers(ada: Atomix, bob: Atomix, run: u64) -> Result {
 }
 
 async fn group(ada: Atomix, bob: Atomix, run: u64) -> Result {
-    let (ours, theirs) = (ada.group::<u64>("/group").await?, bob.group::<u64>("/group").await?);
-    let (_changes, members) = (ours.on_change().await?, ours.view().await?);
+    let ours = ada.group::<u64>("/group").await?;
+    let theirs = bob.group::<u64>("/group").await?;
+    let _changes = ours.on_change().await?;
+    let members = ours.view().await?;
     let id = theirs.join_with(&run).await?.id().to_owned();
     let member = members.get(&id).ok_or("a view lacks a member whose join has completed")?;
     let serving = theirs.serve(Tasks::new().on(async |Double(number)| 2 * number));
@@ -252,7 +258,8 @@ async fn topic(ada: Atomix, bob: Atomix, run: u64) -> Result {
 }
 
 async fn bus(ada: Atomix, bob: Atomix, run: u64) -> Result {
-    let (ours, theirs) = (ada.bus("/bus").await?, bob.bus("/bus").await?);
+    let ours = ada.bus("/bus").await?;
+    let theirs = bob.bus("/bus").await?;
     tokio::try_join!(ours.open("127.0.0.1:0"), theirs.open("127.0.0.1:0"))?;
     let mut consumer = theirs.consumer::<u64, u64>("double").await?;
     let answer = ours.producer("double").send::<u64, u64>(&run);

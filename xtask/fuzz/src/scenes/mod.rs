@@ -144,8 +144,8 @@ async fn queue([first, second]: &Sessions) -> Played {
 }
 
 async fn variables([session, _]: &Sessions) -> Played {
-    let (value, long) =
-        (open::<DistributedValue<u8>>(session, PATH, ()), open::<DistributedLong>(session, "/l", ()));
+    let value = open::<DistributedValue<u8>>(session, PATH, ());
+    let long = open::<DistributedLong>(session, "/l", ());
     forget((value.watch().await?, value.set_for(&1, HOUR).await?, value.get().await?));
     forget((long.watch().await?, long.add_and_get(7).await?));
     open::<DistributedIdGenerator>(session, "/i", ()).next_id().await?;
@@ -214,7 +214,8 @@ async fn own([session, _]: &Sessions) -> Played {
 /// as those of the first release.
 async fn guessed(sessions: &Sessions, kind: &KindLevel) -> Played {
     const BODIES: [&[u8]; 6] = [b"", b"\0", b"\x01a", b"\x01a\x01b", b"\x01a\x01b\0", b"\0\0\0"];
-    let (path, configuration) = (PATH.to_owned(), Bytes::new());
+    let path = PATH.to_owned();
+    let configuration = Bytes::new();
     let open = Envelope::Open(OpenResource {
         path,
         kind: kind.kind.clone(),

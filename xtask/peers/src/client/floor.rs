@@ -50,7 +50,8 @@ impl Client for Floor {
         let mut tasks = JoinSet::new();
         let (reader, outbox) = Outbox::open(TcpStream::connect(address).await?, &mut tasks)?;
         let waiting = Arc::new(Waiting::new(Some(HashMap::new())));
-        let (mut reader, requests) = (BufReader::new(reader), waiting.clone());
+        let mut reader = BufReader::new(reader);
+        let requests = waiting.clone();
         tasks.spawn(async move {
             while let (Ok(id), Ok(length)) = (reader.read_u64().await, reader.read_u32().await) {
                 if let Some(sender) = requests.lock().as_mut().and_then(|requests| requests.remove(&id)) {

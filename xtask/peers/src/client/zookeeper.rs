@@ -24,7 +24,8 @@ impl ZooKeeper {
         value: &[u8],
         mode: CreateMode,
     ) -> Result<CreateSequence, Error> {
-        let (path, options) = (format!("{parent}/{name}"), mode.with_acls(Acls::anyone_all()));
+        let path = format!("{parent}/{name}");
+        let options = mode.with_acls(Acls::anyone_all());
         match self.0.create(&path, value, &options).await {
             Err(Error::NoNode) => {}
             created => return Ok(created?.1),
@@ -44,7 +45,8 @@ impl Client for ZooKeeper {
     }
 
     async fn is_leader(address: &str) -> Result<bool> {
-        let (mut stream, mut status) = (TcpStream::connect(address).await?, String::new());
+        let mut stream = TcpStream::connect(address).await?;
+        let mut status = String::new();
         stream.write_all(b"srvr").await?;
         stream.read_to_string(&mut status).await?;
         Ok(status.contains("Mode: leader") || status.contains("Mode: standalone"))

@@ -73,7 +73,8 @@ impl Options {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<()> {
-    let (mut columns, mut notes) = (Vec::new(), format!("- Machine: {}\n", machine::describe()?));
+    let mut columns = Vec::new();
+    let mut notes = format!("- Machine: {}\n", machine::describe()?);
     for system in options.systems()? {
         match system.version() {
             Ok(version) => {

@@ -64,7 +64,8 @@ impl<'a> Round<'a> {
     }
 
     fn record(&mut self, row: Row, value: Option<f64>, details: &str) {
-        let (name, shown) = (format!("{row:?}").to_lowercase(), value.map_or("FAILED".into(), figure));
+        let name = format!("{row:?}").to_lowercase();
+        let shown = value.map_or("FAILED".into(), figure);
         eprintln!("round {} {:<9} {name:<9} {shown:>8}  {details}", self.number, self.system.name);
         self.samples.push((row, value));
     }
@@ -104,8 +105,9 @@ impl<'a> Round<'a> {
             Some(cluster) => cluster,
             None => self.warm::<C>().await?,
         };
-        let (leader, all, length) =
-            (ready::<C>(&mut cluster).await?, cluster.addresses(), self.options.seconds);
+        let leader = ready::<C>(&mut cluster).await?;
+        let all = cluster.addresses();
+        let length = self.options.seconds;
         let load = ClosedLoop { workers, warm_up: WARM_UP.min(length), length, servers: cluster.pids() };
         let at_leader = || connect::<C>(&all[leader..=leader], workers.div_ceil(8));
         let measure = async {
@@ -144,8 +146,9 @@ impl<'a> Round<'a> {
 
     /// Fills one member, reads its memory, and then kills and restarts it. Its files stay in the page cache.
     async fn million<C: Client>(&mut self) -> Result<()> {
-        let (mut cluster, keys, start) =
-            (self.fresh::<C>(1).await?, self.options.million_keys, Instant::now());
+        let mut cluster = self.fresh::<C>(1).await?;
+        let keys = self.options.million_keys;
+        let start = Instant::now();
         fill::<C>(&cluster.addresses(), 0..keys, VALUE_BYTES, 512).await?;
         let details = format!("MiB; filled at {}/s", figure(keys as f64 / start.elapsed().as_secs_f64()));
         tokio::time::sleep(SETTLE).await;
@@ -153,7 +156,8 @@ impl<'a> Round<'a> {
         for _ in 0..COLD_STARTS {
             cluster.restart()?;
             ready::<C>(&mut cluster).await?;
-            let (time, mib) = (cluster.started.elapsed(), machine::resident_mib(cluster.pids()[0])?);
+            let time = cluster.started.elapsed();
+            let mib = machine::resident_mib(cluster.pids()[0])?;
             verify::<C>(&cluster.addresses()[0], keys).await?;
             self.record(Row::ColdStart, Some(time.as_secs_f64()), &format!("s; then {mib:.0} MiB"));
         }

@@ -108,14 +108,16 @@ impl Points {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut untried = candidates.map(Vec::from_iter);
         untried.iter_mut().for_each(|points| points.shuffle(&mut random));
-        let (share, again) = (times * 3 / 10, times / 10);
+        let share = times * 3 / 10;
+        let again = times / 10;
         Points { untried, wanted: [share, times - 2 * share - again, share, again], ..Points::default() }
     }
 
     fn next(&mut self) -> Option<(When, Point)> {
         // The run has most points, so it gets what other kinds lack.
         for when in KINDS.into_iter().chain([When::Run]) {
-            let (wanted, untried) = (&mut self.wanted[when as usize], &mut self.untried[when as usize]);
+            let wanted = &mut self.wanted[when as usize];
+            let untried = &mut self.untried[when as usize];
             if let Some(point) = untried.pop_if(|_| *wanted > 0) {
                 *wanted -= 1;
                 return Some((when, point));
@@ -209,7 +211,8 @@ mod tests {
     /// Draws points, of which the first few of each kind are not reached.
     fn drawn(counts: [u32; 4], times: u64, unreached: u64) -> [usize; 4] {
         let kinds = KINDS.map(|when| points(&format!("{when:?}"), counts[when as usize]));
-        let (mut points, mut missed) = (Points::draw(kinds, times, 7), [0; 4]);
+        let mut points = Points::draw(kinds, times, 7);
+        let mut missed = [0; 4];
         let mut reached = BTreeSet::new();
         while let Some((when, point)) = points.next() {
             if missed[when as usize] < unreached {

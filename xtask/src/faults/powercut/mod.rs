@@ -78,7 +78,9 @@ async fn kill_with_strace(site: &mut Site) -> Result<()> {
 async fn cuts(asked: &Asked, disk: &Disk, sites: &mut [Site], tears: bool) -> Result<End> {
     let mut random = Xoshiro256PlusPlus::seed_from_u64(asked.options.seed);
     let begin = Instant::now();
-    let (mut in_recovery, mut tearing, mut torn) = (0, 0, 0);
+    let mut in_recovery = 0;
+    let mut tearing = 0;
+    let mut torn = 0;
     for number in 1..=asked.cuts {
         let tear = tears && random.random_bool(0.5);
         let under = if tear { strace::delaying(LATE) } else { Vec::new() };
@@ -117,7 +119,8 @@ async fn cuts(asked: &Asked, disk: &Disk, sites: &mut [Site], tears: bool) -> Re
             }
         }
         if number % LINE == 0 {
-            let (writes, time) = (acknowledged(sites), begin.elapsed());
+            let writes = acknowledged(sites);
+            let time = begin.elapsed();
             println!("powercut: {number} cuts, {writes} acknowledged writes, {torn} torn ends, {time:.0?}");
         }
     }
@@ -126,7 +129,9 @@ async fn cuts(asked: &Asked, disk: &Disk, sites: &mut [Site], tears: bool) -> Re
         site.check(true).await.context("at the end")?;
     }
     let sessions: u64 = sites.iter().map(|site| site.load.counts().sessions).sum();
-    let (cuts, writes, time) = (asked.cuts, acknowledged(sites), begin.elapsed());
+    let cuts = asked.cuts;
+    let writes = acknowledged(sites);
+    let time = begin.elapsed();
     println!("{cuts} power cuts: {writes} acknowledged writes, 0 lost ({sessions} sessions; {time:.0?})");
     println!("  {torn} starts on a torn end, after {tearing} cuts that were to tear a batch");
     println!("  {in_recovery} cuts right after a start");

@@ -54,7 +54,8 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
 /// without a run.
 fn count(events: &BTreeMap<&str, Vec<Event>>) -> (u64, u64) {
     // A task is its caller, the member that runs it, and its number.
-    let (mut runs, mut answered) = (BTreeMap::<(&str, &str, u64), u64>::new(), Vec::new());
+    let mut runs = BTreeMap::<(&str, &str, u64), u64>::new();
+    let mut answered = Vec::new();
     for (member, event) in events.iter().flat_map(|(id, events)| events.iter().map(|event| (*id, event))) {
         match event {
             Event::Ran(caller, number) => *runs.entry((caller, member, *number)).or_default() += 1,
@@ -74,8 +75,8 @@ mod tests {
 
     #[test]
     fn a_task_that_ran_twice_or_not_at_all_is_noticed() {
-        let (ran, answered) =
-            (|number| Event::Ran("ada".into(), number), |number| Event::Answered("bob".into(), number));
+        let ran = |number| Event::Ran("ada".into(), number);
+        let answered = |number| Event::Answered("bob".into(), number);
         let right =
             BTreeMap::from([("ada", vec![answered(1), answered(2)]), ("bob", vec![ran(1), ran(2), ran(3)])]);
         assert_eq!(count(&right), (2, 0));

@@ -54,7 +54,8 @@ pub(super) async fn fenced(stage: &mut Stage) -> Result {
     let measured = if is_free { "free" } else { "not free" };
     holders.stage.check("the last holder has given the lock back", measured, is_free);
     let done = holders.guarded.take_done();
-    let (measured, held) = (format!("{} writes since (d)", done.len()), !done.is_empty() && in_order(&done));
+    let measured = format!("{} writes since (d)", done.len());
+    let held = !done.is_empty() && in_order(&done);
     stage.check("the killed holder wrote nothing once the next had written", &measured, held);
     Ok(())
 }
@@ -82,7 +83,8 @@ impl<'a> Holders<'a> {
     }
 
     fn start(&self) -> Result<Process<Event>> {
-        let (timeout, port) = (format!("{}ms", SESSION.as_millis()), self.guarded.port.to_string());
+        let timeout = format!("{}ms", SESSION.as_millis());
+        let port = self.guarded.port.to_string();
         let mut arguments = vec!["demo-holder", "--session-timeout", &timeout, "--guarded", &port];
         arguments.extend(self.is_election.then_some("--election"));
         Process::start(self.stage, "a holder", &arguments)
@@ -112,7 +114,8 @@ impl<'a> Holders<'a> {
         let begin = Instant::now();
         old.process.signal(signal)?;
         let new = granted(waiter).await?;
-        let (token, after) = (new.token, milliseconds(new.since - begin));
+        let token = new.token;
+        let after = milliseconds(new.since - begin);
         let fate = if signal == Signal::KILL { "killed" } else { "stopped" };
         self.stage.step(&format!("the holder was {fate}; the next one has token {token}, and has written"));
         let sessions = format!("sessions last {} from the last contact", milliseconds(SESSION));
@@ -130,7 +133,9 @@ impl<'a> Holders<'a> {
         old.process.skip_arrived();
         let resumed = Instant::now();
         old.process.signal(Signal::CONT)?;
-        let (mut refused, mut lost, mut done_late) = (None, None, 0);
+        let mut refused = None;
+        let mut lost = None;
+        let mut done_late = 0;
         // One write may have been done before the stop, and its answer read after it.
         while (refused.is_none() || lost.is_none()) && done_late <= 1 {
             match old.process.next().await? {

@@ -26,7 +26,8 @@ type Change = MapChange<String, u64>;
 
 pub(super) async fn run(stage: &mut Stage) -> Result {
     stage.part("(g) a map is watched while the leader is killed under writes, one after another");
-    let (watching, writing) = (stage.connect().await?, stage.connect().await?);
+    let watching = stage.connect().await?;
+    let writing = stage.connect().await?;
     let map: Map = watching.map(WATCHED).await?;
     map.put(KEY, &BEGIN).await?;
     let watcher = tokio::spawn(watch(map.watch().await?));
@@ -95,7 +96,9 @@ struct Verdict {
 impl Verdict {
     fn of(writes: &[Outcome<u64>], seen: &[Change]) -> Self {
         let [acknowledged, unknown] = split(writes).map(|writes| BTreeSet::from_iter(writes.copied()));
-        let (mut number, mut version, mut verdict) = (BEGIN, None, Verdict::default());
+        let mut number = BEGIN;
+        let mut version = None;
+        let mut verdict = Verdict::default();
         let mut distinct = BTreeSet::new();
         for change in seen {
             let MapChange::Updated { key, old, new } = change else {

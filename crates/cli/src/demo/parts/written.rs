@@ -87,8 +87,10 @@ async fn every_server(stage: &mut Stage) -> Result<BTreeMap<String, String>> {
 /// (b) Kills the leader while a client writes. Returns the writes.
 async fn leader_killed(stage: &mut Stage) -> Result<Vec<Outcome<Write>>> {
     stage.part("(b) the leader is killed under a stream of writes");
-    let (atomix, mut writer) = (stage.connect().await?, Tasks::new());
-    let (keys, additions) = (atomix.map(KEYS).await?, atomix.long(ADDITIONS).await?);
+    let atomix = stage.connect().await?;
+    let mut writer = Tasks::new();
+    let keys = atomix.map(KEYS).await?;
+    let additions = atomix.long(ADDITIONS).await?;
     for task in 0..OUTSTANDING {
         writer.running.spawn(write(writer.log.clone(), keys.clone(), additions.clone(), task));
     }
@@ -99,10 +101,12 @@ async fn leader_killed(stage: &mut Stage) -> Result<Vec<Outcome<Write>>> {
     while kills.len() < ROUNDS && kills.iter().all(|kill| kill.from_table == 0) {
         kills.push(writer.kill_leader(stage, STRETCH).await?);
     }
-    let (writes, retries) = (writer.finish().await?, atomix.retries());
+    let writes = writer.finish().await?;
+    let retries = atomix.retries();
     session::close(&atomix, WAIT).await;
     let count = |wanted| writes.iter().filter(|outcome| outcome.write == wanted).count();
-    let (additions, done_twice) = (count(Write::Addition), count(Write::DoneTwice));
+    let additions = count(Write::Addition);
+    let done_twice = count(Write::DoneTwice);
     let keys = writes.len() - additions - done_twice;
     stage.step(&format!("the writer has finished: {keys} keys, {additions} additions"));
     let times: Vec<_> = writes.iter().filter(|write| write.is_acknowledged).map(|write| write.at).collect();

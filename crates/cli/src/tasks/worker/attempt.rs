@@ -76,7 +76,8 @@ impl<'a> Attempts<'a> {
     /// Runs the command for a task. Fails, and gives the task back, if the system refuses a process or a
     /// file.
     pub(super) async fn make(&self, task: TakenTask<Any>, mut shutdown: Shutdown) -> Result<End> {
-        let (path, id) = (&self.at.path, task.attempt().id());
+        let path = &self.at.path;
+        let id = task.attempt().id();
         let lost = |when: &str| End::Lost(failure!(LockLost, "task {id} of {path} was lost {when}"));
         let text = shown(&task, false);
         if let Some(misfit) = misfit(&text, task.attempt().key()) {

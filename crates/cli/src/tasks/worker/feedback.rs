@@ -60,7 +60,8 @@ impl Tail {
     pub(super) fn new() -> io::Result<(Self, OwnedFd)> {
         let (writer, mut reader) = pipe::pipe()?;
         let copying = tokio::spawn(async move {
-            let (mut tail, mut buffer) = (Vec::new(), vec![0; 1 << 16]);
+            let mut tail = Vec::new();
+            let mut buffer = vec![0; 1 << 16];
             while let Ok(length @ 1..) = reader.read(&mut buffer).await {
                 let _ = stderr::Writer.write_all(&buffer[..length]);
                 tail.extend_from_slice(&buffer[..length]);

@@ -181,7 +181,8 @@ impl Worker<'_> {
     /// Makes an attempt, and prints its end unless the task is done. Fails if other tasks would fare no
     /// better.
     async fn attempt(&self, task: TakenTask<Any>) -> Result {
-        let (id, number) = (task.attempt().id(), task.attempt().number());
+        let id = task.attempt().id();
+        let number = task.attempt().number();
         let end = match self.attempts.make(task, self.shutdown.clone()).await? {
             End::Exited { error: None, .. } => return Ok(()),
             End::Exited { error: Some(error), .. } => error,

@@ -17,7 +17,8 @@ fn jobs(map: &Map) -> Vec<(&'static str, Start<'_>)> {
             }) as Start<'_>)),*]
         };
     }
-    let (version, value) = (serde_version(1), "v");
+    let version = serde_version(1);
+    let value = "v";
     jobs! {
         "put": map.put("k", value),
         "put_if_absent": map.put_if_absent("k", value),
@@ -36,7 +37,8 @@ fn jobs(map: &Map) -> Vec<(&'static str, Start<'_>)> {
         "watch": map.watch(),
         "watch_key": map.watch_key("k"),
         "current entries, and a change": {
-            let (watch, map) = (map.watch(), map.clone());
+            let watch = map.watch();
+            let map = map.clone();
             async move {
                 let mut stream = watch.await.unwrap().current_first();
                 let shown = (stream.next().await, stream.next().await);
@@ -45,7 +47,8 @@ fn jobs(map: &Map) -> Vec<(&'static str, Start<'_>)> {
             }
         },
         "the current entry of one key, and a change": {
-            let (watch, map) = (map.watch_key("large"), map.clone());
+            let watch = map.watch_key("large");
+            let map = map.clone();
             async move {
                 let mut stream = watch.await.unwrap().current_first();
                 let shown = stream.next().await;

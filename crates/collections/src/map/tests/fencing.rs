@@ -27,7 +27,8 @@ fn granted(lock: &DistributedLock) -> FencingToken {
 }
 
 fn out_of_date(guard: &FencingToken, greatest: &FencingToken) -> MapError {
-    let (token, greatest) = (guard.token, greatest.token);
+    let token = guard.token;
+    let greatest = greatest.token;
     MapError::Fenced(FenceRefusal::OutOfDate { token, greatest })
 }
 
@@ -35,7 +36,8 @@ fn out_of_date(guard: &FencingToken, greatest: &FencingToken) -> MapError {
 fn all_writes_of_a_holder_are_refused_once_the_lock_has_a_later_one() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
-    let (adas, bobs) = (map::<u8>(&ada), map::<u8>(&bob));
+    let adas = map::<u8>(&ada);
+    let bobs = map::<u8>(&bob);
     let lock = lock(&ada, "/lock");
     let first = granted(&lock);
     let fenced = adas.fenced(&first);
@@ -69,7 +71,8 @@ fn tokens_are_recorded_from_the_first_fenced_handle_on() {
     let session = loopback().session();
     let map = map::<u8>(&session);
     let [idle, held] = ["/idle", "/held"].map(|path| ready(DistributedLock::open(&session, path)).unwrap());
-    let (given_back, guard) = (granted(&idle), ready(held.lock()).unwrap());
+    let given_back = granted(&idle);
+    let guard = ready(held.lock()).unwrap();
     let fenced = map.fenced(&guard);
     drop(guard);
     assert_eq!(ready(fenced.put("k", &1)), Ok(None));

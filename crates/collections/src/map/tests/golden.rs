@@ -15,7 +15,9 @@ where
 
 #[test]
 fn golden_bytes_of_operations() {
-    let (key, value, version) = (bytes(b"k"), bytes(b"val"), Index(300));
+    let key = bytes(b"k");
+    let value = bytes(b"val");
+    let version = Index(300);
     check_golden(Put { key: key.clone(), value: value.clone() }, b"\x01k\x03val");
     check_golden(PutIfAbsent { key: key.clone(), value: value.clone() }, b"\x01k\x03val");
     check_golden(Replace { key: key.clone(), value: value.clone() }, b"\x01k\x03val");
@@ -86,7 +88,9 @@ fn golden_bytes_of_replies() {
 
 #[test]
 fn golden_bytes_of_fenced_operations() {
-    let (key, value, version) = (bytes(b"k"), bytes(b"val"), Index(300));
+    let key = bytes(b"k");
+    let value = bytes(b"val");
+    let version = Index(300);
     let token = FencingToken { lock: ResourceId(5), token: Index(300) };
     check_golden(
         Fenced { token, operation: Put { key: key.clone(), value: value.clone() } },

@@ -168,7 +168,8 @@ fn entries_are_read_in_pages_that_fit_into_a_frame() {
     assert!(entries.iter().map(|(key, _)| key).eq(&expected));
 
     let handle = handle(&session);
-    let (mut after, mut pages) = (None, 0);
+    let mut after = None;
+    let mut pages = 0;
     loop {
         let (_, page) = ready(handle.query(&Entries { after }, Consistency::Linearizable)).unwrap();
         pages += 1;
@@ -197,7 +198,8 @@ fn writes_take_effect_in_the_order_of_calls() {
 #[test]
 fn a_value_of_another_type_is_reported_and_the_write_is_done() {
     let session = loopback().session();
-    let (words, numbers) = (map::<String>(&session), map::<u8>(&session));
+    let words = map::<String>(&session);
+    let numbers = map::<u8>(&session);
     ready(words.put("k", "a word")).unwrap();
     let error = ready(numbers.get("k")).unwrap_err();
     assert_eq!(error, MapError::Resource(ResourceError::Undecodable));

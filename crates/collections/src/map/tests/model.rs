@@ -160,7 +160,8 @@ impl Watched {
                 None => map.watch().await,
             }
         });
-        let (mut stream, mut expected) = (stream.unwrap(), Vec::new());
+        let mut stream = stream.unwrap();
+        let mut expected = Vec::new();
         if current_first {
             stream = stream.current_first();
             let held = model.iter().filter(|(held, _)| key.is_none_or(|key| key == **held));
@@ -201,9 +202,11 @@ proptest! {
                 false => ready(DistributedMap::open(&session, "/map")).unwrap(),
             }
         });
-        let (mut model, mut streams) = (Model::new(), Vec::<Watched>::new());
+        let mut model = Model::new();
+        let mut streams = Vec::<Watched>::new();
         for (client, step) in &steps {
-            let (map, before) = (&maps[usize::from(*client)], model.clone());
+            let map = &maps[usize::from(*client)];
+            let before = model.clone();
             check(&loopback, map, &mut model, step);
             if let Some(change) = change(&before, &model, step, index(&loopback)) {
                 streams.iter_mut().for_each(|watched| watched.expect(&before, &change));

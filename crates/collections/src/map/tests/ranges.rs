@@ -42,7 +42,8 @@ fn keys() -> impl Strategy<Value = Keys> {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let (value, ttl) = (|| 0u16..4, || proptest::option::of(1u64..4));
+    let value = || 0u16..4;
+    let ttl = || proptest::option::of(1u64..4);
     prop_oneof![
         6 => (key(), value(), ttl()).prop_map(|(key, value, ttl)| Step::Put(key, value, ttl)),
         2 => (key(), value(), ttl()).prop_map(|(key, value, ttl)| Step::PutIfAbsent(key, value, ttl)),
@@ -144,7 +145,9 @@ proptest! {
         let loopback = loopback();
         let maps = [(), ()].map(|()| ready(Numbers::open(&loopback.session(), "/map")).unwrap());
         let views = maps.each_ref().map(|map| ready(map.view()).unwrap());
-        let (mut model, mut now, mut copy) = (Model::new(), 0, BTreeMap::new());
+        let mut model = Model::new();
+        let mut now = 0;
+        let mut copy = BTreeMap::new();
         let mut stream = ready(maps[0].watch_range(watched)).unwrap().current_first();
         for (client, step) in &steps {
             check(&loopback, &maps[usize::from(*client)], &mut model, &mut now, step);

@@ -31,7 +31,8 @@ struct Network {
 
 impl Slow {
     pub(super) fn new(loopback: &Loopback, late_commands: bool) -> Arc<Self> {
-        let (inner, state) = (loopback.session(), Mutex::default());
+        let inner = loopback.session();
+        let state = Mutex::default();
         Arc::new(Slow { inner, late_commands, state })
     }
 

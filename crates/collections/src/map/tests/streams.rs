@@ -113,9 +113,10 @@ fn items(stream: &mut Resubscribing<MapChange<String, u8>, WatchEnd>) -> Vec<Str
 #[test]
 fn s14_a_stream_subscribes_again_after_a_recovery_and_after_lagging() {
     let loopback = loopback();
-    let (client, other) = (loopback.recovering(), loopback.session());
-    let (writer, reader) =
-        (map::<u8>(&other), map::<u8>(&(client.clone() as Arc<dyn Session>)).with_queue(1));
+    let client = loopback.recovering();
+    let other = loopback.session();
+    let writer = map::<u8>(&other);
+    let reader = map::<u8>(&(client.clone() as Arc<dyn Session>)).with_queue(1);
     let put = |key| ready(writer.put(key, &1)).unwrap();
     let mut plain = ready(reader.watch()).unwrap().resubscribing();
     let mut current = ready(reader.watch()).unwrap().current_first().resubscribing();

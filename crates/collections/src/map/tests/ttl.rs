@@ -19,7 +19,8 @@ proptest! {
         let map: DistributedMap<u8, u8> = ready(DistributedMap::open(&loopback.session(), "/map")).unwrap();
         let mut model = Ttl::Absent;
         for (step, seconds) in steps {
-            let (ttl, exists) = (SECOND * seconds, model != Ttl::Absent);
+            let ttl = SECOND * seconds;
+            let exists = model != Ttl::Absent;
             let kept_or = |new| if exists { model } else { new };
             let if_exists = |new| if exists { new } else { Ttl::Absent };
             model = match step {
@@ -62,7 +63,9 @@ fn an_earlier_holder_changes_no_deadline() {
         ready(DistributedMultiMap::open(&session, "/multimap")).unwrap();
     let lock = ready(DistributedLock::open(&session, "/lock")).unwrap();
     let guard = ready(lock.lock()).unwrap();
-    let (map, set, multimap) = (map.fenced(&guard), set.fenced(&guard), multimap.fenced(&guard));
+    let map = map.fenced(&guard);
+    let set = set.fenced(&guard);
+    let multimap = multimap.fenced(&guard);
     let calls = |ttl| {
         [
             ready(map.with_ttl(ttl).keeping_ttl().put(&0, &0)).map(|before| before.is_none()),

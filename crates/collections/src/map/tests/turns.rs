@@ -55,8 +55,9 @@ fn turns_come_in_order_of_arrival_and_survive_a_snapshot() {
     let stuck = Stuck::new();
     let [a, b, c] = [(); 3].map(|()| stuck.map());
     let mut changes = ready(a.watch_key(&0)).unwrap();
-    let (mut first, mut dropped, mut last) =
-        (pin!(a.update(&0, raise)), Box::pin(b.update(&0, raise)), pin!(c.update(&0, raise)));
+    let mut first = pin!(a.update(&0, raise));
+    let mut dropped = Box::pin(b.update(&0, raise));
+    let mut last = pin!(c.update(&0, raise));
     assert!(
         poll(first.as_mut()).is_pending()
             && poll(dropped.as_mut()).is_pending()
@@ -87,7 +88,8 @@ fn a_waiting_update_learns_of_a_deletion_and_of_the_end_of_its_session() {
     let stuck = Stuck::new();
     let session = stuck.loopback.session();
     let (map, other) = (stuck.map(), ready(DistributedMap::<u8, u8>::open(&session, "/map")).unwrap());
-    let (mut deleted, mut ended) = (pin!(map.update(&0, raise)), pin!(other.update(&0, raise)));
+    let mut deleted = pin!(map.update(&0, raise));
+    let mut ended = pin!(other.update(&0, raise));
     assert!(poll(deleted.as_mut()).is_pending() && poll(ended.as_mut()).is_pending());
     stuck.loopback.close(session.id());
     assert!(ready(ended).unwrap_err().is_not_done());

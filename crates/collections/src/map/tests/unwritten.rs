@@ -113,7 +113,9 @@ fn left_at_the_servers(loopback: &Loopback) -> (u8, bool) {
 fn the_instances_of_a_deleted_map_go_with_their_last_handles() {
     let loopback = Loopback::new(register(Registry::new()));
     let (ada, bob) = (loopback.session(), loopback.session());
-    let (first, second, other) = (open(&ada), open(&ada), open(&bob));
+    let first = open(&ada);
+    let second = open(&ada);
+    let other = open(&bob);
     ready(delete(&bob, "/map", false)).unwrap();
     drop(first);
     assert_eq!(left_at_the_servers(&loopback), (2, true));

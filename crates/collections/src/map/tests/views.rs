@@ -57,7 +57,8 @@ fn a_view_that_can_not_catch_up_says_so() {
 #[test]
 fn a_recovery_is_a_change_only_if_the_entries_differ() {
     let loopback = loopback();
-    let (client, writer) = (loopback.recovering(), table::<u8>(&loopback.session()));
+    let client = loopback.recovering();
+    let writer = table::<u8>(&loopback.session());
     ready(writer.put("a", &1)).unwrap();
     let view = ready(table::<u8>(&(client.clone() as Arc<dyn Session>)).view()).unwrap();
     for writes in [false, true] {
@@ -74,7 +75,8 @@ fn a_recovery_is_a_change_only_if_the_entries_differ() {
 #[tokio::test]
 async fn a_view_that_has_missed_events_catches_up_although_no_task_waits() {
     let loopback = loopback();
-    let (slow, writer) = (loopback.session(), table::<String>(&loopback.session()));
+    let slow = loopback.session();
+    let writer = table::<String>(&loopback.session());
     let view = table::<String>(&slow).view().await.unwrap();
     loopback.mute(slow.id());
     for _ in 0..20 {

@@ -121,8 +121,10 @@ fn a_stream_of_a_key_gets_a_clearing_only_if_the_key_was_present() {
     let (ada, bob) = (map::<u8>(&loopback.session()), map::<u8>(&loopback.session()));
     ready(ada.put("a", &1)).unwrap();
     // The first three streams share an instance, which gets the clearing because of the first two.
-    let (mut all, mut of_a) = (ready(ada.watch()).unwrap(), ready(ada.watch_key("a")).unwrap());
-    let (mut of_b, mut of_c) = (ready(ada.watch_key("b")).unwrap(), ready(bob.watch_key("c")).unwrap());
+    let mut all = ready(ada.watch()).unwrap();
+    let mut of_a = ready(ada.watch_key("a")).unwrap();
+    let mut of_b = ready(ada.watch_key("b")).unwrap();
+    let mut of_c = ready(bob.watch_key("c")).unwrap();
     ready(bob.put("b", &2)).unwrap();
     ready(bob.remove("b")).unwrap();
     ready(bob.clear()).unwrap();
@@ -202,8 +204,10 @@ fn a_full_queue_ends_only_its_own_stream() {
 fn a_stream_ends_with_its_session_after_the_queued_changes() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
-    let (adas, bobs) = (map::<u8>(&ada), map::<u8>(&bob));
-    let (mut changes, mut others) = (ready(adas.watch()).unwrap(), ready(bobs.watch()).unwrap());
+    let adas = map::<u8>(&ada);
+    let bobs = map::<u8>(&bob);
+    let mut changes = ready(adas.watch()).unwrap();
+    let mut others = ready(bobs.watch()).unwrap();
     ready(bobs.put("k", &1)).unwrap();
     loopback.expire(ada.id());
     ready(bobs.put("k", &2)).unwrap();
@@ -220,8 +224,10 @@ fn a_stream_ends_with_its_session_after_the_queued_changes() {
 fn m1_a_stream_ends_when_the_map_is_deleted() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
-    let (adas, bobs) = (map::<u8>(&ada), map::<u8>(&bob));
-    let (mut all, mut of_k) = (ready(adas.watch()).unwrap(), ready(bobs.watch_key("k")).unwrap());
+    let adas = map::<u8>(&ada);
+    let bobs = map::<u8>(&bob);
+    let mut all = ready(adas.watch()).unwrap();
+    let mut of_k = ready(bobs.watch_key("k")).unwrap();
     ready(adas.put("a", &1)).unwrap();
     assert_eq!(ready(management::delete(&ada, "/map", false)), Ok(Deleted::Gone));
     let anew = map::<u8>(&bob);
@@ -236,8 +242,10 @@ fn m1_a_stream_ends_when_the_map_is_deleted() {
 #[test]
 fn a_value_of_another_type_ends_the_stream_with_an_error() {
     let session = loopback().session();
-    let (words, numbers) = (map::<String>(&session), map::<u8>(&session));
-    let (mut changes, mut of_words) = (ready(numbers.watch()).unwrap(), ready(words.watch()).unwrap());
+    let words = map::<String>(&session);
+    let numbers = map::<u8>(&session);
+    let mut changes = ready(numbers.watch()).unwrap();
+    let mut of_words = ready(words.watch()).unwrap();
     ready(words.put("k", "a word")).unwrap();
     assert_eq!(short(&mut changes), ["Undecodable"]);
     assert_eq!(taken(&mut of_words).len(), 1);
@@ -265,7 +273,8 @@ fn the_stream_trait_yields_the_error_once_and_then_none() {
 fn the_number_of_watches_is_limited() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
-    let (adas, bobs) = (handle(&ada), map::<u8>(&bob));
+    let adas = handle(&ada);
+    let bobs = map::<u8>(&bob);
     for _ in 0..MOST_WATCHES {
         watch_by_hand(&adas).unwrap();
     }
@@ -282,7 +291,8 @@ fn the_number_of_watches_is_limited() {
 fn s9_the_watches_of_an_ended_session_are_removed_in_slices() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
-    let (adas, bobs) = (handle(&ada), map::<u8>(&bob));
+    let adas = handle(&ada);
+    let bobs = map::<u8>(&bob);
     let mut changes = ready(bobs.watch()).unwrap();
     for _ in 0..300 {
         watch_by_hand(&adas).unwrap();
@@ -301,7 +311,8 @@ fn s9_the_watches_of_an_ended_session_are_removed_in_slices() {
 fn unwatching_is_idempotent_and_affects_only_the_own_watch() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
-    let (adas, bobs) = (handle(&ada), handle(&bob));
+    let adas = handle(&ada);
+    let bobs = handle(&bob);
     watch_by_hand(&adas).unwrap();
     watch_by_hand(&bobs).unwrap();
     // In both sessions, the first command opened the map, and the second registered the watch.
@@ -417,7 +428,8 @@ fn streams_can_be_sent_between_threads() {
     let session = loopback().session();
     let handle = handle(&session);
     let map = DistributedMap::<String, u8>::from_handle(handle);
-    let (watch, of_key) = (map.watch(), map.watch_key("k"));
+    let watch = map.watch();
+    let of_key = map.watch_key("k");
     let watch = Box::pin(watch);
     sent(&watch);
     sent(&Box::pin(of_key));

@@ -194,7 +194,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let (queue, name) = (self.requests().clone(), name.to_owned());
+        let queue = self.requests().clone();
+        let name = name.to_owned();
         let task = self.new_task(task, schedule.options.clone());
         async move { run(&queue, &name, &schedule, &task?).await }
     }

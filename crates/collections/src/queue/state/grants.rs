@@ -130,7 +130,8 @@ impl Queue {
 
     /// Gives the next task to a request. A late owner of the task loses it.
     fn hand_out(&mut self, cx: &mut Context<'_>, taker: Caller, claim: Option<Reader>) -> Option<Item> {
-        let (now, reader) = (cx.time(), claim.unwrap_or(Reader::ANY));
+        let now = cx.time();
+        let reader = claim.unwrap_or(Reader::ANY);
         let id = self.waiting.next(reader, now)?;
         let mut task = self.waiting.remove(id)?;
         self.revoke(cx, id);
@@ -144,9 +145,10 @@ impl Queue {
         }
         let mut item = task.item.clone();
         if let Some(Lease { token, .. }) = lease {
-            let (is_last, has_more) =
-                (self.has_no_attempt_left(&task), self.waiting.next(reader, now).is_some());
-            let (key, tick) = (task.key().map(str::to_owned), task.tick());
+            let is_last = self.has_no_attempt_left(&task);
+            let has_more = self.waiting.next(reader, now).is_some();
+            let key = task.key().map(str::to_owned);
+            let tick = task.tick();
             let ticket = Ticket {
                 id,
                 token,

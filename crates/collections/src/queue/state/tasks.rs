@@ -170,7 +170,8 @@ impl Answer<Count> for Queue {
     fn answer(&self, cx: &QueryContext, _: Count) -> TaskCounts {
         let [waiting, in_hand, dead] = self.lengths();
         let (delayed, unreadable) = self.waiting.held_back(cx.time());
-        let (delayed, unreadable) = (delayed as u64, unreadable as u64);
+        let delayed = delayed as u64;
+        let unreadable = unreadable as u64;
         TaskCounts { due: waiting - delayed - unreadable, delayed, unreadable, in_hand, dead }
     }
 }

@@ -25,7 +25,8 @@ struct Place {
 
 impl Place {
     fn of(id: Index, task: &Task) -> Self {
-        let (priority, due) = (Reverse(task.details.priority), task.details.due);
+        let priority = Reverse(task.details.priority);
+        let due = task.details.due;
         Place { priority, decliners: task.decliners(), due, id }
     }
 
@@ -99,7 +100,8 @@ impl Waiting {
     /// Counts the tasks that are delayed, and those that a worker could not decode. The cost grows with both
     /// numbers.
     pub(super) fn held_back(&self, now: ClusterTime) -> (usize, usize) {
-        let (mut delayed, mut unreadable) = (0, 0);
+        let mut delayed = 0;
+        let mut unreadable = 0;
         for head in self.heads() {
             if head.decliners.is_empty() {
                 delayed +=

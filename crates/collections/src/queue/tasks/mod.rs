@@ -174,7 +174,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// # Errors
     /// *not done*.
     pub async fn dead(&self) -> Result<Vec<DeadTask<T>>, QueueError> {
-        let (mut dead, mut after) = (Vec::new(), Index::ZERO);
+        let mut dead = Vec::new();
+        let mut after = Index::ZERO;
         loop {
             let page = self.handle().query(&Dead { after }, Consistency::Linearizable).await?.1;
             let Some((last, _)) = page.last() else { return Ok(dead) };

@@ -39,7 +39,9 @@ pub(super) fn open(
 async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<(), ResourceError> {
     let found = declare(handle, wanted).await?;
     let Some(wanted) = wanted.filter(|wanted| *wanted != found) else { return Ok(()) };
-    let (path, wanted, found) = (handle.path().to_owned(), brief(wanted), brief(found));
+    let path = handle.path().to_owned();
+    let wanted = brief(wanted);
+    let found = brief(found);
     if !survey(handle).await?.is_configured {
         return Err(ResourceError::OtherConfiguration { path, wanted, found });
     }

@@ -172,7 +172,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
 
 /// Divides tasks among commands.
 fn batches(tasks: Vec<NewTask>, most_bytes: usize) -> Vec<Vec<NewTask>> {
-    let (mut batches, mut bytes) = (Vec::<Vec<NewTask>>::new(), 0);
+    let mut batches = Vec::<Vec<NewTask>>::new();
+    let mut bytes = 0;
     for task in tasks {
         let size = task.value.len() + task.key.as_ref().map_or(0, String::len);
         match batches.last_mut().filter(|last| last.len() < BATCH_TASKS && bytes + size <= most_bytes) {
@@ -191,7 +192,9 @@ fn batches(tasks: Vec<NewTask>, most_bytes: usize) -> Vec<Vec<NewTask>> {
 
 /// Waits for commands, each with its number of tasks.
 async fn results(commands: Vec<(usize, Enqueuing)>) -> Result<Vec<Submitted>, QueueError> {
-    let (mut submitted, mut failed, mut position) = (Vec::new(), None::<(usize, QueueError)>, 0);
+    let mut submitted = Vec::new();
+    let mut failed = None::<(usize, QueueError)>;
+    let mut position = 0;
     let mut is_any_unknown = false;
     for (tasks, command) in commands {
         match command.reply::<QueueError>().await.and_then(|reply| Ok(reply?)) {

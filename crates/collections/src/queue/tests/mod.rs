@@ -319,7 +319,8 @@ fn who_submits_a_task_learns_what_becomes_of_it() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
     let open = |session| ready(Numbers::open(session, "/q", settings())).unwrap();
-    let (tasks, workers) = (open(&ada), open(&bob));
+    let tasks = open(&ada);
+    let workers = open(&bob);
     let mut waiting: Vec<_> = (0..4).map(|task| Box::pin(tasks.submit_and_wait(&task))).collect();
     let mut work = pin!(workers.work(async |task: u8| if task == 1 { Err("no") } else { Ok(()) }));
     for _ in 0..ATTEMPTS {
@@ -345,7 +346,8 @@ fn a_task_stays_when_its_submitter_has_gone() {
     loopback.close(ada.id());
     let mut done = Vec::new();
     {
-        let (workers, done) = (open(&bob), &mut done);
+        let workers = open(&bob);
+        let done = &mut done;
         let mut work = pin!(workers.work(async |task| {
             done.push(task);
             Ok::<(), ()>(())
@@ -390,7 +392,8 @@ fn large_items_wait_for_a_congested_client_and_hold_up_no_other() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
     let open = |session| ready(DistributedQueue::<String>::open(session, "/q")).unwrap();
-    let (slow, quick) = (open(&ada), open(&bob));
+    let slow = open(&ada);
+    let quick = open(&bob);
     let takes: Vec<_> = (0..20).map(|_| slow.take()).collect();
     loopback.mute(ada.id());
     for number in 0..21 {

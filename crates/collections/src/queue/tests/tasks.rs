@@ -100,7 +100,8 @@ fn a_handler_extends_its_time_up_to_the_limit_and_is_then_cancelled() {
     let loopback = loopback();
     let tasks = numbers(&loopback, defaults().patience(SECOND).time_limit(5 * SECOND).attempts(2));
     ready(tasks.submit(&1)).unwrap();
-    let (attempts, alive) = (RefCell::new(Vec::new()), std::rc::Rc::new(()));
+    let attempts = RefCell::new(Vec::new());
+    let alive = std::rc::Rc::new(());
     let mut worker = pin!(tasks.worker().run(async |_, attempt| {
         let _alive = alive.clone();
         attempts.borrow_mut().push(attempt);
@@ -179,7 +180,8 @@ fn a_task_that_does_not_decode_waits_for_a_worker_that_can() {
         Mail,
         Text,
     }
-    let (loopback, settings) = (loopback(), defaults().attempts(1));
+    let loopback = loopback();
+    let settings = defaults().attempts(1);
     let new: DistributedTaskQueue<New> =
         ready(DistributedTaskQueue::open(&loopback.session(), "/q", settings)).unwrap();
     let old = [(); 6]
@@ -214,7 +216,8 @@ fn a_task_that_does_not_decode_waits_for_a_worker_that_can() {
 #[test]
 fn settings_outlast_an_empty_queue_until_an_opening_or_a_call_replaces_them() {
     let loopback = loopback();
-    let (session, three) = (loopback.session(), defaults().attempts(3).time_limit(SECOND));
+    let session = loopback.session();
+    let three = defaults().attempts(3).time_limit(SECOND);
     let found =
         || ready(ready(DistributedQueue::<u8>::open(&session, "/q")).unwrap().inspect()).unwrap().settings;
     drop(numbers(&loopback, three));
@@ -298,7 +301,9 @@ fn a_task_that_ends_its_process_dies_alone() {
     let tasks = numbers(&loopback, defaults().attempts(3).backoff(MS, MS));
     ready(tasks.submit_all(0..8)).unwrap();
     for _ in 0..3 {
-        let (session, has_crashed, finish) = (loopback.session(), Cell::new(false), Notify::new());
+        let session = loopback.session();
+        let has_crashed = Cell::new(false);
+        let finish = Notify::new();
         let restarted = ready(Numbers::open(&session, "/q", defaults().attempts(3).backoff(MS, MS))).unwrap();
         let mut worker = pin!(restarted.worker().concurrency(8).run(async |task, _| {
             has_crashed.set(has_crashed.get() || task == 3);
@@ -329,7 +334,8 @@ fn many_tasks_take_several_commands_and_tell_how_far_they_came() {
     assert!(
         ready(tasks.submit_with(&7, TaskOptions::new().key("k".repeat(1_025)))).unwrap_err().is_not_done()
     );
-    let (mut listed, mut after) = (0, None);
+    let mut listed = 0;
+    let mut after = None;
     while let page @ [.., last] = &ready(tasks.list(TaskState::Waiting, after)).unwrap()[..] {
         (listed, after) = (listed + page.len(), Some(last.id));
     }
@@ -397,7 +403,8 @@ fn workers_can_be_spawned_whatever_they_borrow() {
     let tasks = ready(DistributedTaskQueue::<String>::open(&session, "/q", defaults())).unwrap();
     let sent: DistributedMap<String, bool> = ready(DistributedMap::open(&session, "/sent")).unwrap();
     spawn(async move {
-        let (host, mut count) = (String::from("localhost"), 0);
+        let host = String::from("localhost");
+        let mut count = 0;
         let host = host.as_str();
         let _ = tasks
             .work(async |address: String| sent.put(&address, &true).await.map(|_| count += host.len()))
@@ -417,7 +424,8 @@ fn workers_can_be_spawned_whatever_they_borrow() {
 
 #[test]
 fn the_bytes_of_task_operations_never_change() {
-    let (request, key) = (Sequence(7), Some(String::from("k")));
+    let request = Sequence(7);
+    let key = Some(String::from("k"));
     let settings = defaults().attempts(3).backoff(MS, 2 * MS).time_limit(5 * MS);
     let task = NewTask { value: Bytes::from_static(b"v"), delay_ms: 4, priority: -1, key: key.clone() };
     let retries = [
@@ -462,7 +470,8 @@ fn the_bytes_of_task_operations_never_change() {
     let _late = take(&tasks);
     loopback.advance(MS);
     let _in_hand = take(&tasks);
-    let (queue, linearizable) = (tasks.handle(), crate::Consistency::Linearizable);
+    let queue = tasks.handle();
+    let linearizable = crate::Consistency::Linearizable;
     let tick = Tick { name: "n".into(), text: "t".into(), span: Span { from: 1, to: 2 }, task: None };
     let replies = (
         submitted,

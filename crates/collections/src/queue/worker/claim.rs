@@ -50,7 +50,8 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
         wait: Wait,
         until: Option<LocalTime>,
     ) -> impl Future<Output = Result<Claimed, Denied>> + Send + use<T> {
-        let (queue, phase) = (self.requests().clone(), claimant.phase.clone());
+        let queue = self.requests().clone();
+        let phase = claimant.phase.clone();
         let reader = self.reader.get().copied().unwrap_or(Reader::ANY);
         let request = queue.request_from(claimant.location, &Claim { wait, reader }, until);
         async move {
@@ -141,7 +142,8 @@ impl Claimed {
         };
         // The loss drops the handler, whose destructors may panic too.
         let Ok(Ok(result)) = unless_panic(self.hold.run(handling)).await else {
-            let (queue, task) = (self.attempt.0.queue.path(), self.attempt.id().0);
+            let queue = self.attempt.0.queue.path();
+            let task = self.attempt.id().0;
             tracing::warn!(
                 queue,
                 task,
@@ -175,8 +177,9 @@ impl Claimed {
 
     /// Logs a failure, and returns the command that reports it.
     pub(super) fn failing(&self, Failure { text, retry }: Failure) -> Fail {
-        let (queue, task, attempt) =
-            (self.attempt.0.queue.path(), self.attempt.id().0, self.attempt.number());
+        let queue = self.attempt.0.queue.path();
+        let task = self.attempt.id().0;
+        let attempt = self.attempt.number();
         if !matches!(retry, Retry::Postponed(_)) {
             tracing::warn!(queue, task, attempt, error = text, "a worker has not done its task");
         }

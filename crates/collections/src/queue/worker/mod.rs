@@ -150,8 +150,10 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
     ) -> Result<(), QueueError> {
         let (phase, receiver) = watch::channel(Phase::Running);
         let claimant = Claimant { location: self.location, phase: Some(receiver) };
-        let (mut stop, mut window) = (pin!(stop), Window { size: 1, most: self.concurrency });
-        let (mut claims, mut running) = (FuturesUnordered::new(), Running::new());
+        let mut stop = pin!(stop);
+        let mut window = Window { size: 1, most: self.concurrency };
+        let mut claims = FuturesUnordered::new();
+        let mut running = Running::new();
         let mut quarantine = None::<BoxFuture<'_, ()>>;
         let end = poll_fn(|cx| {
             if stop.as_mut().poll(cx).is_ready() {

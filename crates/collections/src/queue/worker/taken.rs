@@ -102,7 +102,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         location: &'static Location<'static>,
         deadline: Option<LocalTime>,
     ) -> impl Future<Output = Result<TakenTask<T>, Denied>> + Send + use<T> {
-        let (tasks, claimant) = (self.clone(), Claimant { location, phase: None });
+        let tasks = self.clone();
+        let claimant = Claimant { location, phase: None };
         let claim = move |tasks: &Self| match deadline
             .map(|deadline| deadline.since(tasks.handle().session().now()))
         {

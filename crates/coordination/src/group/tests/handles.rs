@@ -34,7 +34,8 @@ fn a_handle_of_an_earlier_membership_does_not_keep_the_next_one() {
 #[test]
 fn serving_through_another_handle_keeps_the_membership() {
     let loopback = loopback();
-    let (session, watching) = (loopback.session(), open(&loopback.session()));
+    let session = loopback.session();
+    let watching = open(&loopback.session());
     let serving = open(&session).serve(doubling(&Arc::default()));
     ready(open(&session).join()).unwrap();
     assert_eq!(data_of(&watching).len(), 1);
@@ -116,7 +117,8 @@ fn a_silent_client_that_does_not_follow_the_members_delays_nothing() {
         let others = [0; 2].map(|_| open(&loopback.session()));
         others.iter().for_each(|other| drop(ready(other.join_with(&"x".repeat(bytes))).unwrap()));
         let session = loopback.session();
-        let (bystander, service) = (open(&session), open(&loopback.session()));
+        let bystander = open(&session);
+        let service = open(&loopback.session());
         assert_eq!(data_of(&bystander).len(), 2);
         let _list = look(&bystander);
         loopback.mute(session.id());
@@ -129,7 +131,8 @@ fn a_silent_client_that_does_not_follow_the_members_delays_nothing() {
 #[tokio::test]
 async fn a_view_for_each_request_shares_one_copy_until_the_second_ends() {
     let loopback = loopback();
-    let (session, service) = (loopback.session(), open(&loopback.session()));
+    let session = loopback.session();
+    let service = open(&loopback.session());
     let group = open(&session);
     for request in 1..=20 {
         let before = loopback.applied().0;
@@ -148,7 +151,8 @@ fn each_copy_of_the_members_remembers_a_change() {
     let (group, other) = (open(&loopback.session()), open(&loopback.session()));
     let first = ready(group.view()).unwrap();
     ready(other.join()).unwrap();
-    let (clone, later) = (first.clone(), ready(group.view()).unwrap());
+    let clone = first.clone();
+    let later = ready(group.view()).unwrap();
     assert_eq!((ready(first.changed()), ready(clone.changed())), (Ok(()), Ok(())));
     assert!(poll(&mut pin!(first.changed())).is_pending() && poll(&mut pin!(later.changed())).is_pending());
     assert_eq!(ready(delete(&loopback.session(), "/group", true)), Ok(Deleted::Gone));
@@ -158,7 +162,8 @@ fn each_copy_of_the_members_remembers_a_change() {
 #[test]
 fn every_duration_may_be_the_largest() {
     let loopback = loopback();
-    let (session, watching) = (loopback.session(), open(&loopback.session()));
+    let session = loopback.session();
+    let watching = open(&loopback.session());
     let group = open(&session).forget_after(Duration::MAX);
     ready(group.join_as("x", &String::new())).unwrap();
     let member = ready(watching.members()).unwrap().remove(0);

@@ -58,7 +58,8 @@ fn doubling(runs: &Arc<Mutex<Vec<u64>>>) -> Tasks {
 fn existing_members_are_notified_prior_to_that_members_join_completing() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
-    let (watching, joining) = (open(&ada), open(&bob));
+    let watching = open(&ada);
+    let joining = open(&bob);
     let members = ready(watching.view()).unwrap();
     loopback.mute(ada.id());
     let data = "b".to_owned();
@@ -74,9 +75,11 @@ fn existing_members_are_notified_prior_to_that_members_join_completing() {
 fn when_a_members_session_is_disconnected_remaining_members_will_be_notified_that_it_has_left() {
     let loopback = loopback();
     let session = loopback.session();
-    let (remaining, member) = (open(&loopback.session()), open(&session));
+    let remaining = open(&loopback.session());
+    let member = open(&session);
     ready(remaining.join()).unwrap();
-    let (mut joined, mut left) = (ready(remaining.on_join()).unwrap(), ready(remaining.on_leave()).unwrap());
+    let mut joined = ready(remaining.on_join()).unwrap();
+    let mut left = ready(remaining.on_leave()).unwrap();
     for ends in [false, true] {
         let id = ready(member.join()).unwrap().id().to_owned();
         assert_eq!(ready(joined.next()).unwrap().id(), id);
@@ -94,7 +97,8 @@ fn when_a_members_session_is_disconnected_remaining_members_will_be_notified_tha
 fn a_watcher_that_does_not_answer_delays_a_join_by_its_session_timeout() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
-    let (watching, joining) = (open(&ada), open(&bob));
+    let watching = open(&ada);
+    let joining = open(&bob);
     let _members = ready(watching.view()).unwrap();
     loopback.mute(ada.id());
     let data = String::new();
@@ -108,7 +112,8 @@ fn a_watcher_that_does_not_answer_delays_a_join_by_its_session_timeout() {
 fn a_dropped_join_leaves_no_member() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
-    let (watching, joining) = (open(&ada), open(&bob));
+    let watching = open(&ada);
+    let joining = open(&bob);
     let members = ready(watching.view()).unwrap();
     loopback.mute(ada.id());
     {
@@ -139,7 +144,8 @@ fn an_id_belongs_to_the_last_client_that_joined_with_it() {
 #[test]
 fn a_persistent_member_is_dead_until_it_returns_or_is_forgotten() {
     let loopback = loopback();
-    let (watcher, session) = (open(&loopback.session()), loopback.session());
+    let watcher = open(&loopback.session());
+    let session = loopback.session();
     let mut statuses = ready(watcher.on_status()).unwrap();
     let mut left = ready(watcher.on_leave()).unwrap();
     let group = open(&session).forget_after(Duration::from_secs(60));
@@ -184,7 +190,8 @@ impl GroupMember<String> {
 #[test]
 fn a_scheduled_task_runs_after_10_seconds_and_waits_for_a_dead_member() {
     let loopback = loopback();
-    let (session, caller) = (loopback.session(), open(&loopback.session()));
+    let session = loopback.session();
+    let caller = open(&loopback.session());
     let worker = open(&session);
     let member = ready(worker.join_as("w", &String::new())).unwrap();
     let target = ready(caller.view()).unwrap().get("w").unwrap();
@@ -218,7 +225,8 @@ fn a_scheduled_task_runs_after_10_seconds_and_waits_for_a_dead_member() {
 #[test]
 fn the_tasks_of_a_member_that_goes_are_lost() {
     let loopback = loopback();
-    let (session, caller) = (loopback.session(), open(&loopback.session()));
+    let session = loopback.session();
+    let caller = open(&loopback.session());
     let worker = open(&session);
     ready(worker.join_with(&String::new())).unwrap();
     let target = ready(caller.members()).unwrap().remove(0);
@@ -287,7 +295,8 @@ fn s14_a_view_is_read_again_and_streams_get_the_differences() {
     let other = open(&loopback.session());
     ready(other.join_as("a", &"1".into())).unwrap();
     let members = ready(group.view()).unwrap();
-    let (mut joined, mut left) = (ready(group.on_join()).unwrap(), ready(group.on_leave()).unwrap());
+    let mut joined = ready(group.on_join()).unwrap();
+    let mut left = ready(group.on_leave()).unwrap();
     loopback.expire(client.id());
     assert!(!members.is_confirmed());
     ready(other.leave()).unwrap();
@@ -332,7 +341,8 @@ fn s14_a_member_that_has_not_heard_of_its_return_can_return_again() {
 fn a_stream_that_is_not_polled_does_not_hold_up_the_view() {
     let loopback = loopback();
     let client = loopback.recovering();
-    let (group, other) = (open(&(client.clone() as Arc<dyn Session>)), open(&loopback.session()));
+    let group = open(&(client.clone() as Arc<dyn Session>));
+    let other = open(&loopback.session());
     let mut joined = ready(group.on_join()).unwrap();
     loopback.expire(client.id());
     let mut next = pin!(joined.next());
@@ -347,7 +357,8 @@ fn a_stream_that_is_not_polled_does_not_hold_up_the_view() {
 fn a_dropped_join_leaves_a_persistent_member_as_it_was() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
-    let (watching, joining) = (open(&ada), open(&bob));
+    let watching = open(&ada);
+    let joining = open(&bob);
     ready(open(&loopback.session()).join_as("b", &"1".into())).unwrap();
     let members = ready(watching.view()).unwrap();
     assert_eq!(members.get("b").unwrap().status(), Status::Dead, "its client has dropped its handle");
@@ -365,11 +376,14 @@ fn a_dropped_join_leaves_a_persistent_member_as_it_was() {
 fn a_client_that_was_replaced_while_it_joined_is_no_member() {
     let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
-    let (watching, joining, successor) = (open(&ada), open(&bob), open(&loopback.session()));
+    let watching = open(&ada);
+    let joining = open(&bob);
+    let successor = open(&loopback.session());
     let _members = ready(watching.view()).unwrap();
     loopback.mute(ada.id());
     let data = String::new();
-    let (mut first, mut second) = (pin!(joining.join_as("b", &data)), pin!(successor.join_as("b", &data)));
+    let mut first = pin!(joining.join_as("b", &data));
+    let mut second = pin!(successor.join_as("b", &data));
     assert!(poll(&mut first).is_pending() && poll(&mut second).is_pending());
     loopback.unmute(ada.id());
     assert!(poll(&mut first).is_ready() && poll(&mut second).is_ready());
@@ -391,8 +405,10 @@ fn a_client_that_runs_tasks_stays_a_member_without_its_handle() {
 #[test]
 fn a_caller_that_has_missed_changes_still_hears_of_its_task() {
     let loopback = Loopback::new(crate::register(Registry::new()).as_of(atomix_session::EVENT_ROOM, 0));
-    let (ada, group) = (loopback.session(), open(&loopback.session()));
-    let (calling, runs) = (open(&ada), Arc::default());
+    let ada = loopback.session();
+    let group = open(&loopback.session());
+    let calling = open(&ada);
+    let runs = Arc::default();
     ready(group.join()).unwrap();
     let mut serving = pin!(group.serve(doubling(&runs)));
     assert!(poll(&mut serving).is_pending());
@@ -503,7 +519,9 @@ proptest! {
 fn released_operations_never_change() {
     assert_eq!(GroupOperations::LIST, include_str!("../operations.txt"));
     assert_eq!(Group::KIND, "std/group");
-    let (data, id, task) = (Bytes::from_static(b"d"), "i".to_owned(), Index(300));
+    let data = Bytes::from_static(b"d");
+    let id = "i".to_owned();
+    let task = Index(300);
     let persistent = How::Persistent { id: id.clone(), forget_after_ms: Some(300) };
     let again = How::Again { id: id.clone(), persistence: Some(None), before: InstanceId(9) };
     let end = TaskEnd::Lost { may_have_run: true };

@@ -57,14 +57,17 @@ impl Worker {
     }
 
     fn on(registry: Registry) -> Self {
-        let (loopback, counts) = (Loopback::new(registry.clone()), Arc::<Counts>::default());
-        let (session, noted) = (loopback.session(), counts.clone());
+        let loopback = Loopback::new(registry.clone());
+        let counts = Arc::<Counts>::default();
+        let session = loopback.session();
+        let noted = counts.clone();
         let group = open(&session);
         ready(group.join()).unwrap();
         let tasks = doubling(&Arc::default()).on(move |job: Job| {
             assert!(!matches!(job, Job::PanicAtOnce), "planned");
             noted.most.fetch_max(noted.running.fetch_add(1, Relaxed) + 1, Relaxed);
-            let (running, session) = (Running(noted.clone()), session.clone());
+            let running = Running(noted.clone());
+            let session = session.clone();
             async move {
                 let running = running;
                 match job {

@@ -76,7 +76,8 @@ proptest! {
     #[test]
     fn a_lock_does_what_its_model_does(steps in vec((0usize..3, step(), 0u64..20), 1..80)) {
         let loopback = Loopback::new(crate::register(Registry::new()));
-        let (mut model, received) = (Model::default(), Arc::default());
+        let mut model = Model::default();
+        let received = Arc::default();
         let mut locks = [0, 1, 2].map(|client| open(&loopback, client, &received));
         for (client, step, pause) in steps {
             let lock = &locks[client];
@@ -119,7 +120,9 @@ proptest! {
 
 #[test]
 fn golden_bytes() {
-    let (contender, token, holder) = (Sequence(7), Index(300), Some((SessionId(9), Index(300))));
+    let contender = Sequence(7);
+    let token = Index(300);
+    let holder = Some((SessionId(9), Index(300)));
     let wait = [Wait::No, Wait::Milliseconds(300), Wait::Forever].map(|wait| Acquire { wait });
     let asked = postcard::to_allocvec(&(wait, Release { token }, Cancel { contender }, Inspect)).unwrap();
     assert_eq!(asked, b"\0\x01\xac\x02\x02\xac\x02\x07");

@@ -277,7 +277,8 @@ impl Core {
                 true
             }
             (Some(Link::Greeting { place, waiting }), Some(Frame::Welcome)) => {
-                let (place, waiting) = (*place, mem::take(waiting));
+                let place = *place;
+                let waiting = mem::take(waiting);
                 self.connections
                     .links
                     .insert(link, Link::Open(Open { place, heard: now, ..Open::default() }));
@@ -431,7 +432,8 @@ impl Core {
     fn leave(&mut self, link: u64) {
         let Some(open) = self.connections.open(link) else { return };
         open.sent -= 1;
-        let (place, is_unused) = (open.place, open.sent == 0);
+        let place = open.place;
+        let is_unused = open.sent == 0;
         if is_unused && self.connections.dialled.get(&place) != Some(&link) {
             self.retire(link);
         }

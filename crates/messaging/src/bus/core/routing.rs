@@ -56,7 +56,8 @@ impl Core {
     /// Adds a request of the program. The next tick sends it, if a consumer has room. Returns its number.
     pub fn ask(&mut self, now: Duration, name: Arc<str>, message: Bytes, within: Duration) -> u64 {
         self.last_request += 1;
-        let (number, until) = (self.last_request, now + within.min(LONGEST));
+        let number = self.last_request;
+        let until = now + within.min(LONGEST);
         self.limits.insert((until, Limit::Request(number)));
         let request = Request {
             name,
@@ -108,7 +109,8 @@ impl Core {
     /// Ends a request without a reply. `judge` gets the share of its consumer.
     fn give_up(&mut self, number: u64, judge: impl FnOnce(&mut Share)) {
         let Some(request) = self.requests.get(&number) else { return };
-        let (name, stage) = (request.name.clone(), request.stage);
+        let name = request.name.clone();
+        let stage = request.stage;
         let (place, error) = match stage {
             Stage::Waiting => (None, BusError::Busy),
             Stage::Dialling { place, .. } => (Some(place), BusError::Unreachable(brief(&name))),
@@ -182,7 +184,8 @@ impl Core {
                     service.waiting.pop_first();
                     let share = &mut service.shares[at];
                     share.assign(now, number, charge(&request.message), request.patience);
-                    let (place, address) = (share.place, share.address.clone());
+                    let place = share.place;
+                    let address = share.address.clone();
                     self.forward(now, number, place, &address);
                 }
                 Choice::Later => return,
@@ -249,7 +252,8 @@ impl Core {
         let Some(request) = self.requests.get_mut(&number) else { return };
         let Some(link) = link else {
             request.stage = Stage::Sent { place, link: None, at: now };
-            let (name, message) = (request.name.clone(), request.message.clone());
+            let name = request.name.clone();
+            let message = request.message.clone();
             return self.outputs.push(Output::Handle { asker: Asker::Own(number), name, message });
         };
         if let Some(Link::Greeting { waiting, .. }) = self.connections.links.get_mut(&link) {

@@ -234,7 +234,8 @@ impl Service {
             in_turn.map(|at| (at, &self.shares[at])).filter(|(_, share)| !tried.contains(&share.place));
         let ranks = untried.map(|(at, share)| {
             let peer = peer(share.place);
-            let (health, load) = (share.health(now, peer), share.unanswered.len());
+            let health = share.health(now, peer);
+            let load = share.unanswered.len();
             let ignores_window = count == 1 || health != Health::Working || is_overdue && share.window > 1;
             let is_open = share.has_room(now, peer) && (ignores_window || load < share.window);
             ((health, !is_open, load), at)

@@ -24,8 +24,10 @@ async fn legacy_consumer(world: &World, pace: usize) -> Handle<Bus> {
     let mut listener = world.network.listen("legacy").await.unwrap();
     tokio::spawn(async move {
         let Connection { mut sender, mut receiver, .. } = listener.accept().await.unwrap();
-        let (mut frames, mut replies, mut queue, mut answered) =
-            (Vec::new(), Vec::new(), VecDeque::new(), 0u32);
+        let mut frames = Vec::new();
+        let mut replies = Vec::new();
+        let mut queue = VecDeque::new();
+        let mut answered = 0u32;
         while timeout(MS, receiver.receive(&mut frames)).await.is_ok_and(Result::unwrap) || frames.is_empty()
         {
             for frame in frames.drain(..) {
@@ -59,7 +61,8 @@ async fn legacy_consumer(world: &World, pace: usize) -> Handle<Bus> {
 #[tokio::test(start_paused = true)]
 async fn a_legacy_consumer_gets_a_burst_in_order_and_no_new_frame() {
     let world = World::new();
-    let (_place, bus) = (legacy_consumer(&world, 10).await, world.open("one").await);
+    let _place = legacy_consumer(&world, 10).await;
+    let bus = world.open("one").await;
     let producer = bus.producer("greet");
     let calls: Vec<_> = (0..3_000).map(|_| producer.send::<_, String>("hello")).collect();
     drop(producer.send::<_, String>("one-way"));
@@ -73,8 +76,9 @@ async fn a_legacy_consumer_gets_a_burst_in_order_and_no_new_frame() {
 #[tokio::test(start_paused = true)]
 async fn a_stuck_legacy_consumer_takes_one_request_with_it() {
     let world = World::new();
-    let (_place, one, two) =
-        (legacy_consumer(&world, 0).await, world.open("one").await, world.open("two").await);
+    let _place = legacy_consumer(&world, 0).await;
+    let one = world.open("one").await;
+    let two = world.open("two").await;
     answer(&one, "one").await;
     let producer = two.producer("greet").within(500 * MS);
     let calls: JoinSet<_> = (0..3_000).map(|_| producer.send::<_, String>("hello")).collect();

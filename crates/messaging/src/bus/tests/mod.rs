@@ -184,7 +184,8 @@ async fn a_request_without_an_answer_ends_with_the_reason() {
     assert!(matches!(producer.send::<_, String>(&"x".repeat(3 << 20)).await, Err(BusError::TooLarge(_))));
 
     // The consumer takes no requests, so the last one never leaves its producer.
-    let (quick, large) = (producer.clone().within(Duration::from_secs(1)), "x".repeat(1 << 20));
+    let quick = producer.clone().within(Duration::from_secs(1));
+    let large = "x".repeat(1 << 20);
     let mut ends: Vec<_> = (0..6).map(|_| tokio::spawn(quick.send::<_, String>(&large))).collect();
     let last = ends.pop().unwrap().await.unwrap();
     assert_eq!(last, Err(BusError::Busy));
@@ -195,7 +196,8 @@ async fn a_request_without_an_answer_ends_with_the_reason() {
 async fn a_request_in_the_hands_of_a_client_that_ends_may_have_been_handled() {
     let world = World::new();
     let session = world.loopback.session();
-    let (one, two) = (world.find(&session).await, world.open("two").await);
+    let one = world.find(&session).await;
+    let two = world.open("two").await;
     one.open("one").await.unwrap();
     let mut consumer = one.consumer::<String, String>("greet").await.unwrap();
     let waiting = tokio::spawn(two.producer("greet").send::<_, String>("hello"));
@@ -220,7 +222,8 @@ async fn a_bus_is_opened_once_and_at_a_free_address() {
 async fn a_bus_closes_with_its_session_and_goes_on_with_the_next_one() {
     let world = World::new();
     let session = world.loopback.session();
-    let (one, two) = (world.find(&session).await, world.open("two").await);
+    let one = world.find(&session).await;
+    let two = world.open("two").await;
     one.open("one").await.unwrap();
     let mut consumer = one.consumer::<String, String>("greet").await.unwrap();
     world.loopback.close(session.id());
@@ -243,7 +246,8 @@ async fn a_bus_closes_with_its_session_and_goes_on_with_the_next_one() {
 #[tokio::test(start_paused = true)]
 async fn handles_of_one_client_do_not_disturb_each_other() {
     let world = World::new();
-    let (session, two) = (world.loopback.session(), world.open("two").await);
+    let session = world.loopback.session();
+    let two = world.open("two").await;
     let (one, other) = (world.find(&session).await, world.find(&session).await);
     one.open("one").await.unwrap();
     answer(&one, "one").await;
@@ -269,7 +273,8 @@ async fn consumers_that_are_registered_at_the_same_time_are_all_known() {
     for _ in 0..300 {
         let gate = Arc::new(std::sync::Barrier::new(2));
         let register = |name: &'static str| {
-            let (one, gate) = (one.clone(), gate.clone());
+            let one = one.clone();
+            let gate = gate.clone();
             tokio::spawn(async move {
                 gate.wait();
                 one.consumer::<String, String>(name).await.unwrap()

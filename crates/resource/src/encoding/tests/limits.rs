@@ -95,7 +95,8 @@ impl Serialize for Endless {
 
 #[test]
 fn encoders_stop_at_their_limit() {
-    let (encoder, endless) = (Encoder::new(1_000), Endless(Cell::new(0)));
+    let encoder = Encoder::new(1_000);
+    let endless = Endless(Cell::new(0));
     assert!(encoder.value(&endless).unwrap_err().exceeding_length().is_some());
     assert!(encoder.key(&endless).unwrap_err().exceeding_length().is_some());
     assert_eq!(encoder.postcard(&endless), Err(crate::ResourceError::NotDone(crate::NotDone::TooLarge)));

@@ -180,7 +180,8 @@ fn event(index: u64, previous: u64, instances: &[u64], atomic: bool) -> ClientRe
     let bodies: Vec<String> = instances.iter().map(|instance| format!("{index} for {instance}")).collect();
     let parts = instances.iter().zip(0..).map(|(instance, body)| (InstanceId(*instance), body)).collect();
     let lengths = bodies.iter().map(|body| body.len() as u32).collect();
-    let (index, previous) = (Index(index), Index(previous));
+    let index = Index(index);
+    let previous = Index(previous);
     let header = EventHeader { index, previous, atomic, bodies: lengths, parts };
     ClientResponse::Event(header, Bytes::from(bodies.concat()))
 }
@@ -382,7 +383,8 @@ fn e3_a_keep_alive_acknowledges_what_nobody_has_read_yet() {
 #[test]
 fn q2_a_reply_and_an_answer_ahead_of_their_events_wait_for_them() {
     let mut rig = Rig::with_reader();
-    let (sequence, number) = (rig.submit(5), rig.query());
+    let sequence = rig.submit(5);
+    let number = rig.query();
     let ticket = ticket(&mut rig);
     rig.reply(sequence.0, 12, 12);
     rig.answer(READER, ticket, 14, 13);
@@ -623,7 +625,8 @@ fn l2_a_late_confirmation_counts_from_the_sending_of_the_keep_alive() {
 #[test]
 fn s7_in_an_outage_of_an_hour_the_client_dials_within_each_session_timeout() {
     let mut rig = Rig::connected();
-    let (mut last, end) = (rig.now, rig.now + Duration::from_secs(3_600));
+    let mut last = rig.now;
+    let end = rig.now + Duration::from_secs(3_600);
     rig.core.step(rig.now, Input::Closed(MAIN));
     while rig.now < end {
         for output in rig.drain() {

@@ -228,7 +228,8 @@ impl Window {
             return endings;
         }
         command.answer = Some(Answer { result, event });
-        let (stream, reported) = (command.stream, command.reported);
+        let stream = command.stream;
+        let reported = command.reported;
         self.bytes_in_flight -= std::mem::take(&mut command.body).len();
         self.unanswered -= 1;
         if event > self.events && !reported {
@@ -284,7 +285,8 @@ impl Window {
     ///
     /// A caller's command that still waits for its turn is not done. A skip takes its sequence.
     pub(super) fn pass_deadlines(&mut self, now: LocalTime) -> Vec<Ending> {
-        let (mut endings, events) = (Vec::new(), self.events);
+        let mut endings = Vec::new();
+        let events = self.events;
         while let Some((deadline, sequence)) = self.deadlines.first().copied().filter(|(at, _)| *at <= now) {
             self.deadlines.remove(&(deadline, sequence));
             let is_queued = sequence > self.last_admitted();
@@ -300,7 +302,8 @@ impl Window {
                 self.report(stream, &mut endings);
                 continue;
             }
-            let (stream, event) = (command.stream, command.answer.as_ref().map(|answer| answer.event));
+            let stream = command.stream;
+            let event = command.answer.as_ref().map(|answer| answer.event);
             let known = command.answer.as_ref().filter(|answer| answer.event <= events);
             let unknown = || Err(SessionError::Unknown("no answer before the deadline".into()));
             endings.push((sequence, known.map_or_else(unknown, |answer| answer.result.clone())));
@@ -350,7 +353,8 @@ impl Window {
                 endings.push((first, answer.result.clone()));
                 command.reported = true;
             }
-            let (next, deadline) = (command.next, command.deadline);
+            let next = command.next;
+            let deadline = command.deadline;
             if let Some(deadline) = deadline {
                 self.deadlines.remove(&(deadline, first));
             }

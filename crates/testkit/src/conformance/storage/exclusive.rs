@@ -21,8 +21,8 @@ pub fn exclusive(fresh: &mut dyn FnMut() -> Door) {
     refused(&mut door, "it is open");
     let more = WriteBatch { entries: entries(1, 4..=5), ..WriteBatch::default() };
     first.write(&more).expect("nothing has happened to the first");
-    let (mut reader, writer) =
-        (first.reader().expect("a reader"), first.snapshot_writer().expect("a snapshot writer"));
+    let mut reader = first.reader().expect("a reader");
+    let writer = first.snapshot_writer().expect("a snapshot writer");
     drop(first);
     refused(&mut door, "its side objects live");
     drop(writer);

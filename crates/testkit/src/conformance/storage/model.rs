@@ -39,7 +39,8 @@ impl Model {
     /// Returns each state in which a crash may leave a batch: after no field, after each field, and after
     /// each entry.
     pub(super) fn prefixes(&self, batch: &WriteBatch) -> Vec<Model> {
-        let (mut model, mut states) = (self.clone(), vec![self.clone()]);
+        let mut model = self.clone();
+        let mut states = vec![self.clone()];
         model.recovered.identity = batch.identity.or(model.recovered.identity);
         states.push(model.clone());
         model.recovered.configuration = batch.configuration.clone().or(model.recovered.configuration);

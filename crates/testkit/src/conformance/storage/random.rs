@@ -17,8 +17,11 @@ const STEPS: usize = 75;
 
 pub(super) fn histories(fresh: &mut dyn FnMut() -> Place) {
     for seed in 0..HISTORIES {
-        let (mut server, random) = (Server::start(fresh()), Xoshiro256PlusPlus::seed_from_u64(seed));
-        let (sides, model, published) = (Sides::of(&mut server), Model::default(), BTreeMap::new());
+        let mut server = Server::start(fresh());
+        let random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let sides = Sides::of(&mut server);
+        let model = Model::default();
+        let published = BTreeMap::new();
         let mut history = History { server, sides, model, published, compacted: Index::ZERO, random };
         for step in 0..STEPS {
             eprintln!("storage: history {seed}, step {step}");
@@ -103,7 +106,8 @@ impl History {
 
     /// Replaces uncommitted entries with those of another leader.
     fn replace(&mut self) {
-        let (start, last) = (self.model.start(), self.model.last());
+        let start = self.model.start();
+        let last = self.model.last();
         let kept = Index(start.index.0 + self.draw(last.index.0 - start.index.0 + 1));
         let kept = self.model.id_at(kept).expect("the log has it");
         let entries = self.entries_after(id(last.term.0 + 1, kept.index.0));
@@ -143,7 +147,8 @@ impl History {
 
     /// Takes a snapshot of a state in the log.
     fn snapshot(&mut self) {
-        let (start, last) = (self.model.start(), self.model.last());
+        let start = self.model.start();
+        let last = self.model.last();
         let at = Index(start.index.0 + self.draw(last.index.0 - start.index.0 + 1));
         if let Some(last) = self.model.id_at(at).filter(|last| *last != EntryId::ZERO) {
             self.publish(last);
@@ -175,7 +180,8 @@ impl History {
     /// Begins a snapshot and does not finish it, or finishes it with a wrong checksum.
     fn abandon(&mut self) {
         let last = id(9_999, self.draw(9_999));
-        let (bytes, refused) = (vec![7; self.draw(100_000) as usize], self.draw(2) == 0);
+        let bytes = vec![7; self.draw(100_000) as usize];
+        let refused = self.draw(2) == 0;
         let writer = &mut self.sides().writer;
         writer.begin(last).expect("begins");
         writer.write(&bytes).expect("takes bytes");

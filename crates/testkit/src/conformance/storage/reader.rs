@@ -17,7 +17,8 @@ pub(super) fn reader_finds_ranges(mut server: Server) {
     for from in 1..=40 {
         for through in [from, from + 1, from + 13, 40, 99] {
             let wanted = &all[from - 1..through.min(40)];
-            let (from, through) = (Index(from as u64), Index(through as u64));
+            let from = Index(from as u64);
+            let through = Index(through as u64);
             assert_eq!(reader.entries(from, through, u64::MAX), Ok(Some(wanted.to_vec())));
             assert_eq!(reader.entries(from, through, 0), Ok(Some(wanted[..1].to_vec())), "at least one");
             let two: u64 = wanted.iter().take(2).map(Entry::weight).sum();
@@ -166,7 +167,8 @@ pub(super) fn writer_beside_log(mut server: Server) {
 pub(super) fn side_objects_outlive(mut server: Server) {
     server.begin_log(9);
     let meta = server.snapshot(id(1, 2), b"two");
-    let (mut reader, mut writer) = (server.reader(), server.writer());
+    let mut reader = server.reader();
+    let mut writer = server.writer();
     writer.begin(id(1, 5)).expect("begins");
     server.stop();
     if let Ok(found) = reader.entries(Index(3), Index(4), u64::MAX) {

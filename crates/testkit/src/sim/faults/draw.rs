@@ -11,7 +11,8 @@ use super::{Class, ClientFault, Damage, DiskFault, Fault, Restart, Shape, Target
 
 /// Draws the next fault of a class.
 pub(super) fn draw(class: Class, r: &mut Random, settings: &Settings) -> Fault {
-    let (election, session) = (settings.longest_election(), settings.session_timeout.1);
+    let election = settings.longest_election();
+    let session = settings.session_timeout.1;
     let server = r.below(settings.servers as u64) as usize;
     let victim = match (class, r.chance(0.5)) {
         // A leader with slow links soon loses leadership, so N11 needs a follower that falls behind.
@@ -21,7 +22,8 @@ pub(super) fn draw(class: Class, r: &mut Random, settings: &Settings) -> Fault {
     };
     let client = r.below(settings.clients.max(1) as u64) as usize;
     // From a few milliseconds up to several elections.
-    let (lasts, down) = (r.scale(10 * MILLISECOND, 8 * election), r.scale(5 * MILLISECOND, 4 * election));
+    let lasts = r.scale(10 * MILLISECOND, 8 * election);
+    let down = r.scale(5 * MILLISECOND, 4 * election);
     let loss = if r.chance(0.5) { Loss::Power } else { Loss::Process };
     let with_clients = r.chance(0.5) && matches!(class, Class::N3 | Class::N4);
     let silent = r.chance(0.4);

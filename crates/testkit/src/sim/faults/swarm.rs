@@ -67,7 +67,8 @@ impl Swarm {
     /// Returns one source for each class of single faults.
     pub(in crate::sim) fn sources(&self, seed: u64) -> Vec<Source> {
         let source = |&class: &Class| -> Source {
-            let (mean, mut at) = (Traits::draw(seed, class).mean, 0);
+            let mean = Traits::draw(seed, class).mean;
+            let mut at = 0;
             let mut random = Random::stream(seed, Component::Fault, class.key());
             Box::new(move |settings| {
                 at += random.exponential(mean) + MILLISECOND;

@@ -85,7 +85,8 @@ impl Peer {
 
     /// Sends a unique request.
     pub(super) fn ask(&mut self, now: Duration, random: &mut Random, name: &str) {
-        let (message, within) = (random.next(), Duration::from_millis(random.below(2_000)));
+        let message = random.next();
+        let within = Duration::from_millis(random.below(2_000));
         let body = Bytes::copy_from_slice(&message.to_be_bytes());
         let number = self.core.ask(now, name.into(), body, within);
         self.asked.insert(number, (message, now + within));

@@ -34,7 +34,8 @@ impl User {
     /// Keeps, renews and ends the deadline of an entry. The update meets a conflict, and so takes a turn.
     pub(super) async fn keep_entry(&mut self) -> Pass {
         let map = DistributedMap::<u64, u64>::open(&self.session, "/sim/current/lasting-map").await?;
-        let (own, keeping) = (self.random.next(), map.keeping_ttl());
+        let own = self.random.next();
+        let keeping = map.keeping_ttl();
         map.put_for(&own, &1, LONG).await?;
         let raise = |count: Option<u64>| {
             drop((count == Some(1)).then(|| keeping.put(&own, &2)));
@@ -87,7 +88,8 @@ impl User {
         Stop: From<E>,
     {
         let micros = MILLISECOND + self.random.below(self.settings.demand.wait);
-        let (ttl, called) = (Duration::from_micros(micros), self.session.now());
+        let ttl = Duration::from_micros(micros);
+        let called = self.session.now();
         write(ttl).await?;
         for _ in 0..=READS {
             if read().await?.is_none() {

@@ -29,7 +29,9 @@ impl User {
     async fn end_map(&mut self, path: &str) -> Pass {
         let map = DistributedMap::<u64, u64>::open(&self.session, path).await?;
         let _changes = map.watch().await?;
-        let (_first, _second, _removed) = (map.put(&1, &1), map.put(&2, &2), map.remove(&1));
+        let _first = map.put(&1, &1);
+        let _second = map.put(&2, &2);
+        let _removed = map.remove(&1);
         map.clear().await?;
         self.delete_by_force(path).await
     }

@@ -25,7 +25,8 @@ impl User {
     /// Joins with an id or without one, and runs tasks for a while.
     pub(super) async fn join(&mut self) -> Pass {
         let opened = DistributedMembershipGroup::<u64>::open(&self.session, GROUP).await;
-        let (data, meetings) = (self.random.below(9), self.meetings.clone());
+        let data = self.random.below(9);
+        let meetings = self.meetings.clone();
         let group = opened?.forget_after(Duration::from_micros(self.settings.demand.hold));
         let tasks = Tasks::new().on(move |Unique(task)| {
             *meetings.lock().runs.entry(task).or_default() += 1;
@@ -49,10 +50,11 @@ impl User {
         let members = group.view().await?;
         for _ in 0..ROUNDS {
             self.think().await?;
-            let (all, task) = (members.all(), self.random.next());
+            let all = members.all();
+            let task = self.random.next();
             let Some(member) = self.random.pick(&all.iter().collect::<Vec<_>>()) else { continue };
-            let (patience, delay) =
-                (self.patience(), Duration::from_micros(self.random.below(self.settings.demand.wait)));
+            let patience = self.patience();
+            let delay = Duration::from_micros(self.random.below(self.settings.demand.wait));
             let called = self.session.now();
             let end = async {
                 match task % 4 {

@@ -30,7 +30,8 @@ impl User {
 
     /// Executes a random operation. The reference copy checks the result.
     async fn write_once(&mut self, map: &DistributedMap<u64, u64>) -> Check {
-        let (key, value) = (&self.random.below(self.settings.keys), &self.random.next());
+        let key = &self.random.below(self.settings.keys);
+        let value = &self.random.next();
         let guard = self.board.borrow().held.last().copied().filter(|_| self.random.chance(0.5));
         let map = guard.map_or_else(|| map.clone(), |guard| map.fenced(&guard));
         match self.random.below(19) {
@@ -84,7 +85,8 @@ impl User {
     }
 
     fn one_key(&mut self) -> Option<u64> {
-        let (one, key) = (self.random.chance(0.3), self.random.below(self.settings.keys));
+        let one = self.random.chance(0.3);
+        let key = self.random.below(self.settings.keys);
         one.then_some(key)
     }
 

@@ -19,7 +19,8 @@ impl Meetings {
         let had_last = self.rounds.entry(round).or_default();
         check!("I12", !(*had_last && is_last), "two parties were the last of round {round}")?;
         *had_last |= is_last;
-        let (arrivals, rounds) = (self.arrivals, self.rounds.len() as u64);
+        let arrivals = self.arrivals;
+        let rounds = self.rounds.len() as u64;
         check!("I12", arrivals >= u64::from(PARTIES) * rounds, "{rounds} rounds with {arrivals} arrivals")
     }
 }

@@ -321,7 +321,8 @@ impl User {
 
 /// Returns the output of a future, or `None` if the other one is ready first.
 async fn before<T>(future: impl Future<Output = T>, other: impl Future<Output = ()>) -> Option<T> {
-    let (mut future, mut other) = (pin!(future), pin!(other));
+    let mut future = pin!(future);
+    let mut other = pin!(other);
     poll_fn(|cx| match future.as_mut().poll(cx) {
         Poll::Ready(output) => Poll::Ready(Some(output)),
         Poll::Pending => other.as_mut().poll(cx).map(|()| None),

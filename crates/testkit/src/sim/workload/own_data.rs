@@ -91,7 +91,8 @@ impl User {
     /// Changes shared data. The reference copy checks the results.
     async fn write_text(&mut self) -> Pass {
         let number = DistributedLong::open(&self.session, "/sim/current/number").await?;
-        let (old, new) = (number.get().await?, self.random.below(5) as i64);
+        let old = number.get().await?;
+        let new = self.random.below(5) as i64;
         number.compare_and_set(old, new).await?;
         let value = DistributedValue::<u64>::open(&self.session, TEXT).await?;
         let mut values = value.watch().await?;
@@ -109,7 +110,8 @@ impl User {
     /// Writes an entry that expires, and then replaces it with one that does not.
     async fn write_for_a_while(&mut self) -> Pass {
         let map = DistributedMap::<u64, u64>::open(&self.session, "/sim/current/lasting-map").await?;
-        let (own, wait) = (self.random.next(), MILLISECOND + self.random.below(self.settings.demand.wait));
+        let own = self.random.next();
+        let wait = MILLISECOND + self.random.below(self.settings.demand.wait);
         map.put_for(&own, &1, Duration::from_micros(wait)).await?;
         map.put(&own, &2).await?;
         self.sleep(2 * wait).await;

@@ -38,7 +38,8 @@ impl User {
         let watched = if self.random.chance(0.3) { queue.watch().await.ok() } else { None };
         for _ in 0..ROUNDS {
             self.think().await?;
-            let (restores, mut ended) = (self.meetings.lock().restores, None);
+            let restores = self.meetings.lock().restores;
+            let mut ended = None;
             match self.random.below(8) {
                 0 | 1 => drop(tasks.submit(&self.random.next()).await),
                 2 => {
@@ -65,7 +66,8 @@ impl User {
     async fn do_one(&mut self, queue: &DistributedQueue<u64>) -> Result<Option<u64>, Broken> {
         let patience = Duration::from_micros(self.patience().min(self.settings.demand.wait));
         let Ok(Some(task)) = queue.take_for(patience).await else { return Ok(None) };
-        let (number, attempts) = (*task, task.attempts());
+        let number = *task;
+        let attempts = task.attempts();
         check!("I12", attempts <= ATTEMPTS, "task {number} was handed out {attempts} times")?;
         self.work_until(task.lost()).await;
         if self.random.chance(0.2) {

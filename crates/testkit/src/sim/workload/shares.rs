@@ -37,7 +37,8 @@ impl User {
     pub(super) async fn take_permits(&mut self) -> Pass {
         let semaphore = DistributedSemaphore::open(&self.session, SEMAPHORE, PERMITS).await?;
         for _ in 0..ROUNDS {
-            let (part, patience) = (1 + self.random.below(4) as u32, self.patience());
+            let part = 1 + self.random.below(4) as u32;
+            let patience = self.patience();
             if let Some(Ok(permit)) = before(semaphore.acquire(part), self.sleep(patience)).await {
                 let share = Share { path: SEMAPHORE, part, whole: PERMITS };
                 self.use_share(share, permit.valid_for().is_zero(), permit.lost()).await;
@@ -52,7 +53,8 @@ impl User {
 
     /// Takes permits of a semaphore whose number changes. Each client names a number of its own.
     pub(super) async fn resize_permits(&mut self) -> Pass {
-        let (path, named) = (RESIZED_SEMAPHORE, self.number_of_permits());
+        let path = RESIZED_SEMAPHORE;
+        let named = self.number_of_permits();
         let semaphore = if self.random.chance(0.5) {
             DistributedSemaphore::open(&self.session, path, named).await?
         } else {

@@ -123,7 +123,8 @@ impl User {
 
     /// Changes the backoff and the time limit. The other settings stay.
     async fn configure(&mut self, tasks: &Tasks) -> Pass {
-        let (limits, wait) = (self.queue_settings(), self.task_time());
+        let limits = self.queue_settings();
+        let wait = self.task_time();
         let settings = limits.backoff(wait, 2 * wait);
         let settings =
             if self.random.chance(0.5) { settings.time_limit(8 * self.task_time()) } else { settings };
@@ -140,8 +141,9 @@ impl User {
         let queue =
             Handle::<Queue>::open(&self.session, QUEUE, &Some(self.queue_settings()), Sharing::Shared)
                 .await?;
-        let (from, number, is_own) =
-            (self.random.below(TICK_COUNT), self.random.next(), self.random.chance(0.4));
+        let from = self.random.below(TICK_COUNT);
+        let number = self.random.next();
+        let is_own = self.random.chance(0.4);
         let name = if is_own { number.to_string() } else { "shared".into() };
         let task = NewTask { value: encode_value(&number)?, delay_ms: 0, priority: 0, key: None };
         let span = Span { from, to: from + 1 };
@@ -171,7 +173,8 @@ impl User {
     /// Takes a task under a lease. No token is given twice, and no task or tick leaves the queue twice.
     async fn claim(&mut self, tasks: &Tasks, restores: u64) -> Pass {
         let Some(task) = tasks.take_for(self.task_time()).await? else { return Ok(()) };
-        let (number, attempt) = (*task, task.attempt().clone());
+        let number = *task;
+        let attempt = task.attempt().clone();
         let is_right = attempt.number() <= ATTEMPTS && attempt.is_last() == (attempt.number() == ATTEMPTS);
         check!("I12", is_right, "task {number} was handed out as {attempt:?}")?;
         self.check_once(TOKENS, attempt.fencing_token().token.0, restores)?;

@@ -27,7 +27,8 @@ impl User {
     pub(super) async fn subscribe(&mut self) -> Pass {
         let restores = self.meetings.lock().restores;
         let topic = DistributedTopic::<u64>::open(&self.session, TOPIC).await?;
-        let (mut messages, mut last) = (topic.on_message().await?, None);
+        let mut messages = topic.on_message().await?;
+        let mut last = None;
         // Both messages were published in this order, so the first one must arrive before the second.
         let own = [self.random.next(), self.random.next()];
         let are_sent = topic.publish(&own[0]).await.is_ok() && topic.publish(&own[1]).await.is_ok();

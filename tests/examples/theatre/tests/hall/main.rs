@@ -25,7 +25,8 @@ fn two_clients_share_a_hall() {
     let cluster = Loopback::new(registry());
     let [(_ada, adas), (_bob, bobs)] = [open(&cluster), open(&cluster)];
     // Methods submit when they are called.
-    let (first, second) = (adas.hold(7), bobs.hold(7));
+    let first = adas.hold(7);
+    let second = bobs.hold(7);
     assert_eq!((ready(second), ready(first)), (Ok(false), Ok(true)));
     assert_eq!(ready(bobs.buy(7, "Bob".into())), Ok(false));
     assert_eq!(ready(adas.buy(7, "Ada".into())), Ok(true));
@@ -39,7 +40,8 @@ fn two_clients_share_a_hall() {
 fn a_seat_that_is_held_too_long_becomes_free() {
     let cluster = Loopback::new(registry());
     let [(_ada, adas), (_bob, bobs)] = [open(&cluster), open(&cluster)];
-    let (mut adas_events, mut bobs_events) = (adas.events(), bobs.events());
+    let mut adas_events = adas.events();
+    let mut bobs_events = bobs.events();
     assert_eq!(ready(adas.hold(7)), Ok(true));
     cluster.advance(Duration::from_secs(60));
     assert_eq!(ready(bobs.hold(8)), Ok(true));

@@ -96,7 +96,8 @@ impl Stage {
 
     /// Returns the size of the server's replicated state.
     pub(crate) async fn server_bytes(&self) -> u64 {
-        let (transport, server) = (self.process.transport(), Address::from(self.process.servers().remove(0)));
+        let transport = self.process.transport();
+        let server = Address::from(self.process.servers().remove(0));
         let status = atomix::cluster_status_over(transport.clone(), server.clone()).await.expect("a status");
         Backup::begin(transport, &server, status.applied_index, PATIENCE).await.expect("a snapshot").meta.size
     }

@@ -19,7 +19,8 @@ async fn agree(first: &Trial) -> Verdict {
     let second = first.open_in(&first.input.atomix).await?;
     first.in_turn_with(&second).works("a call that begins with the first handle").await?;
     second.in_turn_with(first).works("a call that begins with the second handle").await?;
-    let (of_first, of_second) = (first.contents().await?, second.contents().await?);
+    let of_first = first.contents().await?;
+    let of_second = second.contents().await?;
     if of_first != of_second {
         return Err(format!("the first handle reads {of_first}, and the second {of_second}"));
     }

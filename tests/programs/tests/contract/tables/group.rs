@@ -139,7 +139,8 @@ fn jobs() -> Tasks {
     let release = Arc::new(Notify::new());
     Tasks::new().on(move |job: Job| {
         user_code("a handler");
-        let (count, release) = (count.clone(), release.clone());
+        let count = count.clone();
+        let release = release.clone();
         async move {
             user_code("the future of a handler");
             match job {

@@ -152,7 +152,8 @@ async fn dead(tasks: &Tasks) -> Step<Index> {
 
 /// Works until it has seen this many tasks. Returns their numbers.
 async fn work_on(tasks: &Tasks, count: u64) -> Step<Vec<u64>> {
-    let (seen, has_all) = (RefCell::new(Vec::new()), Notify::new());
+    let seen = RefCell::new(Vec::new());
+    let has_all = Notify::new();
     let worker = async |task: Item| {
         user_code("a worker");
         seen.borrow_mut().push(task.number());

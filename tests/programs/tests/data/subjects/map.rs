@@ -64,7 +64,8 @@ impl Subject for Map {
 
 impl Map {
     async fn change(&self, client: &Client<'_>, key: i64) -> Step {
-        let (map, item) = (&self.map, client.item(key, LARGE_KIB));
+        let map = &self.map;
+        let item = client.item(key, LARGE_KIB);
         match client.program.random(0..10) {
             0..3 => {
                 let model = move |table: &mut Table| table.get(key).or_else(|| table.set(key, Some(item)));
@@ -98,7 +99,8 @@ impl Map {
     /// Reads an entry, and writes if it is still the same. Items are unique, so an item stands for its
     /// version.
     async fn exchange(&self, client: &Client<'_>, key: i64) -> Step {
-        let (map, mut seen) = (&self.map, None);
+        let map = &self.map;
+        let mut seen = None;
         let get = async {
             seen = map.get_versioned(&key).await?;
             Ok::<_, MapError>(seen.map(|entry| entry.value))
@@ -128,7 +130,8 @@ impl Map {
     }
 
     async fn query(&self, client: &Client<'_>, key: i64) -> Step {
-        let (map, default) = (&self.map, Item::small(-1));
+        let map = &self.map;
+        let default = Item::small(-1);
         match client.program.random(0..6) {
             0 => client.read("get", map.get(&key), move |table| table.get(key)).await.map(drop),
             1 => {

@@ -33,13 +33,15 @@ pub(super) struct Service<'a> {
 
 impl<'a> Service<'a> {
     pub(super) async fn open(program: &'a Program, ledger: &'a Ledger, end: Option<Duration>) -> Step<Self> {
-        let (tasks, writes) = (program.atomix.get(QUEUE).await?, program.atomix.map("/writes").await?);
+        let tasks = program.atomix.get(QUEUE).await?;
+        let writes = program.atomix.map("/writes").await?;
         Ok(Service { program, ledger, tasks, writes, end })
     }
 
     /// Writes with the token of a run. Returns whether the write was accepted, or `None` after a fault.
     pub(super) async fn write(&self, serial: i64, run: usize) -> Option<bool> {
-        let (asked, token) = (now(), self.ledger.of(serial).runs[run].token?);
+        let asked = now();
+        let token = self.ledger.of(serial).runs[run].token?;
         let is_stale = self.ledger.of(serial).has_passed_from(run);
         let earlier = match self.writes.fenced(&token).put(&serial, &token.token.0).await {
             Err(MapError::Fenced(_)) => {
@@ -99,7 +101,8 @@ impl<'a> Handler<'a> {
                 "an early last attempt: {task:?}"
             );
         }
-        let (serial, run) = (task.serial, task.runs.len() - 1);
+        let serial = task.serial;
+        let run = task.runs.len() - 1;
         Handler {
             service,
             serial,
@@ -170,7 +173,8 @@ impl<'a> Handler<'a> {
     /// was long on its way would.
     async fn look_back(&self) {
         let Service { ledger, tasks, .. } = self.service;
-        let (id, asked) = (ledger.of(self.serial).id(), now());
+        let id = ledger.of(self.serial).id();
+        let asked = now();
         let Some((id, last)) = id.zip(self.run.checked_sub(1)) else { return };
         if let Some(info) = excused(tasks.get(id).await).flatten() {
             ledger.shown(&info, asked);
@@ -187,7 +191,8 @@ impl<'a> Handler<'a> {
                 () = sleep(LEAST_PATIENCE * 2 / 3) => {}
                 () = attempt.stopping() => return true,
             }
-            let (asked, is_stale) = (now(), self.service.ledger.of(self.serial).has_passed_from(self.run));
+            let asked = now();
+            let is_stale = self.service.ledger.of(self.serial).has_passed_from(self.run);
             match excused(attempt.extend(EXTENSION).await) {
                 Some(true) => {
                     assert!(!is_stale, "a task has two valid owners: {attempt:?} was extended");

@@ -48,8 +48,10 @@ const LOOK: Duration = Duration::from_millis(500);
 fn each_task_has_one_owner_and_one_end() {
     check(MARKS, 20, |world| {
         world.tolerate_panics(handler::PANIC);
-        let (ledger, ticks) = (Rc::new(Ledger::default()), Rc::new(Ticks::new()));
-        let (rollout, shared) = (Rollout::draw(world), (ledger.clone(), ticks.clone()));
+        let ledger = Rc::new(Ledger::default());
+        let ticks = Rc::new(Ticks::new());
+        let rollout = Rollout::draw(world);
+        let shared = (ledger.clone(), ticks.clone());
         ticks::draw_clocks(world);
         run_during(world, FAULTS, async move |program| {
             tokio::select! {
@@ -93,7 +95,8 @@ async fn drain(tasks: &DistributedTaskQueue<Job>, ledger: &Ledger) -> Step {
     loop {
         let is_quiet = ledger.is_quiet();
         let found = tasks.inspect().await?;
-        let (left, running) = (found.ready + found.in_hand, ledger.running());
+        let left = found.ready + found.in_hand;
+        let running = ledger.running();
         if is_quiet && left == 0 && running.is_empty() {
             return Ok(());
         }

@@ -88,7 +88,8 @@ impl Rollout {
     /// Runs the old release until its time is over, and then the new one.
     pub(super) async fn serve(&self, program: &Program, ledger: &Ledger) -> Step {
         let machine = PROGRAMS.iter().position(|name| *name == program.process.name()).expect("a program");
-        let (atomix, upgrade) = (&program.atomix, self.upgrades[machine]);
+        let atomix = &program.atomix;
+        let upgrade = self.upgrades[machine];
         if now() < upgrade {
             let _release = ledger.old_release();
             let old = atomix.task_queue::<OldJob>(QUEUE, self.old_settings).await?;

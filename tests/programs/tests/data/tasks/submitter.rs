@@ -63,7 +63,8 @@ fn new_job(service: &Service<'_>) -> Job {
 }
 
 fn with_options(service: &Service<'_>) -> (Job, TaskOptions) {
-    let (program, job) = (service.program, new_job(service));
+    let program = service.program;
+    let job = new_job(service);
     let mut task = service.ledger.of(job.serial());
     task.priority = i8::try_from(program.random(-1..2)).expect("a priority");
     let mut options = TaskOptions::new().priority(task.priority);
@@ -124,7 +125,8 @@ async fn cancel(service: &Service<'_>) -> Step {
     let Some(&serial) = known.get(service.program.random(0..6).unsigned_abs() as usize) else {
         return Ok(());
     };
-    let (id, asked) = (ledger.of(serial).id().expect("an id"), now());
+    let id = ledger.of(serial).id().expect("an id");
+    let asked = now();
     let had_ended = ledger.of(serial).fate.is_some();
     ledger.of(serial).cancels += 1;
     let is_cancelled = service.tasks.cancel(id).await?;
@@ -160,7 +162,8 @@ async fn cancel_by_key(service: &Service<'_>) -> Step {
 
 /// Checks all tasks in a state. They fit into one page.
 pub(super) async fn list(tasks: &DistributedTaskQueue<Job>, ledger: &Ledger, state: TaskState) -> Step {
-    let (asked, mut keys) = (now(), BTreeSet::new());
+    let asked = now();
+    let mut keys = BTreeSet::new();
     for info in tasks.list(state, None).await? {
         ledger.shown(&info, asked);
         let is_unique = state == TaskState::Dead || info.key.clone().is_none_or(|key| keys.insert(key));

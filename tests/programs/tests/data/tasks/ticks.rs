@@ -94,7 +94,8 @@ impl Ticks {
 
     /// Waits until each tick from the first one until now has its task.
     pub(super) async fn audit(&self) {
-        let (last, deadline) = (self.true_time(), now() + DRAINING);
+        let last = self.true_time();
+        let deadline = now() + DRAINING;
         for (schedule, (name, period)) in SCHEDULES.into_iter().enumerate() {
             while let Some(tick) = self.first_gap(schedule, period, last) {
                 assert!(now() < deadline, "a tick has no task: {tick} of `{name}`");

@@ -22,7 +22,9 @@ pub(super) async fn pool<J: Decoded>(service: &Service<'_>, queue: &DistributedT
         let grace = [Duration::ZERO, Duration::from_millis(200), Duration::MAX];
         let grace = grace[program.random(0..3).unsigned_abs() as usize];
         // Each running handler has a clone of `places`.
-        let (places, runs, session) = (Rc::new(()), RefCell::new(Vec::new()), Cell::new(None));
+        let places = Rc::new(());
+        let runs = RefCell::new(Vec::new());
+        let session = Cell::new(None);
         let stop = async {
             let restart = now() + Duration::from_millis(program.random(1_000..6_000).unsigned_abs());
             until(Some(service.end.map_or(restart, |end| end.min(restart)))).await;
@@ -119,7 +121,9 @@ async fn do_taken<J: Decoded>(service: &Service<'_>, taken: TakenTask<J>, asked:
     // A panic would drop the task too.
     let Some(end) = end.filter(|end| *end != End::Panicked) else { return };
     let end = if program.one_in(10) { End::GivenBack } else { end };
-    let (serial, run, reported) = (handler.serial, handler.run, now());
+    let serial = handler.serial;
+    let run = handler.run;
+    let reported = now();
     let is_stale = service.ledger.of(serial).has_passed_from(run);
     let report = match handler.finish(end) {
         Ok(()) => taken.done().await,

@@ -27,7 +27,8 @@ async fn all_tasks_get_the_lock_in_the_order_of_their_calls() -> Result {
     let lock = atomix_sim::atomix().await.lock("/job").await?;
     let order = Arc::new(Mutex::new(Vec::new()));
     burst(|task| {
-        let (request, order) = (lock.lock(), order.clone());
+        let request = lock.lock();
+        let order = order.clone();
         async move {
             let guard = request.await?;
             order.lock().unwrap().push(task);
@@ -56,10 +57,11 @@ async fn all_tasks_get_a_permit_through_handles_of_their_own() -> Result {
 #[tokio::test]
 async fn all_tasks_pass_a_latch_and_a_barrier() -> Result {
     let atomix = atomix_sim::atomix().await;
-    let (latch, barrier) =
-        (atomix.latch("/ready", TASKS as u64).await?, atomix.barrier("/step", 1_000).await?);
+    let latch = atomix.latch("/ready", TASKS as u64).await?;
+    let barrier = atomix.barrier("/step", 1_000).await?;
     let waiting = burst(|_| {
-        let (open, barrier) = (latch.wait(), barrier.clone());
+        let open = latch.wait();
+        let barrier = barrier.clone();
         async move {
             open.await?;
             Ok(barrier.wait().await.map(drop)?)
@@ -79,7 +81,8 @@ async fn all_tasks_pass_a_latch_and_a_barrier() -> Result {
 #[tokio::test]
 async fn a_candidate_stands_again_behind_a_burst() -> Result {
     let atomix = atomix_sim::atomix().await;
-    let (latch, election) = (atomix.latch("/ready", 1).await?, atomix.election("/scheduler").await?);
+    let latch = atomix.latch("/ready", 1).await?;
+    let election = atomix.election("/scheduler").await?;
     let mut elections = election.on_election().await?;
     let first = elections.next().await?;
     let _calls: Vec<_> = (0..TASKS).map(|_| latch.count_down(0)).collect();

@@ -59,7 +59,8 @@ async fn lead(election: DistributedLeaderElection, ask: Ask, terms: &Cell<u32>) 
 async fn the_next_leadership_follows_an_outage_and_an_eviction() -> Result {
     let (mut cluster, atomix) = server_and_client().await?;
     for (path, ask) in [("/next", Ask::Next), ("/stream", Ask::Stream), ("/new", Ask::NewCandidacy)] {
-        let (election, terms) = (atomix.election(path).await?, Cell::new(0));
+        let election = atomix.election(path).await?;
+        let terms = Cell::new(0);
         let faults = async {
             sleep(Duration::from_secs(1)).await;
             outage(&mut cluster).await?;
@@ -120,9 +121,11 @@ async fn a_worker_that_was_valid_at_the_next_call_has_the_time_to_stop() -> Resu
 #[tokio::test]
 async fn a_task_does_not_wait_for_its_own_lost_guard() -> Result {
     let (mut cluster, atomix) = server_and_client().await?;
-    let (semaphore, shared) = (atomix.semaphore("/slots", 1).await?, atomix.read_write_lock("/file").await?);
+    let semaphore = atomix.semaphore("/slots", 1).await?;
+    let shared = atomix.read_write_lock("/file").await?;
     let guard = atomix.lock("/job").await?.lock().await?;
-    let (permit, share) = (semaphore.acquire(1).await?, shared.read().await?);
+    let permit = semaphore.acquire(1).await?;
+    let share = shared.read().await?;
     // Each guard tells of its loss in another way.
     let noticed = async {
         guard.lost().await;
@@ -205,12 +208,16 @@ fn errors_name_the_line_that_took_a_kept_guard() {
         world.cluster(1);
         world.processes(["alice"], async move |process| {
             let atomix = process.client().recover().connect(process.servers()).await?;
-            let (lock, slots) = (atomix.lock("/job").await?, atomix.semaphore("/slots", 1).await?);
+            let lock = atomix.lock("/job").await?;
+            let slots = atomix.semaphore("/slots", 1).await?;
             let mut elections = atomix.election("/scheduler").await?.on_election().await?;
             drop(elections.next().await?);
-            let (guard, first) = (lock.try_lock_for(PATIENCE).await?, line!());
-            let (permit, second) = (slots.acquire(1).await?, line!());
-            let (leadership, third) = (elections.next().await?, line!());
+            let guard = lock.try_lock_for(PATIENCE).await?;
+            let first = line!();
+            let permit = slots.acquire(1).await?;
+            let second = line!();
+            let leadership = elections.next().await?;
+            let third = line!();
             counted.set(1);
             atomix.states().wait_for(|state| matches!(state, ClientState::Recovering { .. })).await?;
             sleep(Duration::from_secs(2)).await;
@@ -256,7 +263,8 @@ async fn an_earlier_ask_lets_its_own_task_stop() -> Result {
     let atomix = atomix_sim::atomix().await;
     let election = atomix.election("/scheduler").await?;
     let mut elections = election.on_election().await?;
-    let (leadership, has_stopped) = (elections.next().await?, Cell::new(false));
+    let leadership = elections.next().await?;
+    let has_stopped = Cell::new(false);
     let next = async { elections.next().await.map(|_| has_stopped.get()) };
     let stop = async {
         let evicted = election.evict(leadership.epoch()).await;

@@ -25,8 +25,10 @@ async fn cancel_after(polls: u32, future: impl Future) {
 #[tokio::test]
 async fn cancelled_waits_leave_nothing_at_the_server() -> Result {
     let atomix = atomix_sim::atomix().await;
-    let (lock, latch) = (atomix.lock("/job").await?, atomix.latch("/ready", 1).await?);
-    let (barrier, election) = (atomix.barrier("/step", 2).await?, atomix.election("/scheduler").await?);
+    let lock = atomix.lock("/job").await?;
+    let latch = atomix.latch("/ready", 1).await?;
+    let barrier = atomix.barrier("/step", 2).await?;
+    let election = atomix.election("/scheduler").await?;
     for polls in 0..4 {
         cancel_after(polls, lock.lock()).await;
         cancel_after(polls, async { lock.lock().await.unwrap().run(pending::<()>()).await }).await;
@@ -60,8 +62,10 @@ async fn cancelled_calls_for_the_next_leadership_keep_one_candidacy() -> Result 
 #[tokio::test]
 async fn the_longest_limit_waits_and_the_shortest_asks_once() -> Result {
     let atomix = atomix_sim::atomix().await;
-    let (lock, semaphore) = (atomix.read_write_lock("/file").await?, atomix.semaphore("/slots", 1).await?);
-    let (latch, barrier) = (atomix.latch("/ready", 1).await?, atomix.barrier("/step", 2).await?);
+    let lock = atomix.read_write_lock("/file").await?;
+    let semaphore = atomix.semaphore("/slots", 1).await?;
+    let latch = atomix.latch("/ready", 1).await?;
+    let barrier = atomix.barrier("/step", 2).await?;
     let writer = lock.try_write_for(Duration::ZERO).await?.ok_or("the lock is free")?;
     let permit = semaphore.try_acquire_for(1, Duration::ZERO).await?.ok_or("the permit is free")?;
     assert!(lock.try_read_for(Duration::ZERO).await?.is_none());
@@ -91,7 +95,8 @@ async fn two_handles_agree() -> Result {
     assert!(other.is_leader(leadership.epoch()).await? && other.evict(leadership.epoch()).await?);
     timeout(SECOND, leadership.lost()).await?;
 
-    let (lock, shared) = (atomix.lock("/file").await?, atomix.read_write_lock("/file").await?);
+    let lock = atomix.lock("/file").await?;
+    let shared = atomix.read_write_lock("/file").await?;
     let guard = lock.lock().await?;
     let reader = shared.read();
     drop((lock, guard));

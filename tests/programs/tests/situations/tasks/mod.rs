@@ -26,7 +26,8 @@ fn the_mail_sender_of_the_guide_retries_and_sends_one_digest_each_night() {
     assert!(include_str!("../../../../../docs/guide/task-queues.md").contains(include_str!("mailer.rs")));
     Simulation::seeds(0..1).check(|world| {
         world.cluster(1);
-        let (sent, refusals) = (Rc::new(RefCell::new(Vec::new())), Rc::new(Cell::new(0)));
+        let sent = Rc::new(RefCell::new(Vec::new()));
+        let refusals = Rc::new(Cell::new(0));
         let outbox = sent.clone();
         world.processes(["one", "two"], async move |process| {
             let send = async |to: &str| {
@@ -97,7 +98,8 @@ async fn an_outage_kills_no_task_and_a_task_that_always_fails_blocks_none() -> R
 #[tokio::test]
 async fn a_worker_that_is_aborted_as_its_client_closes_uses_no_attempt() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
-    let (atomix, settings) = (cluster.client().await?, QueueSettings::default().attempts(1));
+    let atomix = cluster.client().await?;
+    let settings = QueueSettings::default().attempts(1);
     let tasks = atomix.task_queue::<u32>("/tasks", settings).await?;
     tasks.submit_all(0..8).await?;
     let worker = tokio::spawn(tasks.worker().concurrency(8).run(async |_, _| pending().await));
@@ -139,7 +141,8 @@ async fn single_tasks_spread_over_idle_workers_and_a_backlog_fills_them() -> Res
 async fn a_delayed_task_wakes_a_worker_that_waits() -> Result {
     let atomix = atomix_sim::atomix().await;
     let tasks = atomix.task_queue::<u32>("/tasks", QueueSettings::default()).await?;
-    let (begin, takes) = (Instant::now(), [tasks.take(), tasks.take()]);
+    let begin = Instant::now();
+    let takes = [tasks.take(), tasks.take()];
     let delayed = |(task, delay)| (task, TaskOptions::new().delay(delay).priority(task as i8));
     tasks.submit_all_with([(3, Duration::MAX), (2, 20 * SECOND), (1, 10 * SECOND)].map(delayed)).await?;
     for (task, take) in (1..).zip(takes) {

@@ -39,7 +39,8 @@ impl Transcript<'_> {
         self.show("map get", &[&at("text"), "a key/with spaces"]).await?;
         self.show("map list", &[&at("text"), "--prefix", "user-1"]).await?;
         let bytes = self.client.outcome("map get", &[&at("bytes"), "all", "--raw"]).await?.stdout;
-        let (sum, length) = (cksum(&bytes), bytes.len());
+        let sum = cksum(&bytes);
+        let length = bytes.len();
         self.text += &format!("$ atomix map get {half}/bytes all --raw | cksum\n{sum} {length}\n");
         let reads: [(&str, &[&str], &[&str]); 7] = [
             ("set list", &["set", "roles"], &[]),
