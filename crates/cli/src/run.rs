@@ -8,11 +8,13 @@ use atomix::{ReplicaBuilder, Storage};
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 
 use crate::args::Command;
+use crate::demo;
 use crate::exit::{Exit, Failure, Result, complain, failure};
-use crate::{
-    backup, cert, cluster, config, coordination, demo, dev, group, job, log, management, map, member, permit,
-    queue, serve, set, signals, status, stderr, tasks, topic, variable,
-};
+use crate::operations::{backup, cert, log, member, permit, status};
+use crate::output::stderr;
+use crate::process::{cluster, job, signals};
+use crate::resources::{coordination, group, management, map, queue, set, tasks, topic, variable};
+use crate::server::{config, dev, serve};
 
 /// Runs the binary `atomix` inside a program that adds its own resources to the servers. It has all commands
 /// of `atomix`.
@@ -80,7 +82,7 @@ fn refuse(error: &clap::Error) -> ! {
     if error.use_stderr() && !stderr::has_room() {
         std::process::exit(error.exit_code());
     }
-    if !crate::text::is_plain(error) {
+    if !crate::output::text::is_plain(error) {
         crate::exit::note(error.to_string().trim_end());
         std::process::exit(error.exit_code());
     }

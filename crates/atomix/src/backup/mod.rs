@@ -24,7 +24,7 @@
 
 mod error;
 mod format;
-mod held;
+mod locked_file;
 mod restoring;
 mod target;
 mod writing;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::format;
-use super::held::Held;
+use super::locked_file::Held;
 use super::target::{Saved, Target};
 use crate::{Address, Atomix, Consistency, Error, Index, ResourceError};
 

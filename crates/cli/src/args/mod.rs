@@ -6,6 +6,7 @@ mod data;
 mod log;
 mod member;
 mod serve;
+pub(crate) mod sources;
 mod tasks;
 mod values;
 

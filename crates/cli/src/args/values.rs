@@ -5,7 +5,7 @@ use std::time::Duration;
 use atomix::{Address, MemberKind, Right, parse_addresses};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
-use crate::status::kind_in_words;
+use crate::operations::status::kind_in_words;
 
 /// Parses one of these kinds of members.
 pub(super) fn kind(kinds: &'static [MemberKind]) -> impl TypedValueParser<Value = MemberKind> {

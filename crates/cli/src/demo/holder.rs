@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::guarded::Write;
+use super::fenced_store::Write;
 use super::process::{as_child, report};
 use crate::args::DemoHolder;
 use crate::exit::Result;
-use crate::job::Grant;
+use crate::process::job::Grant;
 
 /// Path of the lock.
 pub(super) const LOCK: &str = "/demo/lock";

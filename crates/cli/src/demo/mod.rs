@@ -14,7 +14,7 @@
 //! Clients that are killed or stopped are processes of their own: [`holder`] and [`member`]. The other
 //! clients run in the demo's process.
 
-mod guarded;
+mod fenced_store;
 pub(crate) mod holder;
 pub(crate) mod member;
 mod parts;
@@ -26,10 +26,10 @@ mod writer;
 use std::time::Duration;
 
 use self::stage::Stage;
-use crate::cluster::Cluster;
 use crate::exit::{Exit, Result, ensure, failure, say};
-use crate::signals::unless_interrupted;
-use crate::stderr;
+use crate::output::stderr;
+use crate::process::cluster::Cluster;
+use crate::process::signals::unless_interrupted;
 
 /// Time limit of the whole demo.
 const AT_MOST: Duration = Duration::from_secs(50);

@@ -12,9 +12,11 @@ use tokio::process::Child;
 use tokio::sync::mpsc;
 
 use super::stage::{Stage, WAIT};
-use crate::cluster::in_time;
+use crate::args;
+use crate::client::session;
 use crate::exit::{Failure, Result, failure};
-use crate::{args, session, signals};
+use crate::process::cluster::in_time;
+use crate::process::signals;
 
 /// A child process that prints events. It is killed when this is dropped.
 pub(super) struct Process<E> {
@@ -28,7 +30,7 @@ pub(super) struct Process<E> {
 impl<E: Clone + DeserializeOwned + Send + 'static> Process<E> {
     /// Starts a hidden command of this program as a client of the demo's cluster.
     pub(super) fn start(stage: &Stage, name: &'static str, arguments: &[&str]) -> Result<Self> {
-        let mut command = crate::config::unconfigured(std::env::current_exe()?);
+        let mut command = crate::server::config::unconfigured(std::env::current_exe()?);
         command.args(arguments).args(["--cluster", &stage.cluster.addresses().join(",")]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
         let mut child = command.kill_on_drop(true).spawn().map_err(|error| failure!("{name}: {error}"))?;

@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use atomix::Atomix;
 
-use crate::cluster::Cluster;
+use crate::args;
+use crate::client::session;
 use crate::exit::{Result, say};
-use crate::table::Table;
-use crate::{args, session};
+use crate::output::table::Table;
+use crate::process::cluster::Cluster;
 
 /// Longest wait for a single event.
 pub(super) const WAIT: Duration = Duration::from_secs(15);

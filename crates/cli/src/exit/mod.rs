@@ -12,7 +12,7 @@ use atomix::{
     NotDone, QueueError, ResourceError, StreamEnd, ValueError, WatchEnd,
 };
 
-use crate::text;
+use crate::output::text;
 
 /// Exit codes of all commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,8 +116,8 @@ pub(crate) fn try_write(bytes: &[u8]) -> Result<bool> {
 /// Writes a line to standard error, since results go to standard output. Waits at most a second for a blocked
 /// reader.
 pub(crate) fn note(words: &str) {
-    crate::stderr::tell(words);
-    crate::stderr::flush();
+    crate::output::stderr::tell(words);
+    crate::output::stderr::flush();
 }
 
 /// Prints a failure as a [`note`], and returns its exit code.

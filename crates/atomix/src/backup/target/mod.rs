@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use atomix_protocol::peer::SnapshotMeta;
 
-use super::held::Held;
+use super::locked_file::Held;
 use super::{BackupError, format};
 use crate::Index;
 

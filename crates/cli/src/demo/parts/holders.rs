@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use atomix::Atomix;
 use rustix::process::Signal;
 
-use crate::cluster::until;
-use crate::demo::guarded::{Guarded, Write};
+use crate::demo::fenced_store::{Guarded, Write};
 use crate::demo::holder::{self, Event};
 use crate::demo::process::Process;
 use crate::demo::stage::{Stage, WAIT, milliseconds};
 use crate::exit::{Result, bail, ensure};
+use crate::process::cluster::until;
 
 /// Session timeout of the holders.
 const SESSION: Duration = Duration::from_secs(1);

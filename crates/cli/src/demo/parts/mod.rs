@@ -1,10 +1,10 @@
 //! The parts of the demo, one after another on the same cluster.
 
-mod grouped;
+mod group;
 mod holders;
 mod messages;
-mod watched;
-mod written;
+mod watch;
+mod writes;
 
 use super::stage::{Stage, WAIT};
 use crate::exit::{Result, say};
@@ -14,10 +14,10 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     say!("three servers: {}", stage.cluster.addresses().join(", "));
     let leader = stage.cluster.leader(WAIT).await?;
     stage.step(&format!("the cluster has formed; server {} leads", leader + 1));
-    written::run(stage).await?;
+    writes::run(stage).await?;
     holders::fenced(stage).await?;
     holders::elected(stage).await?;
-    watched::run(stage).await?;
-    grouped::run(stage).await?;
+    watch::run(stage).await?;
+    group::run(stage).await?;
     messages::run(stage).await
 }

@@ -1,0 +1,109 @@
+//! Session of one command.
+
+use std::pin::pin;
+use std::sync::Once;
+use std::time::Duration;
+
+use atomix::resource::ResourceHandle;
+use atomix::{Atomix, SessionEnd};
+
+use crate::args::{At, Cluster};
+use crate::exit::{Failure, Result};
+use crate::output::stderr;
+use crate::process::signals;
+
+/// Default session timeout. If the close of the session does not reach the cluster, the session ends after
+/// this time.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
+/// Time to close a session that has probably ended already.
+pub(crate) const COURTESY: Duration = Duration::from_secs(1);
+/// Filter for the log lines that say why a TLS handshake has failed.
+pub(crate) const TLS_WARNINGS: &str = "atomix_transport_tls=warn";
+
+impl At {
+    /// Opens the resource, and creates it if there is none. Then runs a command.
+    pub(crate) async fn open<H: ResourceHandle, T>(
+        &self,
+        run: impl AsyncFnOnce(H) -> Result<T>,
+    ) -> Result<T> {
+        with(&self.cluster, async |atomix| run(atomix.get(&self.path).await?).await).await
+    }
+
+    /// Opens the resource, and runs a command. If there is no resource, returns the default: a command that
+    /// only reads creates none.
+    pub(crate) async fn find<H: ResourceHandle, T: Default>(
+        &self,
+        command: impl AsyncFnOnce(H) -> Result<T>,
+    ) -> Result<T> {
+        with(&self.cluster, async |atomix| match atomix.exists(&self.path).await? {
+            Some(_) => command(atomix.get(&self.path).await?).await,
+            None => Ok(T::default()),
+        })
+        .await
+    }
+}
+
+/// Connects, runs a command, and closes the session.
+pub(crate) async fn with<T>(cluster: &Cluster, command: impl AsyncFnOnce(&Atomix) -> Result<T>) -> Result<T> {
+    with_client(cluster, false, command).await
+}
+
+/// As [`with`], over a client that may recover: see [`connect`].
+pub(crate) async fn with_client<T>(
+    cluster: &Cluster,
+    recovers: bool,
+    command: impl AsyncFnOnce(&Atomix) -> Result<T>,
+) -> Result<T> {
+    let mut parent_ended = pin!(signals::parent_ended(cluster.exit_with_stdin));
+    let atomix = tokio::select! {
+        connected = connect(cluster, TIMEOUT, recovers) => connected?,
+        failure = &mut parent_ended => return Err(failure),
+    };
+    let (result, patience) = tokio::select! {
+        result = command(&atomix) => (explained(&atomix, result), cluster.timeout),
+        failure = &mut parent_ended => (Err(failure), COURTESY),
+    };
+    close(&atomix, patience).await;
+    result
+}
+
+/// Adds to a failure that the cluster was restored or the client was denied, if that ended the session.
+pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
+    result.map_err(|failure| match atomix.session_end() {
+        Some(end @ (SessionEnd::Restored | SessionEnd::Denied)) => {
+            Failure::new(failure.exit, format!("{end}; {}", failure.message))
+        }
+        _ => failure,
+    })
+}
+
+/// Connects to a cluster. A client that recovers opens a new session when its session has ended.
+pub(crate) async fn connect(cluster: &Cluster, session_timeout: Duration, recovers: bool) -> Result<Atomix> {
+    let builder = Atomix::builder()
+        .transport(cluster.identity.transport()?)
+        .connect_timeout(cluster.timeout)
+        .operation_timeout(cluster.timeout)
+        .session_timeout(session_timeout);
+    let builder = if recovers { builder.recover() } else { builder };
+    let atomix = builder.connect(cluster.cluster.iter().map(String::as_str)).await?;
+    if cluster.identity.tls()?.is_some() {
+        // Otherwise a running command would not report that its certificate has expired.
+        print_warnings(TLS_WARNINGS);
+    }
+    Ok(atomix)
+}
+
+/// Prints the log lines that a filter selects. Only the first call has an effect.
+pub(crate) fn print_warnings(filter: &str) {
+    static STARTED: Once = Once::new();
+    STARTED.call_once(|| {
+        let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| stderr::Writer);
+        // A program that embeds the command line may have its own log.
+        let _ = log.with_ansi(false).try_init();
+    });
+}
+
+/// Closes a session. A failure changes no outcome: the session then ends by its timeout.
+pub(crate) async fn close(atomix: &Atomix, within: Duration) {
+    let _ = tokio::time::timeout(within, atomix.close()).await;
+}

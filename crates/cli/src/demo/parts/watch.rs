@@ -1,0 +1,171 @@
+//! (g) A client watches a map while the leader is killed.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use atomix::{DistributedMap, MapChange, MapStream};
+
+use crate::client::session;
+use crate::demo::stage::{Stage, WAIT, milliseconds};
+use crate::demo::tasks::{Log, Tasks};
+use crate::demo::writer::{Outcome, longest_pause, record, split};
+use crate::exit::Result;
+use crate::process::cluster::in_time;
+
+/// The map.
+const WATCHED: &str = "/demo/watched";
+/// Its key.
+const KEY: &str = "number";
+/// Acknowledgements before the leader is killed, before it is restarted, and before the end.
+const STRETCH: usize = 250;
+/// Value of the key when the watch begins.
+const BEGIN: u64 = 0;
+
+type Map = DistributedMap<String, u64>;
+type Change = MapChange<String, u64>;
+
+pub(super) async fn run(stage: &mut Stage) -> Result {
+    stage.part("(g) a map is watched while the leader is killed under writes, one after another");
+    let watching = stage.connect().await?;
+    let writing = stage.connect().await?;
+    let map: Map = watching.map(WATCHED).await?;
+    map.put(KEY, &BEGIN).await?;
+    let watcher = tokio::spawn(watch(map.watch().await?));
+    stage.step("a client watches the map");
+    let mut writer = Tasks::new();
+    writer.running.spawn(write(writer.log.clone(), writing.map(WATCHED).await?));
+    writer.more(STRETCH).await?;
+    let kill = writer.kill_leader(stage, STRETCH).await?;
+    writer.more(STRETCH).await?;
+    let writes = writer.finish().await?;
+    session::close(&writing, WAIT).await;
+    // The watch ends with this change, behind all others.
+    map.remove(KEY).await?;
+    let seen = in_time("the last change", WAIT, watcher).await?;
+    let (times, seen): (Vec<Instant>, Vec<Change>) = seen.expect("it does not panic")?.into_iter().unzip();
+    session::close(&watching, WAIT).await;
+    stage.step(&format!("the writer has finished: {} writes", writes.len()));
+    let pause = longest_pause(&times, kill.at..);
+    let measured = pause.map_or("none".into(), |pause| format!("longest pause {}", milliseconds(pause)));
+    stage.check("changes were seen after the kill", &measured, pause.is_some());
+    let Verdict { acknowledged, unknown, missing, repeated, disordered, strange } =
+        Verdict::of(&writes, &seen);
+    let measured =
+        format!("{} of {acknowledged}, {unknown} unknown, {strange} strange", acknowledged - missing);
+    let held = missing == 0 && strange == 0 && acknowledged > 0;
+    stage.check("the watcher saw every acknowledged change", &measured, held);
+    let measured = format!("{repeated} repeated, {disordered} out of order");
+    stage.check("each of them exactly once, in order", &measured, repeated == 0 && disordered == 0);
+    Ok(())
+}
+
+/// Writes the numbers from one, each after the previous one has ended.
+async fn write(log: Log<Outcome<u64>>, map: Map) -> Result {
+    for number in (1..).take_while(|_| !log.is_closed()) {
+        record(&log, number, map.put(KEY, &number).await)?;
+    }
+    Ok(())
+}
+
+/// Collects changes and their times until the key is removed.
+async fn watch(mut changes: MapStream<String, u64>) -> Result<Vec<(Instant, Change)>> {
+    let mut seen = Vec::new();
+    loop {
+        match changes.next().await? {
+            MapChange::Removed { .. } => return Ok(seen),
+            change => seen.push((Instant::now(), change)),
+        }
+    }
+}
+
+/// Comparison of the changes that a watcher saw with the writes.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Verdict {
+    acknowledged: usize,
+    unknown: usize,
+    /// Acknowledged, and not seen.
+    missing: usize,
+    /// Seen more than once.
+    repeated: usize,
+    /// Changes that do not follow the previous one in number, version or old value.
+    disordered: usize,
+    /// Seen, and never written.
+    strange: usize,
+}
+
+impl Verdict {
+    fn of(writes: &[Outcome<u64>], seen: &[Change]) -> Self {
+        let [acknowledged, unknown] = split(writes).map(|writes| BTreeSet::from_iter(writes.copied()));
+        let mut number = BEGIN;
+        let mut version = None;
+        let mut verdict = Verdict::default();
+        let mut distinct = BTreeSet::new();
+        for change in seen {
+            let MapChange::Updated { key, old, new } = change else {
+                verdict.strange += 1;
+                continue;
+            };
+            let follows =
+                old.value == number && new.value > number && Some(new.version) > version && key == KEY;
+            verdict.disordered += usize::from(!follows);
+            verdict.repeated += usize::from(!distinct.insert(new.value));
+            let is_written = acknowledged.contains(&new.value) || unknown.contains(&new.value);
+            verdict.strange += usize::from(!is_written);
+            (number, version) = (new.value, Some(new.version));
+        }
+        let missing = acknowledged.difference(&distinct).count();
+        Verdict { acknowledged: acknowledged.len(), unknown: unknown.len(), missing, ..verdict }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix::{Index, Versioned};
+
+    use super::*;
+
+    /// Changes to these numbers, one version after another.
+    fn seen(numbers: &[u64]) -> Vec<Change> {
+        let entry = |value, version| Versioned { value, version: Index(version).into() };
+        let old = [BEGIN].into_iter().chain(numbers.iter().copied());
+        let changes = old.zip(numbers).zip(100..);
+        changes
+            .map(|((old, new), version)| MapChange::Updated {
+                key: KEY.into(),
+                old: entry(old, version - 1),
+                new: entry(*new, version),
+            })
+            .collect()
+    }
+
+    fn writes() -> Vec<Outcome<u64>> {
+        let at = Instant::now();
+        (1..=4).map(|write| Outcome { at, write, is_acknowledged: write != 3 }).collect()
+    }
+
+    const RIGHT: Verdict =
+        Verdict { acknowledged: 3, unknown: 1, missing: 0, repeated: 0, disordered: 0, strange: 0 };
+
+    #[test]
+    fn what_is_unknown_may_be_seen_or_not() {
+        assert_eq!(Verdict::of(&writes(), &seen(&[1, 2, 3, 4])), RIGHT);
+        assert_eq!(Verdict::of(&writes(), &seen(&[1, 2, 4])), RIGHT);
+    }
+
+    #[test]
+    fn every_way_to_be_wrong_is_noticed() {
+        let check = |seen: &[Change], expected| assert_eq!(Verdict::of(&writes(), seen), expected);
+        check(&seen(&[1, 4]), Verdict { missing: 1, ..RIGHT });
+        check(&seen(&[1, 2, 2, 4]), Verdict { repeated: 1, disordered: 1, ..RIGHT });
+        check(&seen(&[2, 1, 4]), Verdict { disordered: 1, ..RIGHT });
+        check(&seen(&[1, 2, 4, 9]), Verdict { strange: 1, ..RIGHT });
+        let mut versions = seen(&[1, 2, 4]);
+        let MapChange::Updated { new: first, .. } = versions[0].clone() else { unreachable!() };
+        let MapChange::Updated { new, .. } = &mut versions[1] else { unreachable!() };
+        new.version = first.version;
+        check(&versions, Verdict { disordered: 1, ..RIGHT });
+        let mut old = seen(&[1, 2, 4]);
+        old.remove(1);
+        check(&old, Verdict { missing: 1, disordered: 1, ..RIGHT });
+    }
+}

@@ -1,0 +1,157 @@
+//! (a) to (c): writes through every server, under a killed leader, and before all servers are killed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use atomix::{DistributedLong, DistributedMap};
+
+use crate::args::{At, Cluster};
+use crate::client::session;
+use crate::demo::stage::{Stage, WAIT, milliseconds};
+use crate::demo::tasks::{Log, Tasks};
+use crate::demo::writer::{Kill, Outcome, longest_pause, record, split};
+use crate::exit::Result;
+
+/// The map of (a).
+const USERS: &str = "/demo/users";
+/// The map of (b). Each key is put once.
+const KEYS: &str = "/demo/keys";
+/// Number of additions in (b).
+const ADDITIONS: &str = "/demo/additions";
+/// Commands that the writer keeps in flight.
+const OUTSTANDING: usize = 64;
+/// Acknowledgements before a leader is killed, and again before it is restarted.
+const STRETCH: usize = 300;
+/// The leader is killed until a repeated command is answered from the table of replies, but at most this many
+/// times.
+const ROUNDS: usize = 20;
+
+type Map = DistributedMap<String, String>;
+
+/// A write of (b).
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Write {
+    /// The first put of a key.
+    Key(String),
+    /// The first put of a key found a value there: the put was done twice.
+    DoneTwice,
+    Addition,
+}
+
+pub(super) async fn run(stage: &mut Stage) -> Result {
+    let users = every_server(stage).await?;
+    let writes = leader_killed(stage).await?;
+    stage.part("(c) all three are killed, and restarted");
+    stage.cluster.kill_all().await?;
+    stage.step("all three were killed");
+    (0..stage.cluster.size()).try_for_each(|server| stage.cluster.start_server(server))?;
+    let leader = stage.cluster.leader(WAIT).await?;
+    stage.step(&format!("all three were restarted; server {} leads", leader + 1));
+    let found = entries(at(USERS, stage.cluster.addresses())).await?;
+    let measured = format!("{} of {} keys", found.len(), users.len());
+    stage.check("the map of (a) is there", &measured, found == users);
+    check_written(stage, "after the restart", &writes).await
+}
+
+/// Names a resource, and the servers through which a new client reaches it.
+fn at(path: &str, servers: Vec<String>) -> At {
+    At { path: path.into(), cluster: Cluster::at(servers) }
+}
+
+/// Reads a whole map.
+async fn entries(at: At) -> Result<BTreeMap<String, String>> {
+    at.open(async |map: Map| Ok(map.entries().await?.into_iter().collect())).await
+}
+
+/// (a) Writes a key through each server, and reads all keys through each. Returns what was written.
+async fn every_server(stage: &mut Stage) -> Result<BTreeMap<String, String>> {
+    stage.part("(a) a map, written and read through every server");
+    let servers = stage.cluster.addresses();
+    let mut written = BTreeMap::new();
+    for server in &servers {
+        let key = format!("written-through-{server}");
+        at(USERS, vec![server.clone()]).open(async |map: Map| Ok(map.put(&key, "hello").await?)).await?;
+        written.insert(key, "hello".to_owned());
+        stage.step(&format!("put through {server}"));
+    }
+    let mut same = 0;
+    for server in &servers {
+        let found = entries(at(USERS, vec![server.clone()])).await?;
+        stage.step(&format!("read {} keys through {server}", found.len()));
+        same += usize::from(found == written);
+    }
+    let all = servers.len();
+    stage.check("every server gives every key", &format!("{same} of {all} servers"), same == all);
+    Ok(written)
+}
+
+/// (b) Kills the leader while a client writes. Returns the writes.
+async fn leader_killed(stage: &mut Stage) -> Result<Vec<Outcome<Write>>> {
+    stage.part("(b) the leader is killed under a stream of writes");
+    let atomix = stage.connect().await?;
+    let mut writer = Tasks::new();
+    let keys = atomix.map(KEYS).await?;
+    let additions = atomix.long(ADDITIONS).await?;
+    for task in 0..OUTSTANDING {
+        writer.running.spawn(write(writer.log.clone(), keys.clone(), additions.clone(), task));
+    }
+    writer.more(STRETCH).await?;
+    let [acknowledged, _] = split(&writer.log.borrow()).map(Iterator::count);
+    stage.step(&format!("a writer has {OUTSTANDING} commands in flight; {acknowledged} acknowledged"));
+    let mut kills: Vec<Kill> = Vec::new();
+    while kills.len() < ROUNDS && kills.iter().all(|kill| kill.from_table == 0) {
+        kills.push(writer.kill_leader(stage, STRETCH).await?);
+    }
+    let writes = writer.finish().await?;
+    let retries = atomix.retries();
+    session::close(&atomix, WAIT).await;
+    let count = |wanted| writes.iter().filter(|outcome| outcome.write == wanted).count();
+    let additions = count(Write::Addition);
+    let done_twice = count(Write::DoneTwice);
+    let keys = writes.len() - additions - done_twice;
+    stage.step(&format!("the writer has finished: {keys} keys, {additions} additions"));
+    let times: Vec<_> = writes.iter().filter(|write| write.is_acknowledged).map(|write| write.at).collect();
+    let mut pauses =
+        kills.iter().map(|kill| longest_pause(&times, kill.at..=kill.passed).unwrap_or_default());
+    let measured = format!("paused {}", Vec::from_iter(pauses.clone().map(milliseconds)).join(", "));
+    stage.check("the writer went on after the kill", &measured, pauses.all(|pause| pause < WAIT));
+    let from_table: u64 = kills.iter().map(|kill| kill.from_table).sum();
+    let measured = format!("{retries} commands retried, {from_table} answered from the table");
+    stage.check("retries were answered from the table", &measured, retries > 0 && from_table > 0);
+    stage.check("no command was done twice", &format!("{done_twice} found"), done_twice == 0);
+    check_written(stage, "after the kill", &writes).await?;
+    Ok(writes)
+}
+
+/// Puts a new key and adds one, again and again. Each task has its own keys.
+async fn write(log: Log<Outcome<Write>>, keys: Map, additions: DistributedLong, task: usize) -> Result {
+    for number in (1..).take_while(|_| !log.is_closed()) {
+        let key = format!("key-{task}-{number}");
+        let put = keys.put_if_absent(&key, "written").await;
+        record(&log, if matches!(put, Ok(Some(_))) { Write::DoneTwice } else { Write::Key(key) }, put)?;
+        record(&log, Write::Addition, additions.increment_and_get().await)?;
+    }
+    Ok(())
+}
+
+/// Checks that every acknowledged key is there, that the other keys have an unknown outcome, and that the sum
+/// of the additions is right.
+async fn check_written(stage: &mut Stage, when: &str, writes: &[Outcome<Write>]) -> Result {
+    let found = entries(at(KEYS, stage.cluster.addresses())).await?;
+    let found: Vec<Write> = found.into_keys().map(Write::Key).collect();
+    let is_key = |write: &&Write| matches!(write, Write::Key(_));
+    let [acknowledged, unknown] = split(writes).map(|writes| BTreeSet::from_iter(writes.filter(is_key)));
+    let there = found.iter().filter(|key| acknowledged.contains(key)).count();
+    let strange = found.iter().filter(|key| !acknowledged.contains(key) && !unknown.contains(key)).count();
+    let measured = format!("{there} of {}, {} unknown, {strange} strange", acknowledged.len(), unknown.len());
+    let held = there == acknowledged.len() && strange == 0 && there > 0;
+    stage.check(&format!("every acknowledged key is there {when}"), &measured, held);
+
+    let additions = at(ADDITIONS, stage.cluster.addresses());
+    let sum = additions.open(async |long: DistributedLong| Ok(long.get().await?)).await?;
+    let is_addition = |write: &&Write| **write == Write::Addition;
+    let [acknowledged, unknown] = split(writes).map(|writes| writes.filter(is_addition).count() as i64);
+    let measured = format!("{sum}; {acknowledged} acknowledged, {unknown} unknown");
+    let held = (acknowledged..=acknowledged + unknown).contains(&sum) && sum > 0;
+    stage.check(&format!("the counter is right {when}"), &measured, held);
+    Ok(())
+}

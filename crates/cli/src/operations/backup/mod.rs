@@ -1,0 +1,158 @@
+//! `atomix backup` and `atomix restore`.
+
+mod stream;
+
+use std::fs::File;
+use std::io::{self, IsTerminal, Read};
+use std::path::Path;
+
+use atomix::backup::BackupError;
+use atomix::resource::Registry;
+use atomix::{DirectoryProblem, Error};
+
+use self::stream::Stream;
+use crate::args::Cluster;
+use crate::client::session;
+use crate::exit::{Failure, Result, bail, failure, note, say};
+use crate::process::signals;
+
+/// The name of standard input or standard output.
+const STANDARD: &str = "-";
+/// The word before a backup to check. Without such a backup, it is the name of the file to write.
+const VERIFY: &str = "verify";
+
+/// Runs `atomix backup FILE` or `atomix backup verify BACKUP`.
+pub(crate) async fn run(
+    file: &Path,
+    verified: Option<&Path>,
+    cluster: &Cluster,
+    register: impl FnOnce(Registry) -> Registry,
+) -> Result {
+    match verified {
+        None => write(file, cluster).await,
+        Some(backup) if file.as_os_str() == VERIFY => verify(backup, register),
+        Some(_) => bail!(Usage, "too many files: use `atomix backup FILE` or `atomix backup verify FILE`"),
+    }
+}
+
+async fn write(file: &Path, cluster: &Cluster) -> Result {
+    if let Some(stream) = Stream::open(file, cluster.timeout).await? {
+        return stream.write(cluster).await;
+    }
+    let saved = session::with(cluster, async |atomix| {
+        // An interrupted run removes its unfinished file.
+        signals::unless_interrupted(async { atomix.save_backup(file).await.map_err(not_written) }).await
+    });
+    let saved = saved.await?;
+    if saved.is_overtaken() {
+        note("another run has written a later backup to the file meanwhile, and that one stays");
+    }
+    if let Some(aside) = saved.set_aside() {
+        let aside = aside.display();
+        note(&format!(
+            "the earlier backup reaches further than the log of this cluster, so it is kept as {aside}; has the cluster lost its state?"
+        ));
+    }
+    if file.as_os_str() == VERIFY {
+        note("wrote a backup named `verify`; to check a backup, use `atomix backup verify FILE`");
+    }
+    say!("{}: the state through entry {}", file.display(), saved.index());
+    Ok(())
+}
+
+fn not_written(error: Error) -> Failure {
+    match error {
+        Error::Settings(reason) => failure!(Usage, "{reason}; this run has made no backup"),
+        error => error.into(),
+    }
+}
+
+fn verify(backup: &Path, register: impl FnOnce(Registry) -> Registry) -> Result {
+    let name = name_of(backup);
+    if is_directory(backup) {
+        bail!(
+            DataDirectory,
+            "{name} is a directory, not a backup: `atomix log verify {name}` checks a data directory"
+        );
+    }
+    let summary = atomix::backup::verify(open(backup)?, register).map_err(|error| refused(backup, error))?;
+    let cluster = summary.cluster();
+    let index = summary.index();
+    let bytes = summary.state_bytes();
+    say!("{name}: nothing is wrong: the state of cluster {cluster} through entry {index}, {bytes} bytes");
+    Ok(())
+}
+
+/// Runs `atomix restore`.
+pub(crate) fn restore(source: &Path, data_dir: &Path, register: impl FnOnce(Registry) -> Registry) -> Result {
+    let last = if is_directory(source) {
+        atomix::restore(source, data_dir, register).map_err(|error| not_restored(error, source))?
+    } else {
+        atomix::backup::restore_from(open(source)?, data_dir, register)
+            .map_err(|error| refused(source, error))?
+    };
+    let directory = data_dir.display();
+    let last = last.index;
+    say!(
+        "{directory}: a new cluster with the state through entry {last}; what only other servers had is missing"
+    );
+    say!("start it with: atomix serve --listen HOST:PORT --bootstrap HOST:PORT --data-dir {directory}");
+    say!("restore on no other machine: start the other servers with empty directories and --join");
+    Ok(())
+}
+
+fn is_directory(source: &Path) -> bool {
+    source.as_os_str() != STANDARD && source.is_dir()
+}
+
+fn name_of(backup: &Path) -> String {
+    if backup.as_os_str() == STANDARD { "standard input".into() } else { backup.display().to_string() }
+}
+
+fn open(backup: &Path) -> Result<Box<dyn Read>> {
+    if backup.as_os_str() != STANDARD {
+        return Ok(Box::new(File::open(backup).map_err(|error| refused(backup, error.into()))?));
+    }
+    if io::stdin().is_terminal() {
+        bail!(
+            Usage,
+            "standard input is a terminal: pipe a backup into the command, or name a file, such as ./-"
+        );
+    }
+    Ok(Box::new(io::stdin()))
+}
+
+/// Adds the remedy for a backup that can't be verified or restored.
+fn refused(backup: &Path, error: BackupError) -> Failure {
+    let advice = match error {
+        BackupError::Directory(error) => return not_restored(error, backup),
+        BackupError::Io(_) => "check the path and its permissions",
+        BackupError::Foreign(_) => "give the bytes that `atomix backup` wrote, in a file or through `-`",
+        BackupError::OtherVersion => "use the version of atomix that wrote it",
+        BackupError::Unreadable(_) => "use the program that the servers ran",
+        _ => "copy it again, or use another backup; `atomix backup verify FILE` checks one",
+    };
+    failure!(DataDirectory, "{}: {error}; {advice}", name_of(backup))
+}
+
+/// Adds the remedy for a directory that a restore can't read or write. The remedies for a starting server do
+/// not fit.
+fn not_restored(error: Error, source: &Path) -> Failure {
+    let Error::DataDirectory { path, problem, .. } = &error else { return error.into() };
+    let advice = match problem {
+        DirectoryProblem::InUse => "stop the server or the restore that uses it",
+        _ if path != source => {
+            "nothing was restored: check the room on its disk and the rights to it, or choose another --data-dir"
+        }
+        DirectoryProblem::Corrupt => &format!(
+            "`atomix log verify {}` reports what is wrong; restore from the directory of another server, or from a backup",
+            path.display()
+        ),
+        DirectoryProblem::Failing => "check its disk, and the rights to its files",
+        DirectoryProblem::OtherVersion | DirectoryProblem::Unreadable => {
+            "use the program that the servers ran"
+        }
+        _ => "name a backup, or the readable data directory of a stopped server",
+    };
+    failure!(DataDirectory, "{error}; {advice}")
+}

@@ -1,0 +1,121 @@
+//! A backup to standard output or to a named pipe.
+
+use std::fs::{File, Metadata};
+use std::io::{self, IsTerminal};
+use std::os::fd::AsFd;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use atomix::Error;
+use rustix::fs::{Mode, OFlags};
+use rustix::io::{Errno, ioctl_fionread};
+use tokio::io::Interest;
+use tokio::net::unix::pipe::Sender;
+use tokio::time::{sleep, timeout};
+
+use super::STANDARD;
+use crate::args::Cluster;
+use crate::client::session;
+use crate::exit::{Failure, Result, bail, failure};
+use crate::process::cluster::POLL;
+
+/// A target that a backup can't replace, but only write to.
+pub(super) struct Stream(File);
+
+impl Stream {
+    /// Opens the target if it is standard output under any name, or a named pipe. Otherwise returns `None`.
+    pub(super) async fn open(target: &Path, patience: Duration) -> Result<Option<Stream>> {
+        let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        let of_output = output.metadata()?;
+        let of_target = target.metadata().ok();
+        let is_output = of_target.as_ref().is_some_and(|found| is_same(found, &of_output));
+        if target.as_os_str() == STANDARD || is_output {
+            check_output(&output, &of_output)?;
+            Ok(Some(Stream(output)))
+        } else if of_target.is_some_and(|found| found.file_type().is_fifo()) {
+            Ok(Some(Stream(open_pipe(target, patience).await?)))
+        } else {
+            Ok(None)
+        }
+    }
+
+    /// Writes the backup. Prints nothing, since standard error may lead to the same place.
+    pub(super) async fn write(self, cluster: &Cluster) -> Result {
+        let Stream(file) = self;
+        let written =
+            session::with(cluster, async |atomix| match atomix.back_up_to(file.try_clone()?).await {
+                Err(Error::Settings(reason)) => Err(incomplete(&reason)),
+                written => Ok(written?),
+            });
+        written.await?;
+        let kind = file.metadata()?.file_type();
+        let arrived = if kind.is_fifo() {
+            await_reader(file, cluster.timeout).await
+        } else if kind.is_file() || kind.is_block_device() {
+            file.sync_all()
+        } else {
+            Ok(())
+        };
+        arrived.map_err(|error| incomplete(&format!("cannot write the backup: {error}")))
+    }
+}
+
+fn incomplete(reason: &str) -> Failure {
+    failure!("{reason}; the output is no backup: check the program or the disk that takes it")
+}
+
+/// Refuses a standard output from which no backup could be restored.
+fn check_output(output: &File, found: &Metadata) -> Result {
+    // A process whose standard output was closed has this device in its place.
+    let is_null = |null: Metadata| found.file_type().is_char_device() && found.rdev() == null.rdev();
+    let problem = if output.is_terminal() {
+        "is a terminal"
+    } else if Path::new("/dev/null").metadata().is_ok_and(is_null) {
+        "is closed or /dev/null"
+    } else if found.is_file() && found.len() > 0 {
+        "is a file that has other content already"
+    } else {
+        return Ok(());
+    };
+    bail!(Usage, "standard output {problem}: send it to a pipe or to a new file, or name a file instead")
+}
+
+fn is_same(one: &Metadata, other: &Metadata) -> bool {
+    (one.dev(), one.ino()) == (other.dev(), other.ino())
+}
+
+/// Opens a named pipe as soon as it has a reader.
+async fn open_pipe(path: &Path, patience: Duration) -> Result<File> {
+    let begin = Instant::now();
+    loop {
+        match rustix::fs::open(path, OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty()) {
+            Ok(pipe) => {
+                rustix::fs::fcntl_setfl(&pipe, OFlags::empty()).map_err(io::Error::from)?;
+                return Ok(pipe.into());
+            }
+            Err(Errno::NXIO) if begin.elapsed() < patience => sleep(POLL).await,
+            Err(Errno::NXIO) => {
+                bail!(Usage, "{} is a pipe without a reader: start one, or name a file", path.display())
+            }
+            Err(error) => bail!(Usage, "cannot write {}: {error}; check its permissions", path.display()),
+        }
+    }
+}
+
+/// Waits until the reader has emptied the pipe. A small backup fits into the pipe, so no write fails if the
+/// reader ends early.
+///
+/// A reader that keeps the pipe open for longer than `patience` can still read the rest later.
+async fn await_reader(pipe: File, patience: Duration) -> io::Result<()> {
+    // The pipe stays blocking, because other processes may share it.
+    let pipe = Sender::from_file_unchecked(pipe)?;
+    let begin = Instant::now();
+    while ioctl_fionread(&pipe)? > 0 && begin.elapsed() < patience {
+        let is_closed = timeout(POLL, pipe.ready(Interest::ERROR)).await.is_ok();
+        if is_closed && ioctl_fionread(&pipe)? > 0 {
+            return Err(io::Error::other("the reader has closed the pipe before its end"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,343 @@
+//! `atomix member add`: adds a running server, waits until it has caught up, and gives it its vote.
+
+use atomix::admin::{Change, ChangeRefused, Configuration, NewMember};
+use atomix::{Index, Member, MemberKind, ServerId, Status};
+
+use super::named;
+use super::operator::{Operator, refusal};
+use super::view::View;
+use crate::args::MemberAdd;
+use crate::exit::{Exit, Failure, Result, bail, ensure, failure, note};
+use crate::operations::status::kind_in_words;
+
+/// What a server becomes by `atomix member add`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Goal {
+    kind: MemberKind,
+    /// `None` if the member keeps its present priority.
+    priority: Option<u8>,
+    /// The member that leaves when this server has its kind.
+    replaces: Option<ServerId>,
+}
+
+/// Runs the command. Returns the final configuration.
+pub(super) async fn run(mut operator: Operator, args: &MemberAdd) -> Result<Configuration> {
+    let new = newcomer(&args.server, &operator).await?;
+    let view = operator.led_view().await?;
+    fits(&args.server, &new, &view)?;
+    let with_log = if args.learner { MemberKind::Learner } else { MemberKind::Voter };
+    let kind = if args.reserve { MemberKind::Reserve } else { with_log };
+    let goal = Goal { kind, priority: args.priority, replaces: args.replace.map(ServerId) };
+    let mut configuration = view.configuration;
+    let known = configuration.member_by_incarnation(new.incarnation);
+    if let Some(other) = goal.replaces {
+        replaceable(&operator, &args.server, known, other, &configuration).await?;
+    }
+    let expected = args.making.change(&configuration).expected;
+    let is_outdated = known.is_some() && expected != configuration.index;
+    if known.is_none() {
+        let change = goal.first(expected, &configuration.members, &new);
+        change.remove.iter().for_each(|id| note(&format!("server {id} leaves for {}", args.server)));
+        configuration = enter(&mut operator, &change, &new).await?;
+    }
+    let member = configuration.member_by_incarnation(new.incarnation).ok_or_else(|| removed(&new.address))?;
+    note(&format!("{} is server {}, {}", args.server, member.id, named(member.kind)));
+    if is_outdated {
+        return Err(refusal(ChangeRefused::Changed(configuration.index)));
+    }
+    complete(operator, goal, member.id, configuration).await
+}
+
+/// Returns the status of the new server. It may have been started a moment ago, so this waits for it.
+pub(super) async fn newcomer(address: &str, operator: &Operator) -> Result<Status> {
+    loop {
+        match operator.status_of_newcomer(address).await {
+            Ok(status) => return Ok(status),
+            Err(denied) if denied.exit == Exit::Refused => return Err(denied),
+            Err(_) if operator.may_retry().await => {}
+            Err(error) => bail!(Unreachable, "{address} does not answer: {error}; start the server first"),
+        }
+    }
+}
+
+/// Refuses a server of another cluster, and the data directory of a removed member.
+pub(super) fn fits(address: &str, new: &Status, view: &View) -> Result {
+    let Some(cluster) = new.cluster else { return Ok(()) };
+    // A server with a newer configuration may have become a member after the view.
+    let knows_more = new.configuration_index > view.configuration.index && new.role != "removed";
+    let own = new.members.iter().find(|member| member.incarnation == new.incarnation);
+    let reason = match new.server.or(own.map(|own| own.id)) {
+        _ if view.status.cluster != Some(cluster) => format!("belongs to cluster {cluster}"),
+        _ if knows_more || view.configuration.member_by_incarnation(new.incarnation).is_some() => {
+            return Ok(());
+        }
+        Some(id) => format!("was server {id}, which has been removed: it can't be added again"),
+        None => "has the data directory of a member that has been removed: it can't be added again".into(),
+    };
+    bail!("{address} {reason}; start it with an empty data directory")
+}
+
+/// Refuses a `--replace` that names no member, or that would remove a member without need.
+async fn replaceable(
+    operator: &Operator,
+    address: &str,
+    known: Option<&Member>,
+    other: ServerId,
+    configuration: &Configuration,
+) -> Result {
+    if configuration.member(other).is_some() {
+        let Some(&Member { id, kind, .. }) = known else { return Ok(()) };
+        ensure(id != other, format!("{address} is server {other} itself: a server can't replace itself"))?;
+        let reason = format!("server {id} is a voter already, and replaces no other");
+        return ensure(kind != MemberKind::Voter, format!("{reason}; use `atomix member remove {other}`"));
+    }
+    // A plan has the id of the next new member. That the leader would refuse the change does not matter.
+    let change = Change { expected: configuration.index, remove: vec![other], ..Change::default() };
+    let has_existed = other.0 < operator.plan(change).await?.configuration.next_server_id;
+    ensure(has_existed, format!("there has been no server {other}; `atomix member list` shows the members"))?;
+    let reason = format!("server {other} is not a member any more, so no member has to leave");
+    ensure(known.is_some(), format!("{reason}: add {address} without --replace"))?;
+    note(&format!("server {other} has left already"));
+    Ok(())
+}
+
+/// Returns a new member for a change.
+pub(super) fn new_member(new: &Status, kind: MemberKind, priority: u8) -> NewMember {
+    let Status { incarnation, address: peer_address, client_address, .. } = new.clone();
+    NewMember { incarnation, peer_address, client_address, kind, priority }
+}
+
+/// Returns the members that had the address of a new server before. Their data directories are lost.
+pub(super) fn predecessors(members: &[Member], new: &Status) -> Vec<ServerId> {
+    let at_its_address = members.iter().filter(|member| member.peer_address == new.address);
+    let others = at_its_address.filter(|member| member.incarnation != new.incarnation);
+    others.filter(|member| member.kind != MemberKind::Leaving).map(|member| member.id).collect()
+}
+
+/// Makes the change that adds the server.
+async fn enter(operator: &mut Operator, change: &Change, new: &Status) -> Result<Configuration> {
+    match operator.make(change).await? {
+        // The server may have joined by itself before this change.
+        Err(refused @ (ChangeRefused::Changed(_) | ChangeRefused::AlreadyMember(_))) => {
+            let configuration = operator.view().await?.configuration;
+            configuration.member_by_incarnation(new.incarnation).ok_or_else(|| refusal(refused))?;
+            Ok(configuration)
+        }
+        made => made.map_err(refusal),
+    }
+}
+
+/// Makes changes until the member has its kind and its priority. Waits until it has caught up before it gets
+/// its vote.
+async fn complete(
+    mut operator: Operator,
+    goal: Goal,
+    id: ServerId,
+    mut configuration: Configuration,
+) -> Result<Configuration> {
+    let mut is_reported = false;
+    while let Some(change) = goal.next(&configuration, id)? {
+        let kind = configuration.member(id).map(|member| named(member.kind)).unwrap_or_default();
+        match operator.make(&change).await? {
+            Ok(changed) => {
+                report(&change);
+                configuration = changed;
+            }
+            Err(refused @ ChangeRefused::NotCaughtUp { behind, .. }) => {
+                let advice = format!("use `atomix member promote {id}` when it has, or a longer --timeout");
+                ensure(operator.may_retry().await, format!("{refused}; server {id} stays {kind}: {advice}"))?;
+                if !std::mem::replace(&mut is_reported, true) {
+                    note(&format!("server {id} is {behind} entries behind: waiting until it has caught up"));
+                }
+            }
+            // The leader promotes a server that joined by itself.
+            Err(ChangeRefused::Changed(_)) if operator.has_time() => {
+                configuration = operator.view().await?.configuration;
+            }
+            Err(refused) => bail!("{refused}; server {id} stays {kind}"),
+        }
+    }
+    Ok(configuration)
+}
+
+fn report(Change { remove, set_kind, set_priority, .. }: &Change) {
+    remove.iter().for_each(|id| note(&format!("server {id} has left for it")));
+    set_kind.iter().for_each(|(id, kind)| note(&format!("server {id} is {}", named(*kind))));
+    set_priority.iter().for_each(|(id, priority)| note(&format!("server {id} has priority {priority}")));
+}
+
+fn removed(server: &impl std::fmt::Display) -> Failure {
+    failure!("{server} has been removed by another change meanwhile; see `atomix member list`")
+}
+
+impl Goal {
+    /// Returns the change that adds a server without a vote. It also removes the predecessor, since two
+    /// members can't have one address.
+    fn first(&self, expected: Index, members: &[Member], new: &Status) -> Change {
+        let kind = if self.kind == MemberKind::Reserve { MemberKind::Reserve } else { MemberKind::Learner };
+        let mut remove = predecessors(members, new);
+        // A member that a voter replaces leaves later, when the voter gets its vote.
+        remove.extend(self.replaces.filter(|id| self.kind != MemberKind::Voter && !remove.contains(id)));
+        let add = vec![new_member(new, kind, self.priority.unwrap_or_default())];
+        Change { expected, add, remove, ..Change::default() }
+    }
+
+    /// Returns the next change for a member, or `None` if the goal is reached. The last change removes the
+    /// members that it replaces.
+    fn next(&self, configuration: &Configuration, id: ServerId) -> Result<Option<Change>> {
+        let own = configuration.member(id).filter(|member| member.kind != MemberKind::Leaving);
+        let own = own.ok_or_else(|| removed(&format!("server {id}")))?;
+        let kind = self.next_kind(own)?;
+        let priority = self.priority.filter(|wanted| *wanted != own.priority);
+        let is_last = kind.unwrap_or(own.kind) == self.kind;
+        let leaves = |member: &&Member| {
+            let is_predecessor = member.id < own.id && member.peer_address == own.peer_address;
+            member.kind != MemberKind::Leaving && (Some(member.id) == self.replaces || is_predecessor)
+        };
+        let leavers = configuration.members.iter().filter(|_| is_last).filter(leaves);
+        let remove: Vec<ServerId> = leavers.map(|member| member.id).collect();
+        let is_done = kind.is_none() && priority.is_none() && remove.is_empty();
+        Ok((!is_done).then(|| Change {
+            expected: configuration.index,
+            set_kind: kind.map(|kind| (id, kind)).into_iter().collect(),
+            set_priority: priority.map(|priority| (id, priority)).into_iter().collect(),
+            remove,
+            ..Change::default()
+        }))
+    }
+
+    /// Returns the next kind of a member, or `None` if it has its kind. `add` never removes a vote or a log.
+    fn next_kind(&self, own: &Member) -> Result<Option<MemberKind>> {
+        use MemberKind::{Learner, Reserve, Voter};
+        match (own.kind, self.kind) {
+            (present, wanted) if present == wanted => Ok(None),
+            (Learner, Voter) => Ok(Some(Voter)),
+            (Reserve, Learner | Voter) => Ok(Some(Learner)),
+            (present, wanted) => {
+                let id = own.id;
+                let present = kind_in_words(present);
+                let wanted = kind_in_words(wanted);
+                bail!("server {id} is a {present} already; use `atomix member demote {id} --to {wanted}`")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix::{ClusterId, Incarnation};
+
+    use super::*;
+    use crate::exit::Exit;
+    use crate::operations::status::Answer;
+    use MemberKind::{Learner, Reserve, Voter};
+
+    fn member(id: u64, address: &str, kind: MemberKind) -> Member {
+        Member {
+            id: ServerId(id),
+            incarnation: Incarnation(u128::from(id)),
+            peer_address: address.into(),
+            client_address: address.into(),
+            kind,
+            priority: 2,
+        }
+    }
+
+    /// Server 4 has this kind. The others are voter 1, and voter 2, which had the address of server 4 before.
+    #[track_caller]
+    fn check(kind: MemberKind, goal: Goal, expected: &str) {
+        let members = vec![member(1, "a:1", Voter), member(2, "d:1", Voter), member(4, "d:1", kind)];
+        let words = match goal
+            .next(&Configuration { index: Index(7), members, ..Configuration::default() }, ServerId(4))
+        {
+            Ok(None) => "done".to_owned(),
+            Err(failure) => {
+                assert_eq!(failure.exit, Exit::Refused);
+                failure.message
+            }
+            Ok(Some(change)) => {
+                assert_eq!((change.expected, change.add.len()), (Index(7), 0));
+                let kinds = change.set_kind.iter().map(|(id, kind)| format!("{id}={kind:?}"));
+                let priorities = change.set_priority.iter().map(|(id, priority)| format!("{id}^{priority}"));
+                let removed = change.remove.iter().map(|id| format!("-{id}"));
+                kinds.chain(priorities).chain(removed).collect::<Vec<_>>().join(" ")
+            }
+        };
+        assert!(words.contains(expected), "{words}");
+    }
+
+    fn goal(kind: MemberKind, priority: Option<u8>, replaces: Option<u64>) -> Goal {
+        Goal { kind, priority, replaces: replaces.map(ServerId) }
+    }
+
+    #[test]
+    fn replaced_members_leave_with_the_last_change() {
+        check(Learner, goal(Voter, None, None), "4=Voter -2");
+        check(Learner, goal(Voter, None, Some(1)), "4=Voter -1 -2");
+        check(Reserve, goal(Voter, Some(3), Some(1)), "4=Learner 4^3");
+        check(Learner, goal(Learner, None, Some(1)), "-1 -2");
+        check(Learner, goal(Voter, None, Some(3)), "4=Voter -2");
+    }
+
+    #[test]
+    fn every_option_is_done_or_refused() {
+        check(Learner, goal(Voter, Some(5), None), "4=Voter 4^5 -2");
+        check(Learner, goal(Voter, Some(2), None), "4=Voter -2");
+        let refused = "server 4 is a voter already; use `atomix member demote 4 --to learner`";
+        check(Voter, goal(Learner, None, None), refused);
+        check(Learner, goal(Reserve, None, None), "server 4 is a learner already");
+    }
+
+    #[test]
+    fn a_reached_goal_needs_no_change() {
+        let members = vec![member(1, "a:1", Voter), member(4, "d:1", Voter)];
+        let configuration = Configuration { index: Index(7), members, ..Configuration::default() };
+        let next = |goal: Goal, id| goal.next(&configuration, ServerId(id));
+        assert_eq!(next(goal(Voter, None, None), 4), Ok(None));
+        assert_eq!(next(goal(Voter, Some(2), Some(3)), 4), Ok(None), "server 3 has left already");
+        assert!(next(goal(Voter, None, None), 9).is_err(), "removed again");
+        assert_eq!(next(goal(Voter, None, None), 1), Ok(None), "a later member is no predecessor");
+    }
+
+    #[test]
+    fn a_predecessor_has_the_address_and_another_directory() {
+        let members = [member(1, "a:1", Voter), member(2, "b:1", Voter)];
+        let at = |address: &str, incarnation| Status {
+            address: address.into(),
+            incarnation: Incarnation(incarnation),
+            ..Status::default()
+        };
+        let found = |new: &Status| predecessors(&members, new);
+        assert_eq!(found(&at("b:1", 9)), [ServerId(2)]);
+        assert_eq!(found(&at("b:1", 2)), [], "it is the member itself");
+        assert_eq!(found(&at("c:1", 9)), []);
+    }
+
+    #[test]
+    fn a_directory_of_the_cluster_fits_only_if_it_is_a_members() {
+        let of_cluster = |incarnation, index, cluster| Status {
+            incarnation: Incarnation(incarnation),
+            cluster: Some(ClusterId(cluster)),
+            configuration_index: Index(index),
+            members: vec![member(1, "a:1", Voter), member(2, "b:1", Voter)],
+            ..Status::default()
+        };
+        let leader =
+            Status { role: "leader".into(), members: vec![member(1, "a:1", Voter)], ..of_cluster(1, 7, 5) };
+        let answer = Answer { address: "a:1".into(), status: Ok(leader) };
+        let view = View::from(vec![answer]).expect("a view");
+        let fit = |new: &Status| fits("b:1", new, &view).map_err(|failure| (failure.exit, failure.message));
+        assert_eq!(fit(&Status::default()), Ok(()), "an empty directory");
+        assert_eq!(fit(&of_cluster(1, 7, 5)), Ok(()), "a member");
+        assert_eq!(fit(&of_cluster(2, 8, 5)), Ok(()), "it may be a member by now");
+        for (new, words) in [
+            (of_cluster(1, 7, 6), "belongs to cluster"),
+            (of_cluster(2, 6, 5), "was server 2, which has been removed"),
+            (of_cluster(9, 7, 5), "a member that has been removed"),
+        ] {
+            let (exit, message) = fit(&new).expect_err(words);
+            assert_eq!(exit, Exit::Refused);
+            assert!(message.contains(words) && message.ends_with("empty data directory"), "{message}");
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! `atomix member list`: the members, their kinds, and how far their logs are.
+
+use atomix::{Member, MemberKind, Status};
+use serde_json::{Value, json};
+
+use super::view::View;
+use crate::operations::status::{kind_in_words, member_as_json};
+use crate::output::table::{Table, or_dash};
+use crate::output::text::message;
+
+/// Returns how many entries of the leader's log are not durable on a member. `None` without a leader, and for
+/// reserve members.
+fn behind(view: &View, member: &Member, status: &Status) -> Option<u64> {
+    let leader = view.leader().filter(|_| member.kind != MemberKind::Reserve)?;
+    Some(leader.last_index.since(status.durable_index))
+}
+
+pub(super) fn as_json(view: &View) -> Value {
+    let status = &view.status;
+    let members = view.configuration.members.iter().map(|member| {
+        let mut value = member_as_json(member);
+        match view.of_member(member) {
+            Some(status) => {
+                value["role"] = json!(status.role);
+                value["match"] = json!(status.durable_index.0);
+                value["behind"] = json!(behind(view, member, status));
+            }
+            None => value["error"] = json!(view.silence_of(member)),
+        }
+        value
+    });
+    json!({
+        "cluster": status.cluster.map(|cluster| cluster.to_string()),
+        "configuration": status.configuration_index.0,
+        "joint": status.joint,
+        "leader": view.leader().and_then(|leader| leader.server).map(|id| id.0),
+        "members": members.collect::<Vec<_>>(),
+    })
+}
+
+pub(super) fn as_text(view: &View) -> String {
+    let mut table = Table::new(["server", "kind", "priority", "address", "role", "match", "behind"]);
+    let mut notes = String::new();
+    for member in &view.configuration.members {
+        let address = match (&member.client_address, &member.peer_address) {
+            (client, peer) if client == peer => client.to_string(),
+            (client, peer) => format!("{client} ({peer} for servers)"),
+        };
+        let kind = kind_in_words(member.kind).to_owned();
+        let mut row = vec![member.id.to_string(), kind, member.priority.to_string(), address];
+        let note = if let Some(status) = view.of_member(member) {
+            let behind = or_dash(behind(view, member, status));
+            row.extend([status.role.clone(), status.durable_index.to_string(), behind]);
+            &status.notice
+        } else {
+            row.push("unreachable".into());
+            view.silence_of(member)
+        };
+        if !note.is_empty() {
+            notes.push_str(&format!("server {}: {}\n", member.id, message(note)));
+        }
+        table.row(row);
+    }
+    for answer in &view.answers {
+        if let Ok(status) = &answer.status
+            && view.configuration.member_by_incarnation(status.incarnation).is_none()
+        {
+            notes.push_str(&format!(
+                "{} is no member: {}\n",
+                message(&answer.address),
+                message(no_member(view, status))
+            ));
+        }
+    }
+    let status = &view.status;
+    let joint = if status.joint { ", joint: a change is under way" } else { "" };
+    let cluster = status.cluster.map_or_else(String::new, |cluster| cluster.to_string());
+    let stale =
+        if view.leader().is_none() { "no leader has answered: the list may be out of date\n" } else { "" };
+    format!("cluster {cluster}\nconfiguration {}{joint}\n{stale}\n{table}\n{notes}", view.configuration.index)
+}
+
+/// Describes a server that is no member.
+fn no_member(view: &View, status: &Status) -> String {
+    let notice = &status.notice;
+    match status.cluster.filter(|cluster| view.status.cluster != Some(*cluster)) {
+        Some(cluster) => format!("it belongs to cluster {cluster}"),
+        None if notice.is_empty() => status.role.clone(),
+        // The notice contains the role already.
+        None if status.role == "removed" => notice.clone(),
+        None => format!("{}, {notice}", status.role),
+    }
+}

@@ -1,0 +1,100 @@
+//! `atomix member`.
+
+mod add;
+mod list;
+mod operator;
+mod plan;
+mod view;
+
+use atomix::admin::{Change, Configuration};
+use atomix::{Index, MemberKind, ServerId};
+use serde_json::json;
+
+use self::operator::{Operator, refusal};
+use crate::args::{Making, Member};
+use crate::exit::{Result, ensure, print_report};
+use crate::operations::status::{kind_in_words, member_as_json};
+use crate::output::table::Table;
+use crate::process::signals;
+
+/// Runs the command.
+pub(crate) async fn run(args: Member) -> Result {
+    tokio::select! {
+        result = execute(&args, Operator::new(args.cluster())?) => result,
+        failure = signals::parent_ended(args.cluster().exit_with_stdin) => Err(failure),
+    }
+}
+
+async fn execute(args: &Member, mut operator: Operator) -> Result {
+    match args {
+        Member::List(look) => {
+            let view = operator.look().await?;
+            print_report(look.json, list::as_json(&view), list::as_text(&view));
+        }
+        Member::Plan(args) => plan::run(operator, args).await?,
+        Member::Add(args) => print_members(&add::run(operator, args).await?, args.making.json),
+        Member::Remove { servers, making } => {
+            let mut change = making.change(&operator.view().await?.configuration);
+            change.remove.extend(servers.iter().copied().map(ServerId));
+            print_members(&operator.make(&change).await?.map_err(refusal)?, making.json);
+        }
+        Member::Promote { server, to, making } | Member::Demote { server, to, making } => {
+            let id = ServerId(*server);
+            let configuration = operator.view().await?.configuration;
+            let member = configuration.member(id).filter(|member| member.kind != MemberKind::Leaving);
+            let is_promotion = matches!(args, Member::Promote { .. });
+            member.map_or(Ok(()), |member| check_direction(member, *to, is_promotion))?;
+            let change = Change { set_kind: vec![(id, *to)], ..making.change(&configuration) };
+            print_members(&operator.make(&change).await?.map_err(refusal)?, making.json);
+        }
+        Member::Transfer { server, look } => {
+            let leader = operator.transfer(server.map(ServerId)).await?;
+            print_report(look.json, json!({ "leader": leader }), format!("server {leader} leads"));
+        }
+    }
+    Ok(())
+}
+
+impl Making {
+    /// Returns an empty change of the configuration that `--expected` names, or else of this one.
+    fn change(&self, configuration: &Configuration) -> Change {
+        Change { expected: self.expected.map_or(configuration.index, Index), ..Change::default() }
+    }
+}
+
+/// Refuses a promotion unless the new kind is greater, and a demotion unless it is lesser.
+fn check_direction(member: &atomix::Member, to: MemberKind, is_promotion: bool) -> Result {
+    let id = member.id;
+    let present = kind_in_words(member.kind);
+    let wanted = kind_in_words(to);
+    ensure(member.kind != to, format!("server {id} is a {present} already; nothing was changed"))?;
+    let is_greater = rights(to) > rights(member.kind);
+    let command = if is_greater { "promote" } else { "demote" };
+    let advice = format!("use `atomix member {command} {id} --to {wanted}`");
+    ensure(is_greater == is_promotion, format!("server {id} is a {present}: {advice}; nothing was changed"))
+}
+
+/// Returns the rank of a kind. A greater kind has all that a lesser one has.
+fn rights(kind: MemberKind) -> Option<usize> {
+    [MemberKind::Reserve, MemberKind::Learner, MemberKind::Voter].iter().position(|ranked| *ranked == kind)
+}
+
+fn named(kind: MemberKind) -> String {
+    let member = if kind == MemberKind::Reserve { " member" } else { "" };
+    format!("a {}{member}", kind_in_words(kind))
+}
+
+/// Prints the members after a change.
+fn print_members(Configuration { index, members, .. }: &Configuration, is_json: bool) {
+    let json =
+        json!({ "configuration": index, "members": Vec::from_iter(members.iter().map(member_as_json)) });
+    print_report(is_json, json, format!("configuration {index}\n\n{}", table(members)));
+}
+
+fn table(members: &[atomix::Member]) -> Table {
+    let mut table = Table::new(["server", "kind", "priority", "address"]);
+    for member in members {
+        table.mixed_row(&[&member.id, &kind_in_words(member.kind), &member.priority, &member.client_address]);
+    }
+    table
+}

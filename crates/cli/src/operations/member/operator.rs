@@ -1,0 +1,366 @@
+//! Requests of `atomix member` to the leader.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use atomix::admin::{
+    Change, ChangeRefused, Configuration, ManageAction, ManageOutcome, Plan, TransferRefused, manage_over,
+};
+use atomix::{Error, Index, ServerId, Status, Term, Transport};
+use tokio::time::sleep;
+
+use super::view::View;
+use crate::args::Cluster;
+use crate::client::credentials;
+use crate::exit::{Exit, Failure, Result, bail, failure};
+use crate::operations::status;
+
+/// Time before a request is repeated that was refused for a moment.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Shortest wait for the answer to a request, even if the time of the command is up.
+const LEAST: Duration = Duration::from_millis(200);
+/// Longest wait for the status of a server.
+const LOOK: Duration = Duration::from_secs(2);
+
+/// Sends the requests of one command.
+pub(super) struct Operator {
+    transport: Arc<dyn Transport>,
+    cluster: Cluster,
+    /// The servers in `--cluster`, and the members that they know.
+    addresses: Vec<String>,
+    /// Newest term of a leader before the first request.
+    term: Term,
+    until: Instant,
+}
+
+impl Operator {
+    /// Starts the time of the command.
+    pub(super) fn new(cluster: &Cluster) -> Result<Self> {
+        let addresses = cluster.cluster.clone();
+        let until = Instant::now() + cluster.timeout;
+        let transport = cluster.identity.transport()?;
+        Ok(Operator { transport, cluster: cluster.clone(), addresses, term: Term::ZERO, until })
+    }
+
+    /// Returns the status of a server that may not be a member. Such a server knows no tokens, and refuses
+    /// each of them.
+    pub(super) async fn status_of_newcomer(&self, address: &str) -> Result<Status> {
+        let with_token = status::query_one(&self.transport, address, LOOK).await;
+        let Err(failure) = with_token else { return with_token };
+        let without_token = credentials::transport(self.cluster.identity.tls()?, None)?;
+        status::query_one(&without_token, address, LOOK).await.or(Err(failure))
+    }
+
+    /// Returns whether there is time for another attempt.
+    pub(super) fn has_time(&self) -> bool {
+        Instant::now() < self.until
+    }
+
+    /// Waits before another attempt. Returns false at once if there is no time for one.
+    pub(super) async fn may_retry(&self) -> bool {
+        let has_time = self.has_time();
+        if has_time {
+            sleep(PAUSE).await;
+        }
+        has_time
+    }
+
+    /// Returns the members as the leader knows them. Waits while a change is under way, since its end has
+    /// another index.
+    pub(super) async fn view(&mut self) -> Result<View> {
+        loop {
+            let view = self.look().await;
+            let leader = view.as_ref().ok().and_then(View::leader);
+            let is_denied = view.as_ref().is_err_and(|failure| failure.exit == Exit::Refused);
+            if is_denied || leader.is_some_and(|leader| !leader.joint) || !self.may_retry().await {
+                self.term = leader.map_or(self.term, |leader| leader.term.max(self.term));
+                return view;
+            }
+        }
+    }
+
+    /// As [`Operator::view`], but fails without a leader. The answers of other servers may be out of date.
+    pub(super) async fn led_view(&mut self) -> Result<View> {
+        let view = self.view().await?;
+        if view.leader().is_none() {
+            let tried = self.addresses.join(", ");
+            bail!(Unreachable, "no server leads (tried {tried}): is a majority of the servers running?");
+        }
+        Ok(view)
+    }
+
+    /// Returns the members as the servers know them now. Adds the members to the known addresses.
+    /// Fails if the servers in `--cluster` belong to different clusters.
+    pub(super) async fn look(&mut self) -> Result<View> {
+        let within = self.cluster.timeout.min(LOOK);
+        let answers = status::query_all(&self.transport, &self.addresses, within).await?;
+        if let Some(different) = status::different_clusters(&self.cluster.cluster, &answers) {
+            return Err(Error::from(different).into());
+        }
+        let Some(view) = View::from(answers) else {
+            let tried = self.addresses.join(", ");
+            let advice = "check --cluster, or form the cluster first";
+            bail!(Unreachable, "no member of a cluster answered (tried {tried}); {advice}");
+        };
+        let members = view.configuration.members.iter().map(|member| member.client_address.to_string());
+        let new: Vec<String> = members.filter(|address| !self.addresses.contains(address)).collect();
+        self.addresses.extend(new);
+        Ok(view)
+    }
+
+    /// Makes a change. Repeats the request while the leader refuses it only for a moment, and there is time.
+    /// The inner error is the leader's refusal. The outer error means that no leader was reached, or that its
+    /// answer was lost.
+    pub(super) async fn make(&mut self, change: &Change) -> Result<Result<Configuration, ChangeRefused>> {
+        loop {
+            match self.request(ManageAction::Change(change.clone())).await? {
+                ManageOutcome::Changed(configuration) => return Ok(Ok(configuration)),
+                ManageOutcome::ChangeRefused(refused) if is_temporary(&refused) && self.may_retry().await => {
+                }
+                ManageOutcome::ChangeRefused(refused) => return Ok(Err(refused)),
+                ManageOutcome::Unknown => return self.look_for(change).await.map(Ok),
+                other => return Err(unexpected(&other)),
+            }
+        }
+    }
+
+    /// Returns the effect of a change without making it.
+    pub(super) async fn plan(&self, change: Change) -> Result<Plan> {
+        match self.request(ManageAction::Plan(change)).await? {
+            ManageOutcome::Planned(plan) => Ok(*plan),
+            ManageOutcome::ChangeRefused(refused) => Err(refusal(refused)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Transfers the leadership. Returns the new leader.
+    pub(super) async fn transfer(&mut self, to: Option<ServerId>) -> Result<ServerId> {
+        // The servers in `--cluster` may not be members any more, but they know members.
+        let before = self.view().await?.leader().and_then(|leader| leader.server);
+        loop {
+            let refused = match self.request(ManageAction::Transfer(to)).await? {
+                ManageOutcome::Transferred(leader) => return arrived(to, leader),
+                ManageOutcome::TransferRefused(refused) => refused,
+                ManageOutcome::Unknown => return self.look_for_leader(to, before).await,
+                other => return Err(unexpected(&other)),
+            };
+            match (refused, to) {
+                (TransferRefused::Pending | TransferRefused::Changing, _) if self.may_retry().await => {}
+                // The transfer may still happen: the wanted server may have got the order.
+                (TransferRefused::TimedOut, _) => return self.look_for_leader(to, before).await,
+                (TransferRefused::Nobody, Some(id)) => {
+                    bail!("server {id} does not answer the leader, which continues to lead")
+                }
+                (reason, _) => bail!("{reason}; the leader continues to lead"),
+            }
+        }
+    }
+
+    /// Waits a moment for the new leader after an unknown outcome.
+    async fn look_for_leader(&mut self, to: Option<ServerId>, before: Option<ServerId>) -> Result<ServerId> {
+        let begin = Instant::now();
+        loop {
+            match self.look().await.ok().and_then(|view| view.leader()?.server) {
+                Some(leader) if to.map_or(Some(leader) != before, |to| leader == to) => return Ok(leader),
+                _ if begin.elapsed() <= LOOK && self.may_retry().await => {}
+                _ => return Err(unknown("the transfer", "atomix status")),
+            }
+        }
+    }
+
+    async fn request(&self, action: ManageAction) -> Result<ManageOutcome> {
+        let left = self.until.saturating_duration_since(Instant::now()).max(LEAST);
+        Ok(manage_over(self.transport.clone(), self.addresses.iter().map(String::as_str), action, left)
+            .await?)
+    }
+
+    /// Finds out from the configuration whether a change was made whose answer was lost.
+    async fn look_for(&mut self, change: &Change) -> Result<Configuration> {
+        let mut successor = None;
+        loop {
+            if let Ok(view) = self.look().await
+                && let Some(leader) = view.leader()
+            {
+                if shows(leader, change) {
+                    return Ok(view.configuration);
+                }
+                if is_lost(leader, change, self.term, &mut successor) {
+                    bail!("the leader failed before it had made the change: nothing was changed; try again");
+                }
+            }
+            if !self.may_retry().await {
+                return Err(unknown("the change", "atomix member list"));
+            }
+        }
+    }
+}
+
+/// Returns whether a leader has committed a later configuration that contains the change.
+fn shows(leader: &Status, change: &Change) -> bool {
+    let member = |id: &ServerId| leader.members.iter().find(|member| member.id == *id);
+    leader.configuration_index > change.expected
+        && leader.commit_index >= leader.configuration_index
+        && !leader.joint
+        && change.remove.iter().all(|id| member(id).is_none())
+        && change.set_kind.iter().all(|(id, kind)| member(id).is_some_and(|member| member.kind == *kind))
+        && change.set_priority.iter().all(|(id, wanted)| member(id).is_some_and(|m| m.priority == *wanted))
+        && change.add.iter().all(|new| leader.members.iter().any(|m| m.incarnation == new.incarnation))
+}
+
+/// Returns whether a change can't happen any more.
+///
+/// That is so if a leader of a later term than the request has committed an entry of its own term, and still
+/// has the configuration from before the change. `seen` is the term of such a leader, and the end of its log
+/// when it was first seen. Its first entry is at that end or before it.
+fn is_lost(leader: &Status, change: &Change, requested_in: Term, seen: &mut Option<(Term, Index)>) -> bool {
+    if seen.is_none_or(|(term, _)| term < leader.term) {
+        *seen = Some((leader.term, leader.last_index));
+    }
+    let is_established = seen.is_some_and(|(term, last)| term == leader.term && leader.commit_index >= last);
+    leader.term > requested_in
+        && is_established
+        && leader.configuration_index == change.expected
+        && !leader.joint
+}
+
+/// Checks that the wanted server leads after a transfer.
+fn arrived(to: Option<ServerId>, leader: ServerId) -> Result<ServerId> {
+    let Some(to) = to.filter(|to| *to != leader) else { return Ok(leader) };
+    bail!("server {leader} leads now, and not server {to}; try again")
+}
+
+/// Returns whether the leader may accept the same change a moment later.
+fn is_temporary(refused: &ChangeRefused) -> bool {
+    use ChangeRefused::{Busy, HandingOver, NotEstablished, Pending};
+    matches!(refused, NotEstablished | Pending(_) | HandingOver | Busy)
+}
+
+/// Returns the failure of a refused change, with its remedy.
+pub(super) fn refusal(refused: ChangeRefused) -> Failure {
+    let advice = match &refused {
+        ChangeRefused::Changed(_) => "check it with `atomix member list`, then try again",
+        ChangeRefused::UnknownMember(_) => "`atomix member list` shows the members",
+        ChangeRefused::AlreadyMember(_) => {
+            "see `atomix member list`; if it was removed, start it with an empty data directory"
+        }
+        ChangeRefused::NotALearner => "make it a learner, and wait until it has caught up",
+        ChangeRefused::NotCaughtUp { .. } => "try again when it has: see `atomix member list`",
+        ChangeRefused::NoQuorum { .. } => "start the servers that do not answer, or remove them instead",
+        refused if is_temporary(refused) => "try again",
+        _ => "nothing was changed",
+    };
+    failure!("{refused}; {advice}")
+}
+
+fn unknown(what: &str, command: &str) -> Failure {
+    let advice = format!("check with `{command}`");
+    failure!(OutcomeUnknown, "no answer in time: {what} may have happened, or may still happen; {advice}")
+}
+
+fn unexpected(outcome: &ManageOutcome) -> Failure {
+    let reason = format!("the leader sent an unexpected answer: {outcome:?}; does it have another version?");
+    Failure::new(Exit::OutcomeUnknown, reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix::{Incarnation, Member, MemberKind};
+
+    use super::*;
+
+    fn member(id: u64, kind: MemberKind) -> Member {
+        Member {
+            id: ServerId(id),
+            incarnation: Incarnation(u128::from(id)),
+            peer_address: "a:1".into(),
+            client_address: "a:1".into(),
+            kind,
+            priority: 0,
+        }
+    }
+
+    fn leader() -> Status {
+        Status {
+            members: vec![member(1, MemberKind::Voter), member(4, MemberKind::Learner)],
+            configuration_index: Index(8),
+            commit_index: Index(8),
+            ..Status::default()
+        }
+    }
+
+    fn removal(expected: u64) -> Change {
+        Change { expected: Index(expected), remove: vec![ServerId(2)], ..Change::default() }
+    }
+
+    #[track_caller]
+    fn check(leader: &Status, change: &Change, expected: bool) {
+        assert_eq!(shows(leader, change), expected, "{change:?}");
+    }
+
+    #[test]
+    fn a_lost_answer_is_made_up_for_by_a_committed_configuration_that_is_later() {
+        check(&leader(), &removal(7), true);
+        check(&leader(), &removal(8), false);
+        check(&Status { commit_index: Index(7), ..leader() }, &removal(7), false);
+        check(&Status { joint: true, ..leader() }, &removal(7), false);
+    }
+
+    #[test]
+    fn it_must_be_as_the_change_would_have_it() {
+        check(&leader(), &Change { remove: vec![ServerId(1)], ..removal(7) }, false);
+        let kinds = |kind| Change { set_kind: vec![(ServerId(4), kind)], ..removal(7) };
+        check(&leader(), &kinds(MemberKind::Learner), true);
+        check(&leader(), &kinds(MemberKind::Voter), false);
+        let priorities = |priority| Change { set_priority: vec![(ServerId(4), priority)], ..removal(7) };
+        check(&leader(), &priorities(0), true);
+        check(&leader(), &priorities(1), false);
+    }
+
+    #[test]
+    fn a_change_is_lost_if_a_later_leader_is_established_without_it() {
+        let at = |term, configuration, commit, last| Status {
+            term: Term(term),
+            configuration_index: Index(configuration),
+            commit_index: Index(commit),
+            last_index: Index(last),
+            ..leader()
+        };
+        let lost = |statuses: &[Status]| {
+            let mut seen = None;
+            statuses.iter().any(|status| is_lost(status, &removal(7), Term(3), &mut seen))
+        };
+        assert!(lost(&[at(4, 7, 9, 9)]));
+        assert!(lost(&[at(4, 7, 8, 10), at(4, 7, 10, 12)]), "under load");
+        assert!(!lost(&[at(4, 7, 8, 9)]), "its own entry may not be committed");
+        assert!(!lost(&[at(3, 7, 9, 9)]), "this leader may have been asked");
+        assert!(!lost(&[at(4, 8, 9, 9)]), "it is on its way, or another is");
+        assert!(!lost(&[Status { joint: true, ..at(4, 7, 9, 9) }]));
+        assert!(!lost(&[at(4, 7, 8, 10), at(5, 7, 10, 12)]), "another leader by now");
+    }
+
+    #[test]
+    fn a_transfer_reaches_the_wanted_server() {
+        assert_eq!(arrived(None, ServerId(2)), Ok(ServerId(2)));
+        assert_eq!(arrived(Some(ServerId(2)), ServerId(2)), Ok(ServerId(2)));
+        let other = arrived(Some(ServerId(3)), ServerId(2)).expect_err("another server leads");
+        assert_eq!(other.exit, Exit::Refused);
+        assert!(other.message.contains("server 2 leads now, and not server 3"), "{other}");
+    }
+
+    #[test]
+    fn refusals_exit_with_1_and_say_what_to_do() {
+        for refused in [
+            ChangeRefused::NotEstablished,
+            ChangeRefused::Pending(Index(3)),
+            ChangeRefused::Changed(Index(3)),
+            ChangeRefused::NotCaughtUp { server: ServerId(4), behind: 12 },
+            ChangeRefused::Voters(0),
+        ] {
+            let words = refused.to_string();
+            let failure = refusal(refused);
+            assert_eq!(failure.exit, Exit::Refused);
+            assert!(failure.message.starts_with(&words) && failure.message.contains("; "), "{failure}");
+            assert!(!failure.message.contains('\n'), "{failure}");
+        }
+    }
+}

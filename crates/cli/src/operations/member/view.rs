@@ -1,0 +1,116 @@
+//! The members of a cluster, from the answers of its servers.
+
+use atomix::admin::Configuration;
+use atomix::{Member, Status};
+
+use crate::operations::status::{Answer, answered};
+
+/// The answers of the servers at one moment.
+#[derive(Clone, Debug)]
+pub(super) struct View {
+    pub(super) answers: Vec<Answer>,
+    /// The answer of the leader. Without a leader, the answer with the newest configuration.
+    pub(super) status: Status,
+    /// Index and members of that answer.
+    pub(super) configuration: Configuration,
+}
+
+impl View {
+    /// Returns `None` if no member of a cluster has answered.
+    pub(super) fn from(answers: Vec<Answer>) -> Option<Self> {
+        let members =
+            answered(&answers).filter(|status| status.cluster.is_some() && !status.members.is_empty());
+        // Of two leaders, the one with the newer term is right.
+        let rank = |status: &&Status| (leads(status), status.term, status.configuration_index);
+        let status = members.max_by_key(rank)?.clone();
+        let index = status.configuration_index;
+        let members = status.members.clone();
+        let configuration = Configuration { index, members, ..Configuration::default() };
+        Some(View { answers, status, configuration })
+    }
+
+    /// Returns the status of the leader, if it has answered.
+    pub(super) fn leader(&self) -> Option<&Status> {
+        leads(&self.status).then_some(&self.status)
+    }
+
+    /// Returns the status of a member. A server with another data directory at its address is not that
+    /// member.
+    pub(super) fn of_member(&self, member: &Member) -> Option<&Status> {
+        let own = answered(&self.answers).filter(|status| status.incarnation == member.incarnation);
+        own.max_by_key(|status| status.term)
+    }
+
+    /// Returns the reason why a member has no status.
+    pub(super) fn silence_of(&self, member: &Member) -> &str {
+        let answer = self.answers.iter().find(|answer| answer.address == member.client_address.as_str());
+        match answer.map(|answer| &answer.status) {
+            Some(Err(failure)) => &failure.message,
+            Some(Ok(_)) => "another server is at its address",
+            None => "not queried",
+        }
+    }
+}
+
+fn leads(status: &Status) -> bool {
+    status.role == "leader"
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix::{ClusterId, Incarnation, Index, MemberKind, ServerId, Term};
+
+    use super::*;
+
+    fn answer(role: &str, term: u64, configuration: u64) -> Answer {
+        let member = Member {
+            id: ServerId(1),
+            incarnation: Incarnation(1),
+            peer_address: "a:1".into(),
+            client_address: "a:1".into(),
+            kind: MemberKind::Voter,
+            priority: 0,
+        };
+        let status = Status {
+            role: role.into(),
+            cluster: Some(ClusterId(1)),
+            incarnation: Incarnation(u128::from(term)),
+            term: Term(term),
+            configuration_index: Index(configuration),
+            members: vec![member],
+            ..Status::default()
+        };
+        Answer { address: "a:1".into(), status: Ok(status) }
+    }
+
+    #[track_caller]
+    fn check(answers: &[Answer], expected: Option<(u64, bool)>) {
+        let view = View::from(answers.to_vec());
+        let found = view.map(|view| (view.configuration.index.0, view.leader().is_some()));
+        assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn the_later_leader_is_right() {
+        let silent =
+            Answer { address: "b:1".into(), status: Err(crate::exit::failure!(Unreachable, "refused")) };
+        check(&[answer("leader", 3, 5), answer("leader", 4, 2), answer("candidate", 9, 9)], Some((2, true)));
+        check(&[silent.clone(), answer("follower", 3, 5), answer("follower", 3, 7)], Some((7, false)));
+        check(&[silent], None);
+        check(&[], None);
+        let stranger = Answer { address: "b:1".into(), status: Ok(Status::default()) };
+        check(&[stranger], None);
+    }
+
+    #[test]
+    fn a_member_is_known_by_its_directory() {
+        let view = View::from(vec![answer("leader", 1, 1), answer("joiner", 2, 0)]).expect("a view");
+        let mut member = view.configuration.members[0].clone();
+        assert_eq!(view.of_member(&member).map(|status| status.role.as_str()), Some("leader"));
+        member.incarnation = Incarnation(3);
+        assert!(view.of_member(&member).is_none());
+        assert_eq!(view.silence_of(&member), "another server is at its address");
+        member.client_address = "b:1".into();
+        assert_eq!(view.silence_of(&member), "not queried");
+    }
+}

@@ -1,0 +1,427 @@
+//! `atomix status`: the state of all servers of a cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix::{
+    Counters, DifferentClusters, Error, Index, Member, MemberKind, REACH_UNKNOWN, Status, Transport,
+    cluster_counters_over, cluster_status_over, parse_addresses,
+};
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+
+use crate::args::ClusterLook;
+use crate::exit::{Exit, Result, bail, failure, print_report};
+use crate::output::table::{Table, or_dash};
+use crate::output::text::message;
+
+/// The status of a server, or the reason why there is none.
+#[derive(Clone, Debug)]
+pub(crate) struct Answer {
+    pub(crate) address: String,
+    pub(crate) status: Result<Status>,
+}
+
+/// Returns the statuses of the servers that have answered.
+pub(crate) fn answered(answers: &[Answer]) -> impl Iterator<Item = &Status> {
+    answers.iter().filter_map(|answer| answer.status.as_ref().ok())
+}
+
+/// Runs the command.
+pub(crate) async fn run(ClusterLook { cluster, json }: &ClusterLook) -> Result {
+    let transport = cluster.identity.transport()?;
+    let answers = query_all(&transport, &cluster.cluster, cluster.timeout).await?;
+    let notice = different_clusters(&cluster.cluster, &answers).map(|different| different.to_string());
+    let mut text =
+        notice.as_ref().map_or_else(String::new, |notice| format!("{notice}\n\n")) + &as_text(&answers);
+    let mut servers: Vec<Value> = answers.iter().map(as_json).collect();
+    for (answer, server) in answers.iter().zip(&mut servers).filter(|(answer, _)| answer.status.is_ok()) {
+        let counters = cluster_counters_over(transport.clone(), own_address(answer, &answers));
+        // Null if the server has gone meanwhile.
+        let counters = tokio::time::timeout(cluster.timeout, counters).await.ok().and_then(Result::ok);
+        text.extend(counters.as_deref().and_then(|counters| refusals(&answer.address, counters)));
+        server["named_counters"] = json!(counters.map(BTreeMap::from_iter));
+    }
+    print_report(*json, json!({ "servers": servers, "notice": notice.unwrap_or_default() }), text);
+    Ok(())
+}
+
+/// Returns the advertised address of the server that gave an answer, if it has answered there too. A name may
+/// stand for other servers.
+fn own_address<'a>(answer: &'a Answer, answers: &'a [Answer]) -> &'a str {
+    let own = answer.status.as_ref().ok().map(|status| status.client_address.as_str());
+    let direct = answers.iter().find(|other| Some(&*other.address) == own && other.status.is_ok());
+    &direct.unwrap_or(answer).address
+}
+
+/// Returns a line with the counters of refusals that are not zero.
+fn refusals(address: &str, counters: &[(String, u64)]) -> Option<String> {
+    let is_refusal = |name: &str| name.contains("_refus") || name.contains("_denied");
+    let counted = counters.iter().filter(|(name, count)| *count > 0 && is_refusal(name));
+    let counted = Vec::from_iter(counted.map(|(name, count)| format!("{name} {count}")));
+    (!counted.is_empty()).then(|| format!("{address}: since its start: {}\n", counted.join(", ")))
+}
+
+/// Queries servers, and all members that they know. Fails if none of these servers answers.
+pub(crate) async fn query_all(
+    transport: &Arc<dyn Transport>,
+    servers: &[String],
+    within: Duration,
+) -> Result<Vec<Answer>> {
+    let servers: Vec<String> = parse_addresses(servers)?.iter().map(ToString::to_string).collect();
+    let mut answers = query(transport, &servers, within).await;
+    let Some(first) = answers.first() else {
+        bail!(Usage, "--cluster names no server: name one, such as 127.0.0.1:8701")
+    };
+    if let (Err(reason), None) = (&first.status, answered(&answers).next()) {
+        let mut failures = answers.iter().filter_map(|answer| answer.status.as_ref().err());
+        if let Some(denied) = failures.find(|failure| failure.exit == Exit::Refused) {
+            return Err(denied.clone());
+        }
+        let advice = "is one of them running? check --cluster";
+        bail!(Unreachable, "no server answered (tried {}): {reason}; {advice}", servers.join(", "));
+    }
+    let members = answered(&answers).flat_map(|status| &status.members);
+    let mut others: BTreeSet<String> = members.map(|member| member.client_address.to_string()).collect();
+    others.retain(|address| !servers.contains(address));
+    answers.extend(query(transport, &Vec::from_iter(others), within).await);
+    Ok(answers)
+}
+
+/// Compares the clusters of the servers that a command line lists.
+pub(crate) fn different_clusters(listed: &[String], answers: &[Answer]) -> Option<DifferentClusters> {
+    let listed = parse_addresses(listed).ok()?;
+    let cluster =
+        |answer: &Answer| Some((answer.address.as_str().into(), answer.status.as_ref().ok()?.cluster?));
+    DifferentClusters::among(answers.iter().filter_map(cluster).filter(|(server, _)| listed.contains(server)))
+}
+
+/// Queries all servers at once. Returns the answers in the order of the addresses.
+pub(crate) async fn query(
+    transport: &Arc<dyn Transport>,
+    addresses: &[String],
+    within: Duration,
+) -> Vec<Answer> {
+    let mut queries = JoinSet::new();
+    for (place, address) in addresses.iter().cloned().enumerate() {
+        let transport = transport.clone();
+        queries.spawn(async move {
+            (place, Answer { status: query_one(&transport, &address, within).await, address })
+        });
+    }
+    BTreeMap::from_iter(queries.join_all().await).into_values().collect()
+}
+
+/// Returns the status of a server, or the reason why there is none.
+pub(crate) async fn query_one(
+    transport: &Arc<dyn Transport>,
+    address: &str,
+    within: Duration,
+) -> Result<Status> {
+    match tokio::time::timeout(within, cluster_status_over(transport.clone(), address)).await {
+        Ok(Ok(status)) => Ok(status),
+        // The caller knows the address.
+        Ok(Err(Error::Unreachable { reason, .. })) => Err(failure!(Unreachable, "{reason}")),
+        Ok(Err(denied @ Error::Denied(_))) => Err(denied.into()),
+        Ok(Err(error)) => Err(failure!(Unreachable, "{error}")),
+        Err(_) => Err(failure!(Unreachable, "no answer within {} ms", within.as_millis())),
+    }
+}
+
+/// Returns `of` divided by `per`. `None` while `per` is zero.
+#[must_use]
+pub fn ratio(of: u64, per: u64) -> Option<f64> {
+    (per > 0).then(|| of as f64 / per as f64)
+}
+
+/// Returns the index through which a server must repair its log. Null if it is not repairing, or if the end
+/// of its lost log is unknown.
+pub(crate) fn repair_until_as_json(until: Option<Index>) -> Value {
+    json!(until.filter(|until| *until != REACH_UNKNOWN).map(|index| index.0))
+}
+
+pub(crate) fn member_as_json(member: &Member) -> Value {
+    json!({
+        "server": member.id.0,
+        "address": member.peer_address.as_str(),
+        "client_address": member.client_address.as_str(),
+        "kind": kind_in_words(member.kind),
+        "priority": member.priority,
+    })
+}
+
+/// Returns the name of a kind of members.
+pub(crate) fn kind_in_words(kind: MemberKind) -> &'static str {
+    match kind {
+        MemberKind::Voter => "voter",
+        MemberKind::Learner => "learner",
+        MemberKind::Reserve => "reserve",
+        MemberKind::Leaving => "leaving",
+    }
+}
+
+fn as_json(answer: &Answer) -> Value {
+    match &answer.status {
+        Err(error) => json!({ "address": answer.address, "error": error.message }),
+        Ok(status) => json!({
+            "address": answer.address,
+            "server": status.server.map(|id| id.0),
+            "incarnation": status.incarnation.to_string(),
+            "cluster": status.cluster.map(|cluster| cluster.to_string()),
+            "role": status.role,
+            "votes": status.votes,
+            "ready": status.is_ready(),
+            "full": status.full,
+            "abstains": status.abstains_until.is_some(),
+            "abstains_until": repair_until_as_json(status.abstains_until),
+            "damage": status.damage,
+            "repaired": is_repaired(status),
+            "notice": status.notice,
+            "leader": status.leader.map(|id| id.0),
+            "term": status.term.0,
+            "members": status.members.iter().map(member_as_json).collect::<Vec<_>>(),
+            "joint": status.joint,
+            "indexes": {
+                "configuration": status.configuration_index.0,
+                "committed_configuration": status.committed_configuration.0,
+                "last": status.last_index.0,
+                "durable": status.durable_index.0,
+                "commit": status.commit_index.0,
+                "applied": status.applied_index.0,
+                "snapshot": status.snapshot_index.0,
+            },
+            "cluster_time_ms": status.time.0,
+            "sessions": status.sessions,
+            "counters": counters_as_json(&status.counters),
+        }),
+    }
+}
+
+/// Returns all counters under the names of their fields, and three ratios.
+fn counters_as_json(counters: &Counters) -> Value {
+    let mut value = json!(counters);
+    value["entries_per_sync"] = json!(ratio(counters.entries_synced, counters.syncs));
+    value["entries_per_append"] = json!(ratio(counters.entries_sent, counters.appends_sent));
+    value["reads_per_round"] = json!(ratio(counters.reads_confirmed, counters.read_rounds));
+    value
+}
+
+fn as_text(answers: &[Answer]) -> String {
+    let mut servers = Table::new([
+        "server", "address", "role", "vote", "leader", "term", "last", "durable", "commit", "applied",
+        "snapshot", "sessions",
+    ]);
+    let heads =
+        ["server", "entries/sync", "entries/append", "reads/round", "largest in flight", "from table"];
+    let mut counters = Table::new(heads);
+    let mut notes = String::new();
+    for Answer { address, status } in answers {
+        let status = match status {
+            Ok(status) => status,
+            Err(error) => {
+                let role = if error.exit == Exit::Refused { "denied" } else { "unreachable" };
+                servers.row(["-", address, role]);
+                notes += &format!("{}\n", message(format_args!("{address}: {error}")));
+                continue;
+            }
+        };
+        let Status { role, term, last_index, durable_index, commit_index, applied_index, .. } = status;
+        let id = or_dash(status.server);
+        let vote = if status.votes { "yes" } else { "no" };
+        let state: &[&dyn Display] = &[&id, address, role, &vote, &or_dash(status.leader), term];
+        let log: &[&dyn Display] = &[last_index, durable_index, commit_index, applied_index];
+        servers.mixed_row(&[state, log, &[&status.snapshot_index, &status.sessions]].concat());
+        let counted = &status.counters;
+        let tenths = |of, per| or_dash(ratio(of, per).map(|ratio| format!("{ratio:.1}")));
+        counters.mixed_row(&[
+            &id,
+            &tenths(counted.entries_synced, counted.syncs),
+            &tenths(counted.entries_sent, counted.appends_sent),
+            &tenths(counted.reads_confirmed, counted.read_rounds),
+            &counted.largest_in_flight,
+            &counted.answered_from_table,
+        ]);
+        if !status.notice.is_empty() {
+            notes += &format!("{address}: {}\n", message(&status.notice));
+        }
+        let found = if is_repaired(status) { "found damaged at its start, and repaired" } else { "damaged" };
+        notes.extend(status.damage.iter().map(|damage| format!("{address}: {found}: {damage}\n")));
+    }
+    notes.extend(too_few_votes(answers));
+    let cluster = answered(answers).find_map(|status| status.cluster);
+    let cluster = cluster.map_or_else(|| "not formed yet".to_owned(), |cluster| cluster.to_string());
+    format!("cluster {cluster}\n\n{servers}\n{counters}\n{notes}")
+}
+
+/// Returns whether the cluster has repaired what a server found damaged at its start. Only an active member
+/// can be repaired.
+fn is_repaired(status: &Status) -> bool {
+    let takes_part = !["forming", "joiner", "removed", "failed"].contains(&status.role.as_str());
+    takes_part && !status.damage.is_empty() && status.abstains_until.is_none()
+}
+
+/// Returns a note if too many voters are repairing to elect a leader. A server does not know that of the
+/// others.
+fn too_few_votes(answers: &[Answer]) -> Option<String> {
+    // A joint configuration needs two majorities. It is too short-lived for a note.
+    let newest =
+        answered(answers).max_by_key(|status| status.configuration_index).filter(|newest| !newest.joint)?;
+    let voters = || newest.members.iter().filter(|member| member.kind == MemberKind::Voter);
+    let repairing = || answered(answers).filter(|status| status.abstains_until.is_some());
+    let damaged = voters().filter(|voter| repairing().any(|status| status.server == Some(voter.id)));
+    let addresses: Vec<&str> = damaged.map(|voter| voter.client_address.as_str()).collect();
+    let damaged = addresses.len();
+    let voters = voters().count();
+    let addresses = addresses.join(", ");
+    let needed = voters / 2 + 1;
+    let is_led = answered(answers).any(|status| status.role == "leader");
+    // A server of a cluster that is not formed yet knows no voters.
+    (damaged > 0 && !is_led && voters - damaged < needed).then_some(format!(
+        "{damaged} of {voters} voters have no vote until they are repaired ({addresses}). \
+         Only a leader can repair them, but its election needs {needed} votes: see `atomix log verify`"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix::{Incarnation, ServerId};
+
+    use super::*;
+
+    fn answers() -> Vec<Answer> {
+        let status = Status {
+            role: "leader".into(),
+            notice: "waits for 127.0.0.1:3".into(),
+            counters: Counters { syncs: 2, entries_synced: 5, ..Counters::default() },
+            ..Status::default()
+        };
+        vec![
+            Answer { address: "127.0.0.1:1".into(), status: Ok(status) },
+            Answer { address: "127.0.0.1:2".into(), status: Err(failure!(Unreachable, "refused")) },
+        ]
+    }
+
+    #[test]
+    fn text_names_servers_counters_and_notices() {
+        let text = as_text(&answers());
+        for part in
+            ["127.0.0.1:1", "leader", "2.5", "unreachable", "127.0.0.1:2: refused", "waits for 127.0.0.1:3"]
+        {
+            assert!(text.contains(part), "{part} is not in\n{text}");
+        }
+    }
+
+    const DAMAGE: &str = "log-0000000000000001.seg at 64: batch 1 fails";
+
+    /// Answers of three voters: role, end of the repair, and whether the server found damage.
+    fn servers(states: [(&str, Option<u64>, bool); 3]) -> Vec<Answer> {
+        let address = |place: usize| format!("127.0.0.1:{place}");
+        let members: Vec<Member> = (1..=3)
+            .map(|place| Member {
+                id: ServerId(place as u64),
+                incarnation: Incarnation(place as u128),
+                peer_address: address(place).into(),
+                client_address: address(place).into(),
+                kind: MemberKind::Voter,
+                priority: 0,
+            })
+            .collect();
+        let answer = |(place, (role, until, damaged)): (usize, (&str, Option<u64>, bool))| Answer {
+            address: address(place),
+            status: Ok(Status {
+                server: Some(ServerId(place as u64)),
+                role: role.into(),
+                abstains_until: until.map(Index),
+                damage: if damaged { vec![DAMAGE.into()] } else { vec![] },
+                members: members.clone(),
+                ..Status::default()
+            }),
+        };
+        (1..).zip(states).map(answer).collect()
+    }
+
+    #[test]
+    fn damage_is_said_once_and_so_is_that_it_is_repaired() {
+        let text = as_text(&servers([
+            ("leader", None, false),
+            ("follower", Some(7), true),
+            ("follower", None, true),
+        ]));
+        assert!(text.contains(&format!("127.0.0.1:2: damaged: {DAMAGE}\n")), "{text}");
+        assert!(text.contains(&format!("repaired: {DAMAGE}\n")), "{text}");
+        assert_eq!(text.matches(DAMAGE).count(), 2, "{text}");
+        assert!(!text.contains("votes"), "one of three is no majority: {text}");
+        for role in ["removed", "joiner", "failed"] {
+            assert!(!as_text(&servers([(role, None, true); 3])).contains("repaired"), "{role}");
+        }
+    }
+
+    #[test]
+    fn it_is_said_that_too_few_have_a_vote() {
+        let all = [("pre-candidate", None, false), ("follower", Some(7), true), ("follower", Some(9), true)];
+        let text = as_text(&servers(all));
+        let words = "2 of 3 voters have no vote until they are repaired (127.0.0.1:2, 127.0.0.1:3)";
+        assert!(text.contains(words) && text.contains("needs 2 votes"), "{text}");
+        let mut elected = all;
+        elected[0].0 = "leader";
+        let mut forming = answers();
+        forming.iter_mut().filter_map(|answer| answer.status.as_mut().ok()).for_each(|status| {
+            "forming".clone_into(&mut status.role);
+        });
+        assert!(!as_text(&forming).contains("voters"), "no voter is known yet");
+        assert!(!as_text(&servers(elected)).contains("voters"), "there is a leader");
+    }
+
+    #[test]
+    fn json_has_a_number_only_where_it_means_something() {
+        for (until, repairing, number) in
+            [(None, false, Value::Null), (Some(7), true, json!(7)), (Some(u64::MAX), true, Value::Null)]
+        {
+            let value = as_json(&servers([("follower", until, true); 3])[0]);
+            assert_eq!((&value["abstains"], &value["abstains_until"]), (&json!(repairing), &number));
+            assert_eq!(value["repaired"], json!(!repairing));
+        }
+    }
+
+    /// Scripts read these names.
+    #[test]
+    fn counters_keep_their_names() {
+        let names = [
+            "answered_from_table",
+            "appends_sent",
+            "commands_applied",
+            "elections",
+            "entries_per_append",
+            "entries_per_sync",
+            "entries_sent",
+            "entries_synced",
+            "events_resent",
+            "events_sent",
+            "frames_refused",
+            "largest_in_flight",
+            "queries_answered",
+            "read_rounds",
+            "reads_confirmed",
+            "reads_per_round",
+            "sessions_expired",
+            "sessions_given_up",
+            "snapshots_installed",
+            "snapshots_taken",
+            "syncs",
+        ];
+        let counters = counters_as_json(&Counters::default());
+        let mut found: Vec<&String> = counters.as_object().expect("an object").keys().collect();
+        found.sort();
+        assert_eq!(found, names);
+    }
+
+    #[test]
+    fn json_has_ratios_where_there_are_any() {
+        let value = as_json(&answers()[0]);
+        assert_eq!(value["counters"]["entries_per_sync"], json!(2.5));
+        assert_eq!(value["counters"]["reads_per_round"], Value::Null);
+        assert_eq!(as_json(&answers()[1])["error"], json!("refused"));
+    }
+}

@@ -1,0 +1,76 @@
+//! Events of a resource, printed one a line.
+
+use std::fmt::Display;
+use std::io;
+
+use atomix::resource::ResourceHandle;
+use tokio::sync::mpsc;
+
+use crate::args::At;
+use crate::client::session;
+use crate::exit::{Result, bail, try_write};
+use crate::output::stderr;
+use crate::process::signals;
+
+impl At {
+    /// Opens a resource, and prints its events until a signal arrives, their reader is gone, or `next` fails.
+    ///
+    /// `doing` and `again` are words for messages: what this command does, and how to continue after its end.
+    /// `recovers` is as in [`session::connect`].
+    pub(crate) async fn follow<H: ResourceHandle, S, E: Display>(
+        &self,
+        [doing, again]: [&str; 2],
+        recovers: bool,
+        open: impl AsyncFnOnce(H) -> Result<S>,
+        mut next: impl AsyncFnMut(&mut S) -> Result<String, E>,
+    ) -> Result {
+        let At { path, cluster } = self;
+        session::with_client(cluster, recovers, async |atomix| {
+            let mut events = open(atomix.get(path).await?).await?;
+            stderr::tell(format_args!("{doing} {path}"));
+            let next = async || match next(&mut events).await {
+                Ok(line) => Ok(line),
+                Err(_) if matches!(atomix.exists(path).await, Ok(None)) => {
+                    bail!("{path} was deleted; {again} to wait for a new one")
+                }
+                Err(end) => {
+                    bail!("{doing} {path} has ended: {end}; events may be missing from here on: {again}")
+                }
+            };
+            tokio::select! {
+                end = print(next) => end,
+                signal = signals::interrupted() => Ok(signal?),
+            }
+        })
+        .await
+    }
+}
+
+async fn print(mut next: impl AsyncFnMut() -> Result<String>) -> Result {
+    let (lines, queue) = mpsc::channel(1);
+    // A blocked reader of standard output blocks only this thread.
+    let writing = tokio::task::spawn_blocking(|| write(queue));
+    let end = loop {
+        let line = tokio::select! {
+            line = next() => line,
+            () = lines.closed() => break Ok(()),
+        };
+        match line {
+            Ok(line) => _ = lines.send(line).await,
+            end => break end.map(drop),
+        }
+    };
+    drop(lines);
+    let is_read = writing.await.map_err(io::Error::other)??;
+    if is_read { end } else { Ok(()) }
+}
+
+/// Returns false if the reader has closed the pipe.
+fn write(mut lines: mpsc::Receiver<String>) -> Result<bool> {
+    while let Some(line) = lines.blocking_recv() {
+        if !try_write((line + "\n").as_bytes())? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

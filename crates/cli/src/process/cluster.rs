@@ -1,0 +1,389 @@
+//! A cluster of server processes on this machine: for the demo, tests and benchmarks.
+//!
+//! No process and no file outlives the owner of the cluster. Each server ends when its standard input closes.
+//! The data is in one temporary directory. Another process, the guard, creates and removes it. Its standard
+//! input is a pipe. The owner and all servers hold the other end, the servers as their standard output. So
+//! the pipe closes when the last of them has ended.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, PipeWriter};
+use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::{Duration, Instant};
+
+use atomix::{MemberKind, Status};
+use rustix::process::{Signal, kill_process};
+use tokio::process::{Child, Command};
+
+use crate::client::credentials;
+use crate::exit::{Failure, Result, ensure, failure, try_write};
+use crate::operations::status;
+use crate::process::signals;
+use crate::server::config;
+
+/// Time between two checks of an awaited condition.
+pub(crate) const POLL: Duration = Duration::from_millis(5);
+/// Longest wait for the status of a server.
+const STATUS: Duration = Duration::from_millis(500);
+/// Ports of servers lie between this one and the first ephemeral port. A client that connects from an
+/// ephemeral port to the same port of a stopped server would reach itself.
+const FIRST_PORT: u16 = 10_000;
+
+/// A cluster of server processes.
+#[derive(Debug)]
+pub struct Cluster {
+    executable: PathBuf,
+    options: Vec<String>,
+    root: PathBuf,
+    /// Folder of the data directories.
+    data: PathBuf,
+    lease: PipeWriter,
+    guard: Child,
+    servers: Vec<Server>,
+}
+
+#[derive(Debug)]
+struct Server {
+    address: String,
+    /// `--bootstrap` or `--join` for `atomix serve`.
+    entry: Vec<String>,
+    process: Option<Child>,
+}
+
+/// How an additional server enters the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Entry {
+    /// It waits for `atomix member add`.
+    Waits,
+    /// It joins by itself, as this kind of member.
+    Joins(MemberKind),
+}
+
+impl Cluster {
+    /// Starts servers of an executable `atomix`, with further options for `atomix serve`.
+    ///
+    /// # Errors
+    /// If the system refuses a process, a directory or a port.
+    pub fn start(executable: &Path, servers: usize, options: &[&str]) -> io::Result<Self> {
+        let mut cluster = Self::prepare(executable, servers, options)?;
+        (0..servers).try_for_each(|server| cluster.start_server(server))?;
+        Ok(cluster)
+    }
+
+    /// As [`Cluster::start`], but starts no server.
+    ///
+    /// # Errors
+    /// If the system refuses a process, a directory or a port.
+    pub fn prepare(executable: &Path, servers: usize, options: &[&str]) -> io::Result<Self> {
+        Self::prepare_at(executable, free_addresses(servers)?, options)
+    }
+
+    /// As [`Cluster::prepare`], at given addresses. Existing data directories contain the addresses of their
+    /// servers.
+    ///
+    /// # Errors
+    /// If the system refuses a process or a directory.
+    pub fn prepare_at(executable: &Path, addresses: Vec<String>, options: &[&str]) -> io::Result<Self> {
+        let (reader, lease) = io::pipe()?;
+        let (output, guards_output) = io::pipe()?;
+        let guard = Command::new(executable)
+            .arg("guard")
+            .arg(std::env::temp_dir())
+            .stdin(reader)
+            .stdout(guards_output)
+            .process_group(0)
+            .spawn()?;
+        // If the guard could not create the directory, it has printed the reason.
+        let missing = || io::Error::other("the guard created no directory for the data");
+        let root = PathBuf::from(BufReader::new(output).lines().next().ok_or_else(missing)??);
+        let entry = ["--bootstrap".to_owned(), addresses.join(",")].to_vec();
+        let server = |address| Server { address, entry: entry.clone(), process: None };
+        let servers = addresses.into_iter().map(server).collect();
+        let options = options.iter().map(|option| (*option).to_owned()).collect();
+        let executable = executable.into();
+        let data = root.clone();
+        Ok(Cluster { executable, options, root, data, lease, guard, servers })
+    }
+
+    /// Creates the data directories in another folder, for example on another disk. The caller removes them.
+    pub fn keep_data_in(&mut self, folder: &Path) {
+        self.data = folder.into();
+    }
+
+    /// Starts servers from another executable from now on. Running servers keep theirs.
+    pub fn set_executable(&mut self, executable: &Path) {
+        self.executable = executable.into();
+    }
+
+    /// Adds a server that knows the addresses of the others, and starts it. Returns its number.
+    ///
+    /// # Errors
+    /// If the system refuses a process or a port.
+    pub fn add_server(&mut self, entry: Entry) -> io::Result<usize> {
+        let address = free_addresses(1)?.remove(0);
+        let others = self.addresses().join(",");
+        let entry: &[&str] = match entry {
+            Entry::Waits => &["--bootstrap", &format!("{others},{address}")],
+            Entry::Joins(kind) => &["--join", &others, "--as", status::kind_in_words(kind)],
+        };
+        let entry = entry.iter().map(|argument| (*argument).to_owned()).collect();
+        self.servers.push(Server { address, entry, process: None });
+        let server = self.servers.len() - 1;
+        self.start_server(server)?;
+        Ok(server)
+    }
+
+    /// Starts a server that is not running, with its usual arguments.
+    ///
+    /// # Errors
+    /// If the system refuses.
+    pub fn start_server(&mut self, server: usize) -> io::Result<()> {
+        self.start_server_under(server, &[])
+    }
+
+    /// As [`Cluster::start_server`], through another program. It gets these arguments and the command line of
+    /// the server. Its process has to become the server by `exec`.
+    ///
+    /// # Errors
+    /// If the system refuses.
+    pub fn start_server_under(&mut self, server: usize, program: &[&str]) -> io::Result<()> {
+        let line: Vec<&Path> = program.iter().map(Path::new).chain([self.executable.as_path()]).collect();
+        let process = config::unconfigured(line[0])
+            .args(&line[1..])
+            .args(["serve", "--exit-with-stdin", "--listen", &self.servers[server].address])
+            .args(&self.servers[server].entry)
+            .arg("--data-dir")
+            .arg(self.directory(server))
+            .args(&self.options)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::from(self.lease.try_clone()?))
+            .stderr(File::options().create(true).append(true).open(self.log(server))?)
+            // Ctrl-C in a terminal signals a whole process group. Only the owner should get it.
+            .process_group(0)
+            .kill_on_drop(true)
+            .spawn()?;
+        self.servers[server].process = Some(process);
+        Ok(())
+    }
+
+    /// Returns the number of servers, running or not.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.servers.len()
+    }
+
+    /// Returns the addresses of all servers.
+    #[must_use]
+    pub fn addresses(&self) -> Vec<String> {
+        self.servers.iter().map(|server| server.address.clone()).collect()
+    }
+
+    /// Returns the data directory of a server.
+    #[must_use]
+    pub fn directory(&self, server: usize) -> PathBuf {
+        self.data.join(format!("server-{}", server + 1))
+    }
+
+    /// Returns the file with the standard error of a server, over all its starts.
+    #[must_use]
+    pub fn log(&self, server: usize) -> PathBuf {
+        self.root.join(format!("server-{}.log", server + 1))
+    }
+
+    /// Returns the process id of a running server.
+    #[must_use]
+    pub fn pid(&self, server: usize) -> Option<u32> {
+        self.servers[server].process.as_ref().and_then(Child::id)
+    }
+
+    /// Returns the process ids of all running servers.
+    #[must_use]
+    pub fn pids(&self) -> Vec<u32> {
+        (0..self.size()).filter_map(|server| self.pid(server)).collect()
+    }
+
+    /// Returns the exit status of a server that has ended by itself. `None` while it runs, and if it was
+    /// killed.
+    pub fn has_ended(&mut self, server: usize) -> Option<String> {
+        let ended = self.servers[server].process.as_mut()?.try_wait();
+        ended.map_or_else(|error| Some(error.to_string()), |status| status.map(|status| status.to_string()))
+    }
+
+    /// Kills a server, and waits for its end.
+    ///
+    /// # Errors
+    /// If the system refuses.
+    pub async fn kill(&mut self, server: usize) -> io::Result<()> {
+        let Some(mut process) = self.servers[server].process.take() else { return Ok(()) };
+        // `kill` fails for a process that has ended by itself.
+        if process.try_wait()?.is_none() { process.kill().await } else { Ok(()) }
+    }
+
+    /// Kills all servers, and waits for their end.
+    ///
+    /// # Errors
+    /// If the system refuses.
+    pub async fn kill_all(&mut self) -> io::Result<()> {
+        for server in 0..self.size() {
+            self.kill(server).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends a signal to a running server.
+    ///
+    /// # Errors
+    /// If it is not running, or the system refuses.
+    pub fn signal(&self, server: usize, signal: Signal) -> io::Result<()> {
+        let process = self.servers[server].process.as_ref();
+        let process = process.ok_or_else(|| io::Error::other("the server is not running"))?;
+        Ok(kill_process(signals::pid(process)?, signal)?)
+    }
+
+    /// Waits until a server has ended by itself. Returns its exit code, if no signal ended it.
+    ///
+    /// # Errors
+    /// If it does not end in time.
+    pub async fn ended(&mut self, server: usize, within: Duration) -> Result<Option<i32>> {
+        let Some(mut process) = self.servers[server].process.take() else { return Ok(None) };
+        // `wait` closes the standard input of a child, which would end the server.
+        let _stdin = process.stdin.take();
+        Ok(in_time(&format!("server {} to end", server + 1), within, process.wait()).await??.code())
+    }
+
+    /// Returns the status of a server. `None` if it does not answer.
+    pub async fn status(&self, server: usize) -> Option<Status> {
+        let tcp =
+            credentials::transport(None, None).ok().filter(|_| self.servers[server].process.is_some())?;
+        status::query_one(&tcp, &self.servers[server].address, STATUS).await.ok()
+    }
+
+    /// Returns the status of each running server.
+    pub async fn statuses(&self) -> Vec<Option<Status>> {
+        let Ok(tcp) = credentials::transport(None, None) else { return vec![None; self.size()] };
+        let answers = status::query(&tcp, &self.addresses(), STATUS).await.into_iter().zip(&self.servers);
+        answers.map(|(answer, server)| answer.status.ok().filter(|_| server.process.is_some())).collect()
+    }
+
+    /// Waits until a server leads in the newest term that a running server knows, and a majority of its
+    /// voters follows it. Returns its number.
+    ///
+    /// # Errors
+    /// If none does in time.
+    pub async fn leader(&self, within: Duration) -> Result<usize> {
+        until("a leader", within, async || followed_leader(&self.statuses().await)).await
+    }
+
+    /// Waits until a server has applied all entries that the leader has committed at the time of this call.
+    ///
+    /// # Errors
+    /// If it has not in time.
+    pub async fn caught_up(&self, server: usize, within: Duration) -> Result {
+        let leader = self.leader(within).await?;
+        let goal = until("the leader's status", within, async || self.status(leader).await).await?;
+        let reached = async || (self.status(server).await?.applied_index >= goal.commit_index).then_some(());
+        until(&format!("server {} to catch up", server + 1), within, reached).await
+    }
+
+    /// Ends all processes, and waits until the guard has removed all files.
+    ///
+    /// # Errors
+    /// If the system refuses, or the guard does not end.
+    pub async fn stop(mut self) -> Result {
+        self.kill_all().await?;
+        drop(self.lease);
+        let _ = in_time("the guard to end", Duration::from_secs(10), self.guard.wait()).await?;
+        ensure(!self.root.exists(), format!("{} could not be removed", self.root.display()))
+    }
+}
+
+/// Returns the number of the leader, if it has the newest term and a majority of its voters follows it.
+fn followed_leader(statuses: &[Option<Status>]) -> Option<usize> {
+    let known = || statuses.iter().flatten();
+    let leader = known().find(|status| status.role == "leader")?;
+    let voters =
+        leader.members.iter().filter(|member| matches!(member.kind, MemberKind::Voter | MemberKind::Leaving));
+    let voters: Vec<_> = voters.map(|voter| voter.incarnation).collect();
+    let followers = known().filter(|status| status.leader == leader.server && status.term == leader.term);
+    let votes = followers.filter(|status| voters.contains(&status.incarnation)).count();
+    let is_followed = votes > voters.len() / 2 && known().all(|status| status.term <= leader.term);
+    statuses.iter().position(|status| status.as_ref() == Some(leader)).filter(|_| is_followed)
+}
+
+/// Runs the guard: creates a directory, prints its path, and removes it when all other ends of its standard
+/// input are closed.
+///
+/// The owner does not create the directory, since a kill between the two steps would leave it behind.
+pub(crate) async fn guard(place: &Path) -> Result {
+    let directory = tempfile::Builder::new().prefix("atomix-").tempdir_in(place)?.keep();
+    // Fails if the owner has ended already.
+    let _ = try_write(format!("{}\n", directory.display()).as_bytes());
+    signals::stdin_closed().await;
+    match fs::remove_dir_all(&directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(|error| failure!("can't remove {}: {error}", directory.display())),
+    }
+}
+
+/// Calls `look` again and again until it returns a value.
+///
+/// # Errors
+/// If there is no value in time.
+pub async fn until<T>(what: &str, within: Duration, mut look: impl AsyncFnMut() -> Option<T>) -> Result<T> {
+    let begin = Instant::now();
+    loop {
+        match look().await {
+            Some(found) => return Ok(found),
+            None if begin.elapsed() > within => return Err(late(what, within)),
+            None => tokio::time::sleep(POLL).await,
+        }
+    }
+}
+
+/// Waits for a future. Fails if that takes too long.
+pub(crate) async fn in_time<F: Future>(what: &str, within: Duration, future: F) -> Result<F::Output> {
+    tokio::time::timeout(within, future).await.map_err(|_| late(what, within))
+}
+
+/// The failure of a wait.
+fn late(what: &str, within: Duration) -> Failure {
+    failure!(Unreachable, "waited {} ms for {what}", within.as_millis())
+}
+
+/// Returns free loopback addresses for servers that this process starts. Each call returns new addresses.
+///
+/// All of 127.0.0.0/8 is loopback. Each process uses another address there. So no process reaches the servers
+/// of another, even while its own are stopped.
+///
+/// # Errors
+/// If there are not enough free ports.
+pub fn free_addresses(wanted: usize) -> io::Result<Vec<String>> {
+    static TAKEN: AtomicU16 = AtomicU16::new(0);
+    let ephemeral = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
+    let end = ephemeral.split_whitespace().next().and_then(|first| first.parse().ok());
+    let [_, b, c, d] = std::process::id().to_be_bytes();
+    let ports = end.filter(|end| *end > FIRST_PORT).unwrap_or(32_768) - FIRST_PORT;
+    let free: Vec<String> = (0..ports)
+        .map(|_| FIRST_PORT + TAKEN.fetch_add(1, Ordering::Relaxed) % ports)
+        .map(|port| SocketAddrV4::new(Ipv4Addr::new(127, b, c, d), port))
+        .filter(|address| TcpListener::bind(address).is_ok())
+        .map(|address| address.to_string())
+        .take(wanted)
+        .collect();
+    if free.len() < wanted { Err(io::Error::other("no free ports on loopback")) } else { Ok(free) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn free_addresses_differ() {
+        let mut addresses = [free_addresses(5).expect("ports"), free_addresses(5).expect("ports")].concat();
+        addresses.sort();
+        addresses.dedup();
+        assert_eq!(addresses.len(), 10);
+    }
+}

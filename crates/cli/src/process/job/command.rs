@@ -1,0 +1,188 @@
+//! A command with its supervisor, from the view of the parent.
+
+use std::os::fd::OwnedFd;
+use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
+use std::time::Duration;
+use std::{env, io};
+
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use tokio::process::{Child, Command};
+use tokio::task::yield_now;
+use tokio::time::{sleep, timeout};
+
+use super::deadline::{Deadline, now};
+use super::descendants::Started;
+use super::killer::Killing;
+use super::link::{Link, Order, Report};
+use super::siblings::Sibling;
+use crate::args;
+use crate::output::stderr;
+use crate::process::signals;
+
+/// The running program, even if an upgrade has replaced its file.
+const OWN_PROGRAM: &str = "/proc/self/exe";
+/// Times that the supervisor gets to finish after the deadline. After each, this process helps.
+const FINISH: [Duration; 4] =
+    [Duration::from_millis(8), Duration::from_millis(32), Duration::from_millis(250), Duration::from_secs(2)];
+
+/// Environment variables for the command. Variables without a value are removed.
+pub(crate) type Environment = Vec<(&'static str, Option<String>)>;
+
+/// A command with its settings.
+pub(crate) struct Job<'a> {
+    /// The resource that the grant belongs to.
+    pub(crate) at: &'a args::At,
+    pub(crate) args: &'a args::Job,
+    pub(crate) grace: Duration,
+    pub(crate) environment: Environment,
+    /// Whether this process runs no other command. Only then the command gets standard input, and stops at
+    /// Ctrl-Z.
+    pub(crate) is_alone: bool,
+    /// Whether the first SIGTERM lets the command finish.
+    pub(crate) finishes_at_sigterm: bool,
+    /// Standard error of the command, in place of that of this process.
+    pub(crate) stderr: Option<OwnedFd>,
+}
+
+impl<'a> Job<'a> {
+    /// Returns the only command of this process.
+    pub(crate) fn new(
+        at: &'a args::At,
+        args: &'a args::Job,
+        grace: Duration,
+        environment: Environment,
+    ) -> Self {
+        Job { at, args, grace, environment, is_alone: true, finishes_at_sigterm: false, stderr: None }
+    }
+}
+
+/// A running command. When this is dropped, the supervisor kills the command and all processes that it
+/// started.
+#[derive(Debug)]
+pub(super) struct Supervised {
+    supervisor: Child,
+    /// The supervisor, which leads the command's process group.
+    pub(super) pid: Pid,
+    pub(super) link: Link,
+    /// All processes that the command started.
+    pub(super) started: Started,
+    /// Whether the supervisor has reported that nothing is left to kill.
+    is_done: bool,
+    /// Set when the supervisor has exited without that report.
+    killing: Option<Killing>,
+    _sibling: Sibling,
+}
+
+impl Supervised {
+    /// Starts a command that may run until the deadline.
+    pub(super) fn start(job: &Job<'_>, deadline: Deadline) -> io::Result<Self> {
+        let (mut link, stdin) = Link::new(job.is_alone && !job.at.cluster.exit_with_stdin)?;
+        link.send(Order::Until(deadline));
+        let mut supervisor = match env::args_os().next() {
+            Some(name) if !Path::new(OWN_PROGRAM).exists() => Command::new(name),
+            _ => Command::new(OWN_PROGRAM),
+        };
+        // `killall` and `pkill` must not find the supervisor by the name of this program.
+        supervisor.arg0(OWN_PROGRAM);
+        for (name, value) in &job.environment {
+            match value {
+                Some(value) => supervisor.env(name, value),
+                None => supervisor.env_remove(name),
+            };
+        }
+        supervisor.args(["supervise", "--"]).args(&job.args.command);
+        if let Some(stderr) = &job.stderr {
+            supervisor.stderr(stderr.try_clone()?);
+        }
+        let strangers = Started::strangers();
+        let supervisor = supervisor.stdin(stdin).process_group(0).spawn()?;
+        let pid = signals::pid(&supervisor)?;
+        Ok(Supervised {
+            supervisor,
+            pid,
+            link,
+            started: Started::by(pid, strangers),
+            is_done: false,
+            killing: None,
+            _sibling: Sibling::register(pid),
+        })
+    }
+
+    /// Waits for the next report. Cancel-safe.
+    pub(super) async fn next(&mut self) -> io::Result<Report> {
+        if let Some(report) = self.link.receive().await {
+            self.is_done |= report == Report::Done;
+            return Ok(report);
+        }
+        let status = self.supervisor.wait().await?;
+        if !self.is_done {
+            // The supervisor was killed, or has failed. Its processes may still run.
+            self.started.adopt();
+            let killing = self.killing.get_or_insert_with(|| Killing::begin(&self.started, None));
+            while let Some(pause) = killing.round() {
+                // A timer would take a millisecond for each slice of ids.
+                if pause.is_zero() { yield_now().await } else { sleep(pause).await }
+            }
+        }
+        Ok(Report::Ended(exit_code(status.code(), status.signal())))
+    }
+
+    async fn ended(&mut self) -> io::Result<()> {
+        while !matches!(self.next().await?, Report::Ended(_)) {}
+        Ok(())
+    }
+
+    /// Sends a signal to the command's process group, as a terminal does.
+    pub(super) fn signal_group(&self, signal: Signal) {
+        let _ = kill_process_group(self.pid, signal);
+    }
+
+    /// Ends the command and all processes that it started: by SIGTERM, and at the time `kill` by SIGKILL. The
+    /// supervisor sends both, so they also come if this process is stopped meanwhile.
+    pub(super) async fn end(&mut self, kill: Duration) -> io::Result<()> {
+        self.link.send(Order::Until(Deadline { term: Some(Duration::ZERO), kill }));
+        for patience in [kill.saturating_sub(now())].into_iter().chain(FINISH) {
+            self.signal_supervisor(Signal::CONT);
+            if let Ok(ended) = timeout(patience, self.ended()).await {
+                return ended;
+            }
+            self.started.signal_listed(Signal::KILL);
+        }
+        if let Some(names) = self.started.names().filter(|names| !names.is_empty()) {
+            stderr::tell(format_args!(
+                "SIGKILL does not end {names}: processes of another user have to be ended by hand"
+            ));
+        }
+        // A debugger may hold the supervisor. This process takes over its work.
+        self.signal_supervisor(Signal::KILL);
+        self.ended().await
+    }
+
+    fn signal_supervisor(&self, signal: Signal) {
+        // After the wait for the supervisor, its id may belong to another process.
+        if self.supervisor.id().is_some() {
+            let _ = kill_process(self.pid, signal);
+        }
+    }
+}
+
+/// Returns the exit code as shells do: 128 and the signal, if a signal ended the process.
+pub(super) fn exit_code(exited: Option<i32>, signal: Option<i32>) -> u8 {
+    let code = exited.or_else(|| signal.map(|signal| 128 + signal));
+    code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn codes_are_those_of_shells() {
+        for (exited, signal, code) in
+            [(Some(0), None, 0), (Some(255), None, 255), (None, Some(9), 137), (None, Some(15), 143)]
+        {
+            assert_eq!(exit_code(exited, signal), code);
+        }
+    }
+}

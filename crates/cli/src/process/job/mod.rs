@@ -1,0 +1,142 @@
+//! A command that runs while this process holds a grant that it can lose, such as a lock.
+//!
+//! [`run`] starts the command, passes signals on to it, gives it the terminal when it reads from it, and ends
+//! it with all processes that it started when the grant is lost.
+//!
+//! ```text
+//! atomix lock run            holds the lock; leads or shares the shell's process group
+//! └── atomix supervise       leads the command's process group, adopts orphans, outlives a killed parent
+//!     └── the command        and the processes that it starts
+//! ```
+//!
+//! The supervisor is a separate process, so that the command also ends in time when its parent is killed or
+//! stopped. It is a subreaper: processes that leave the process group or the session stay its descendants,
+//! and end with it.
+
+mod children;
+mod command;
+mod deadline;
+mod descendants;
+mod grant;
+mod killer;
+mod link;
+mod siblings;
+pub(crate) mod supervisor;
+mod table;
+mod terminal;
+mod watch;
+
+use std::io;
+use std::time::Duration;
+
+use atomix::Atomix;
+
+pub(crate) use self::command::{Environment, Job};
+pub(crate) use self::grant::Grant;
+pub(crate) use self::table::own_status;
+pub(crate) use self::watch::{Ended, Interrupt, Status, run as watch};
+use crate::args::{self, At};
+use crate::client::session;
+use crate::exit::{Exit, Failure, Result, bail, failure};
+use crate::output::stderr;
+use crate::process::signals::Listening;
+
+/// Default grace period, or this part of the session timeout if that is less.
+const GRACE: Duration = Duration::from_secs(1);
+const GRACE_PART: u32 = 5;
+/// A client contacts the cluster once in each third of the session timeout. A healthy session would run into
+/// a longer grace period.
+const LONGEST_GRACE_PART: u32 = 3;
+
+/// Waits for a grant, runs the command while this process holds it, and returns the exit code of the command.
+/// Fails if there is no grant, if the grant was lost, or if a signal ends this process.
+pub(crate) async fn run<G: Grant>(
+    at: &At,
+    args: &args::Job,
+    request: impl AsyncFnOnce(&Atomix) -> Result<(G, Environment)>,
+) -> Result<u8> {
+    run_with(&mut Listening::to_pass_on(at.cluster.exit_with_stdin)?, at, args, request).await
+}
+
+/// As [`run`], with signals that the caller listens for already.
+pub(crate) async fn run_with<G: Grant>(
+    signals: &mut Listening,
+    at: &At,
+    args: &args::Job,
+    request: impl AsyncFnOnce(&Atomix) -> Result<(G, Environment)>,
+) -> Result<u8> {
+    let grace = grace(args.grace, args.session_timeout)?;
+    let atomix = signals.interrupt(session::connect(&at.cluster, args.session_timeout, G::RECOVERS)).await?;
+    let result = match signals.interrupt(request(&atomix)).await {
+        Ok((grant, environment)) => hold(grant, &Job::new(at, args, grace, environment), signals).await,
+        Err(failure) => Err(failure),
+    };
+    close(&atomix, at, result).await
+}
+
+/// Closes the session of a command that has ended with this result.
+pub(crate) async fn close(atomix: &Atomix, at: &At, result: Result<u8>) -> Result<u8> {
+    let result = session::explained(atomix, result);
+    let is_lost = matches!(&result, Err(failure) if failure.exit == Exit::LockLost);
+    session::close(atomix, if is_lost { session::COURTESY } else { at.cluster.timeout }).await;
+    result
+}
+
+/// Runs the command until it has ended with all processes that it started. With `--command-only`, those may
+/// continue. Then gives the grant back. A lost grant is only dropped: the cluster may be out of reach, and an
+/// answer could take long.
+pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Listening) -> Result<u8> {
+    let path = &job.at.path;
+    let lost = |when: &str| Err(failure!(LockLost, "{path} was lost {when}"));
+    // The grant may have expired unnoticed while this process was paused.
+    if grant.valid_for() <= job.grace {
+        return lost("before the command was started: try again");
+    }
+    let interrupt = async || Interrupt::PassOn(signals.next().await);
+    let result = match watch(job, || grant.valid_for(), grant.lost(), interrupt).await {
+        Err(error) => return Err(unsupervised(&error)),
+        Ok(Ended::Lost) => return lost(&format!("and the command ended: {}", G::LOSS)),
+        Ok(_) if grant.valid_for().is_zero() => {
+            return lost("before the command ended by itself: check what it has done");
+        }
+        Ok(Ended::Interrupted) => Err(failure!(Interrupted, "interrupted")),
+        Ok(Ended::Exited(status)) => Ok(status.code),
+    };
+    if let Err(error) = grant.give_back(result == Ok(0)).await {
+        // The exit code of the command stays.
+        stderr::tell(format_args!(
+            "can't give back {path}: {error}; the cluster does so when the session ends"
+        ));
+    }
+    result
+}
+
+/// Returns the failure for an error of [`watch()`].
+pub(crate) fn unsupervised(error: &io::Error) -> Failure {
+    let advice = "is a limit of processes or open files reached?";
+    failure!("can't start a process to supervise the command: {error}; {advice}")
+}
+
+/// Returns the grace period. Fails if it is too long for the session timeout.
+pub(crate) fn grace(wanted: Option<Duration>, session_timeout: Duration) -> Result<Duration> {
+    let longest = session_timeout / LONGEST_GRACE_PART;
+    if wanted.is_some_and(|grace| grace > longest) {
+        let advice = format!("choose at most {} ms, or a longer --session-timeout", longest.as_millis());
+        bail!(Usage, "--grace is longer than a third of --session-timeout: {advice}");
+    }
+    Ok(wanted.unwrap_or(GRACE.min(session_timeout / GRACE_PART)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_grace_period_is_far_from_what_a_session_in_good_health_has_left() {
+        let seconds = Duration::from_secs;
+        assert_eq!(grace(None, seconds(60)), Ok(seconds(1)));
+        assert_eq!(grace(None, seconds(1)), Ok(Duration::from_millis(200)));
+        assert_eq!(grace(Some(seconds(2)), seconds(6)), Ok(seconds(2)));
+        assert_eq!(grace(Some(seconds(2)), seconds(5)).map_err(|failure| failure.exit), Err(Exit::Usage));
+    }
+}

@@ -1,0 +1,293 @@
+//! `atomix lock`, `atomix semaphore`, `atomix election`, `atomix barrier`, `atomix latch`.
+
+use std::time::Duration;
+
+use atomix::coordination::barrier::Passage;
+use atomix::coordination::latch::{self, DistributedCountDownLatch};
+use atomix::coordination::semaphore::{self, DistributedSemaphore};
+use atomix::coordination::{Holder, ReadGuard, election};
+use atomix::{Atomix, Error, ResourceError, SessionEnd};
+use serde_json::{Value, json};
+
+use crate::args::{self, At, Barrier, Election, Latch, Lock, Look, Patience, Semaphore};
+use crate::client::session;
+use crate::exit::{Exit, Result, bail, ensure, failure, print, say};
+use crate::output::stderr;
+use crate::process::job;
+use crate::process::signals::{Listening, unless_interrupted};
+
+/// Time between two attempts to reach the cluster again.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Prints one of two forms of the same content.
+fn print_form(is_json: bool, (text, json): (String, Value)) {
+    if is_json { say!("{json}") } else { say!("{text}") }
+}
+
+/// Runs `atomix lock`. Returns the exit code.
+pub(crate) async fn run_lock(args: Lock) -> Result<u8> {
+    let environment =
+        |at: &At, token| vec![("ATOMIX_LOCK_PATH", Some(at.path.clone())), ("ATOMIX_LOCK_TOKEN", token)];
+    match args {
+        Lock::Run { at, shared: true, patience, job } => {
+            let request =
+                async |atomix: &Atomix| Ok((share(atomix, &at, &patience).await?, environment(&at, None)));
+            job::run(&at, &job, request).await
+        }
+        Lock::Run { at, shared: false, patience, job } => {
+            let request = async |atomix: &Atomix| {
+                let lock = atomix.lock(&at.path).await?;
+                let guard = match patience.limit() {
+                    Some(limit) => granted(lock.try_lock_for(limit).await?, "lock", &at, &patience)?,
+                    None => lock.lock().await?,
+                };
+                let token = guard.token().to_string();
+                Ok((guard, environment(&at, Some(token))))
+            };
+            job::run(&at, &job, request).await
+        }
+        Lock::Status(Look { at, json }) => {
+            let found = session::with(&at.cluster, async |atomix| inspect(atomix, &at.path).await);
+            print_form(json, lock_forms(found.await?));
+            Ok(Exit::Ok as u8)
+        }
+    }
+}
+
+async fn share(atomix: &Atomix, at: &At, patience: &Patience) -> Result<ReadGuard> {
+    let lock = match atomix.read_write_lock(&at.path).await {
+        Err(Error::Resource(ResourceError::WrongKind { found, .. })) if found == "lock" => {
+            let advice = "delete it when no client uses it";
+            bail!("{} is a lock of an earlier version, which can't be shared; {advice}", at.path)
+        }
+        Err(Error::Resource(ResourceError::UnknownKind(_))) => {
+            bail!("--shared needs a newer version on all servers of the cluster: upgrade them")
+        }
+        lock => lock?,
+    };
+    let Some(limit) = patience.limit() else { return Ok(lock.read().await?) };
+    granted(lock.try_read_for(limit).await?, "lock", at, patience)
+}
+
+/// Fails if a request with a time limit got no grant. `kind` is the command that shows the holders.
+fn granted<G>(grant: Option<G>, kind: &str, At { path, .. }: &At, patience: &Patience) -> Result<G> {
+    let waited = patience.wait.map_or_else(String::new, |limit| format!(" after {} ms", limit.as_millis()));
+    let advice = format!("see `atomix {kind} status {path}`, or wait longer");
+    grant.ok_or_else(|| failure!("{path} is held by another client{waited}; {advice}"))
+}
+
+/// Returns the holder of a lock, the number of clients that share it, and the number of waiting clients.
+async fn inspect(atomix: &Atomix, path: &str) -> Result<(Option<Holder>, u32, u64)> {
+    // Opening a lock creates it. A lock that no program has open leaves nothing on the servers.
+    if atomix.exists(path).await?.is_none() {
+        return Ok((None, 0, 0));
+    }
+    let readers = match atomix.read_write_lock(path).await {
+        // Locks of an earlier version can't be shared, and none can until all servers are upgraded.
+        Err(Error::Resource(ResourceError::WrongKind { .. } | ResourceError::UnknownKind(_))) => 0,
+        lock => lock?.readers().await?,
+    };
+    let lock = atomix.lock(path).await?;
+    Ok((lock.holder().await?.filter(|_| readers == 0), readers, lock.queue_len().await?))
+}
+
+fn lock_forms((holder, readers, waiting): (Option<Holder>, u32, u64)) -> (String, Value) {
+    let state = match holder {
+        _ if readers > 0 => format!("shared by {readers}"),
+        Some(Holder { session, token }) => format!("held by session {session} with token {token}"),
+        None => "free".into(),
+    };
+    let holder = holder.map(|Holder { session, token }| json!({ "session": session, "token": token }));
+    let json = json!({ "holder": holder, "shared": readers, "waiting": waiting });
+    (format!("{state}, {waiting} waiting"), json)
+}
+
+/// Runs `atomix semaphore`. Returns the exit code.
+pub(crate) async fn run_semaphore(args: Semaphore) -> Result<u8> {
+    match args {
+        Semaphore::Run { at, permits, take, patience, job } => {
+            let request = async |atomix: &Atomix| {
+                let semaphore = atomix.semaphore(&at.path, permits).await?;
+                let permit = match patience.limit() {
+                    Some(limit) => semaphore.try_acquire_for(take, limit).await?,
+                    None => Some(semaphore.acquire(take).await?),
+                };
+                let environment = vec![("ATOMIX_SEMAPHORE_PATH", Some(at.path.clone()))];
+                Ok((granted(permit, "semaphore", &at, &patience)?, environment))
+            };
+            job::run(&at, &job, request).await
+        }
+        Semaphore::Set { at: At { path, cluster }, permits } => {
+            let former = session::with(&cluster, async |atomix| {
+                Ok(atomix.semaphore_as_is(&path, permits).await?.set_permits(permits).await?)
+            });
+            let former = former.await?;
+            say!("{former}");
+            Ok(Exit::Ok as u8)
+        }
+        Semaphore::Status(Look { at, json }) => {
+            let found = at.find(async |semaphore: DistributedSemaphore| Ok(Some(semaphore.inspect().await?)));
+            print_form(json, semaphore_forms(found.await?));
+            Ok(Exit::Ok as u8)
+        }
+    }
+}
+
+fn semaphore_forms(found: Option<semaphore::Inspection>) -> (String, Value) {
+    let Some(semaphore::Inspection { permits, available, waiting, holders }) = found else {
+        return ("unused".into(), Value::Null);
+    };
+    let mut text = format!("{available} of {permits} permits free, {waiting} waiting");
+    holders.iter().for_each(|(session, held)| text += &format!("\nsession {} holds {held}", session.0));
+    let holders: Vec<Value> =
+        holders.iter().map(|(session, held)| json!({ "session": session.0, "permits": held })).collect();
+    (text, json!({ "permits": permits, "available": available, "waiting": waiting, "holders": holders }))
+}
+
+/// Runs `atomix election`. Returns the exit code.
+pub(crate) async fn run_election(args: Election) -> Result<u8> {
+    match args {
+        Election::Run { at, job } => stand(&at, &job).await,
+        Election::Status(Look { at: At { path, cluster }, json }) => {
+            let found = session::with(&cluster, async |atomix| match atomix.exists(&path).await? {
+                Some(_) => Ok(atomix.election(&path).await?.inspect().await?),
+                None => Ok(election::Inspection { leader: None, candidates: Vec::new() }),
+            });
+            print_form(json, election_forms(&found.await?));
+            Ok(Exit::Ok as u8)
+        }
+    }
+}
+
+/// Runs the command while this process leads. Stands for election again after a lost leadership or session.
+async fn stand(at: &At, job: &args::Job) -> Result<u8> {
+    let mut signals = Listening::to_pass_on(at.cluster.exit_with_stdin)?;
+    let mut has_connected = false;
+    loop {
+        // The end of an earlier session says nothing about this attempt, which may be denied.
+        let mut client: Option<Atomix> = None;
+        let request = async |atomix: &Atomix| {
+            client = Some(atomix.clone());
+            let leadership = atomix.election(&at.path).await?.on_election().await?.next().await?;
+            let epoch = leadership.epoch().to_string();
+            let path = at.path.clone();
+            Ok((leadership, vec![("ATOMIX_EPOCH", Some(epoch)), ("ATOMIX_ELECTION_PATH", Some(path))]))
+        };
+        let result = job::run_with(&mut signals, at, job, request).await;
+        has_connected |= client.is_some();
+        let session_end = client.as_ref().and_then(Atomix::session_end);
+        let is_over = session_end.is_some_and(|end| end != SessionEnd::Closed);
+        let failure = match result {
+            Err(failure) if signals.has_received || !has_connected => return Err(failure),
+            Err(failure) if is_over || matches!(failure.exit, Exit::LockLost | Exit::Unreachable) => failure,
+            ended => return ended,
+        };
+        stderr::tell(format_args!(
+            "{failure}; this process stands for election again when it reaches the cluster"
+        ));
+        if tokio::time::timeout(PAUSE, signals.next()).await.is_ok() {
+            bail!(Interrupted, "interrupted");
+        }
+    }
+}
+
+fn election_forms(found: &election::Inspection) -> (String, Value) {
+    let state =
+        found.leader.map(|leader| format!("session {} leads with epoch {}", leader.session, leader.epoch));
+    (format!("{}, {} waiting", state.unwrap_or("no leader".into()), found.candidates.len()), json!(found))
+}
+
+/// Runs `atomix barrier`.
+pub(crate) async fn run_barrier(args: Barrier) -> Result {
+    let Barrier::Wait { look: Look { at: At { path, cluster }, json }, parties, wait } = args;
+    session::with(&cluster, async |atomix| {
+        let barrier = atomix.barrier(&path, parties).await?;
+        let arrival = async {
+            let Some(limit) = wait else { return Ok(barrier.wait().await?) };
+            let advice = "all that waited must arrive again";
+            let late = failure!("not all {parties} parties of {path} arrived in time: {advice}");
+            barrier.wait_for(limit).await?.ok_or(late)
+        };
+        // An interrupted party leaves at once.
+        let Passage { round, is_last } = unless_interrupted(arrival).await?;
+        let text = format!("round {}{}", round.0, if is_last { ", last to arrive" } else { "" });
+        print_form(json, (text, json!({ "round": round.0, "last": is_last })));
+        Ok(())
+    })
+    .await
+}
+
+/// Runs `atomix latch`.
+pub(crate) async fn run_latch(args: Latch) -> Result {
+    match args {
+        Latch::CountDown { latch: args::LatchAt { at, count }, by } => {
+            let count_down = async |atomix: &Atomix| {
+                Ok(atomix.latch(&at.path, count).await?.count_down(by).await.map(print)?)
+            };
+            session::with(&at.cluster, count_down).await
+        }
+        Latch::Status(Look { at, json }) => {
+            let found = at.find(async |latch: DistributedCountDownLatch| Ok(Some(latch.inspect().await?)));
+            let forms = found.await?.map(|latch::Inspection { count, left, waiting }| {
+                let text = format!("{left} of {count} left, {waiting} waiting");
+                (text, json!({ "count": count, "left": left, "waiting": waiting }))
+            });
+            print_form(json, forms.unwrap_or(("unused".into(), Value::Null)));
+            Ok(())
+        }
+        Latch::Wait { latch: args::LatchAt { at, count }, wait } => {
+            session::with(&at.cluster, async |atomix| {
+                let latch = atomix.latch(&at.path, count).await?;
+                let Some(limit) = wait else { return Ok(latch.wait().await?) };
+                ensure(latch.wait_for(limit).await?, format!("{} did not open in time", at.path))
+            })
+            .await
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix::SessionId;
+
+    use super::*;
+
+    #[test]
+    fn both_forms_of_a_lock_have_the_same_content() {
+        let holder = Holder { session: SessionId(3), token: 12.into() };
+        for (found, text, holder) in [
+            (
+                (Some(holder), 0, 2),
+                "held by session 3 with token 12, 2 waiting",
+                json!({ "session": 3, "token": 12 }),
+            ),
+            ((None, 0, 0), "free, 0 waiting", Value::Null),
+            ((None, 3, 1), "shared by 3, 1 waiting", Value::Null),
+        ] {
+            let json = json!({ "holder": holder, "shared": found.1, "waiting": found.2 });
+            assert_eq!(lock_forms(found), (text.into(), json));
+        }
+    }
+
+    #[test]
+    fn both_forms_of_a_semaphore_have_the_same_content() {
+        let holders = vec![(SessionId(3), 3)];
+        let found = semaphore::Inspection { permits: 5, available: 2, waiting: 1, holders };
+        let holders = json!([{ "session": 3, "permits": 3 }]);
+        let json = json!({ "permits": 5, "available": 2, "waiting": 1, "holders": holders });
+        let text = "2 of 5 permits free, 1 waiting\nsession 3 holds 3";
+        assert_eq!(semaphore_forms(Some(found)), (text.into(), json));
+        assert_eq!(semaphore_forms(None), ("unused".into(), Value::Null));
+    }
+
+    #[test]
+    fn both_forms_of_an_election_have_the_same_content() {
+        let leader = Some(election::Leader { session: SessionId(3), epoch: 12.into() });
+        let led = election::Inspection { leader, candidates: vec![SessionId(4), SessionId(9)] };
+        let json = json!({ "leader": { "session": 3, "epoch": 12 }, "candidates": [4, 9] });
+        assert_eq!(election_forms(&led), ("session 3 leads with epoch 12, 2 waiting".into(), json));
+        let vacant = election::Inspection { leader: None, candidates: Vec::new() };
+        let json = json!({ "leader": null, "candidates": [] });
+        assert_eq!(election_forms(&vacant), ("no leader, 0 waiting".into(), json));
+    }
+}

@@ -1,0 +1,128 @@
+//! `atomix map`.
+
+use atomix::collections::map::Prefix;
+use atomix::resource::encoding::Any;
+use atomix::{DistributedMap, MapChange};
+
+use crate::args::{KeyAt, Look, Map};
+use crate::exit::{self, Result, ensure, say};
+use crate::output::text::{excerpt, field, listed_value, name, print_values, raw, read, shown, typed};
+
+/// Words for messages of a watch.
+pub(crate) const WATCH: [&str; 2] = ["watching", "watch again with --current"];
+
+type AnyMap = DistributedMap<Any, Any>;
+
+/// Runs the command.
+pub(crate) async fn run(args: Map) -> Result {
+    match args {
+        Map::Put { key: KeyAt { at, key, json }, value, file, ttl } => {
+            let key = typed(&key, json)?;
+            let value = read(value.as_deref(), file.as_deref(), json)?;
+            let put = async |map: AnyMap| {
+                let map = ttl.map_or(map.clone(), |ttl| map.with_ttl(ttl));
+                Ok(print_values(map.put(&key, &value).await?.as_slice(), json))
+            };
+            at.open(put).await.map(drop)
+        }
+        Map::Get { key: KeyAt { at, key, json }, raw: is_raw } => {
+            let typed = typed(&key, json)?;
+            match at.find(async |map: AnyMap| Ok(map.get(&typed).await?)).await? {
+                Some(value) if is_raw => raw(&value).map(exit::write),
+                value => ensure(print_values(value.as_slice(), json), absent(&at.path, &key)),
+            }
+        }
+        Map::Remove(KeyAt { at, key, json }) => {
+            let typed = typed(&key, json)?;
+            let remove = async |map: AnyMap| Ok(print_values(map.remove(&typed).await?.as_slice(), json));
+            ensure(at.find(remove).await?, absent(&at.path, &key))
+        }
+        Map::List { look: Look { at, json }, prefix } => {
+            let entries = at.find(async |map: AnyMap| match prefix {
+                Some(prefix) => Ok(map.range(Prefix(&prefix)).all().await?),
+                None => Ok(map.entries().await?),
+            });
+            let shown = |(key, value): &(Any, Any)| (shown(key, json), shown(value, json));
+            let mut lines: Vec<_> = entries.await?.iter().map(shown).collect();
+            lines.sort();
+            lines.iter().for_each(|(key, value)| print_pair(key, value, json));
+            Ok(())
+        }
+        Map::Watch { look: Look { at, json }, key, current, json_key } => {
+            let key = key.map(|key| typed(&key, json_key)).transpose()?;
+            let open = async |map: AnyMap| {
+                let changes = match key {
+                    Some(key) => map.watch_key(&key).await?,
+                    None => map.watch().await?,
+                };
+                Ok(if current { changes.current_first() } else { changes })
+            };
+            let line = |change| line(&change, json);
+            at.follow(WATCH, false, open, async |changes| changes.next().await.map(line)).await
+        }
+    }
+}
+
+fn absent(path: &str, key: &str) -> String {
+    format!("{path} has no key `{}`", excerpt(key))
+}
+
+/// Formats a change as one line: JSON, or fields with tabs between them.
+fn line(change: &MapChange<Any, Any>, is_json: bool) -> String {
+    let (kind, key, old, new, version) = match change {
+        MapChange::Current { key, entry } => ("current", Some(key), None, Some(&entry.value), entry.version),
+        MapChange::Added { key, entry } => ("added", Some(key), None, Some(&entry.value), entry.version),
+        MapChange::Updated { key, old, new } => {
+            ("updated", Some(key), Some(&old.value), Some(&new.value), new.version)
+        }
+        MapChange::Removed { key, old, version } => ("removed", Some(key), Some(&old.value), None, *version),
+        MapChange::Cleared { version } => ("cleared", None, None, None, *version),
+    };
+    let version = version.index();
+    if is_json {
+        let [key, old, new] = [key, old, new].map(|value| field(value.unwrap_or(&Any::Null), true));
+        return format!(r#"{{"kind":"{kind}","key":{key},"old":{old},"new":{new},"version":{version}}}"#);
+    }
+    let fields = [key, old, new].map(|value| value.map_or_else(String::new, |value| field(value, false)));
+    format!("{kind}\t{}\t{version}", fields.join("\t"))
+}
+
+/// Prints one line of a list.
+pub(crate) fn print_pair(key: &str, value: &str, json: bool) {
+    let key = name(key);
+    let value = listed_value(value);
+    if json { say!(r#"{{"key":{key},"value":{value}}}"#) } else { say!("{key}\t{value}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix::{Index, Versioned};
+
+    use super::*;
+
+    #[track_caller]
+    fn check(change: MapChange<Any, Any>, text: &str, json: &str) {
+        assert_eq!((line(&change, false).as_str(), line(&change, true).as_str()), (text, json));
+    }
+
+    #[test]
+    fn a_change_is_one_line_whatever_is_in_it() {
+        let text = |text: &str| Any::Text(text.into());
+        let entry = |value, version| Versioned { value, version: Index(version).into() };
+        check(
+            MapChange::Updated { key: text("a\tb"), old: entry(text("1\n2"), 6), new: entry(text("\\"), 7) },
+            "updated\ta\\tb\t1\\n2\t\\\\\t7",
+            r#"{"kind":"updated","key":"a\tb","old":"1\n2","new":"\\","version":7}"#,
+        );
+        check(
+            MapChange::Added { key: Any::Unsigned(5), entry: entry(Any::List(vec![Any::Null]), 8) },
+            "added\t5\t\t[null]\t8",
+            r#"{"kind":"added","key":5,"old":null,"new":[null],"version":8}"#,
+        );
+        check(
+            MapChange::Cleared { version: Index(9).into() },
+            "cleared\t\t\t\t9",
+            r#"{"kind":"cleared","key":null,"old":null,"new":null,"version":9}"#,
+        );
+    }
+}

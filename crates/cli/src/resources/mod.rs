@@ -1,0 +1,11 @@
+//! Commands that use the resources of a cluster. Each is a client with a session of its own.
+
+pub(crate) mod coordination;
+pub(crate) mod group;
+pub(crate) mod management;
+pub(crate) mod map;
+pub(crate) mod queue;
+pub(crate) mod set;
+pub(crate) mod tasks;
+pub(crate) mod topic;
+pub(crate) mod variable;

@@ -1,0 +1,54 @@
+//! `atomix queue`.
+
+use atomix::collections::DistributedQueue;
+use atomix::collections::queue::{QueueChange, QueueStream};
+use atomix::resource::encoding::Any;
+
+use crate::args::{Look, Queue, ValueAt};
+use crate::exit::{Result, ensure, say};
+use crate::output::text::{field, print_values, read};
+
+type AnyQueue = DistributedQueue<Any>;
+
+/// Runs `atomix queue`.
+pub(crate) async fn run(args: Queue) -> Result {
+    match args {
+        Queue::Push(ValueAt { at, value, json }) => {
+            let item = read(value.as_deref(), None, json)?;
+            at.open(async |queue: AnyQueue| Ok(queue.push(&item).await?)).await
+        }
+        Queue::Pop(look) => item(&look, async |queue| Ok(queue.pop().await?)).await,
+        Queue::Peek(look) => item(&look, async |queue| Ok(queue.peek().await?)).await,
+        Queue::Status(Look { at, json }) => {
+            match at.find(async |queue: AnyQueue| Ok(Some(queue.inspect().await?))).await? {
+                found if json => {
+                    let [ready, in_hand, dead] =
+                        found.map_or([0; 3], |found| [found.ready, found.in_hand, found.dead]);
+                    say!(r#"{{"ready":{ready},"in_hand":{in_hand},"dead":{dead}}}"#);
+                }
+                Some(found) => say!("{} ready, {} in hand, {} dead", found.ready, found.in_hand, found.dead),
+                None => say!("unused"),
+            }
+            Ok(())
+        }
+        Queue::Clear(Look { at, .. }) => at.find(async |queue: AnyQueue| Ok(queue.clear().await?)).await,
+        Queue::Watch(Look { at, json }) => {
+            let line = |change| match change {
+                QueueChange::Added(item) => format!("added\t{}", field(&item, json)),
+                QueueChange::Removed(item) => format!("removed\t{}", field(&item, json)),
+            };
+            let open = async |queue: AnyQueue| Ok(queue.watch().await?);
+            let next = async |changes: &mut QueueStream<Any>| changes.next().await.map(line);
+            at.follow(["watching", "watch again"], false, open, next).await
+        }
+    }
+}
+
+/// Prints the item that an operation returns. Fails if there is none.
+async fn item(
+    Look { at, json }: &Look,
+    operation: impl AsyncFnOnce(AnyQueue) -> Result<Option<Any>>,
+) -> Result {
+    let is_any = at.find(async |queue| Ok(print_values(operation(queue).await?.as_slice(), *json))).await?;
+    ensure(is_any, format!("{} is empty", at.path))
+}

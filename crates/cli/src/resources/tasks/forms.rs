@@ -1,0 +1,188 @@
+//! How tasks and times are printed.
+
+use std::time::{Duration, SystemTime};
+
+use atomix::collections::queue::{AttemptError, Returned, TaskInfo, TaskState};
+use atomix::resource::encoding::Any;
+use atomix::resource::text::shortened;
+use jiff::Timestamp;
+use serde_json::json;
+
+use crate::output::table::{Table, or_dash};
+use crate::output::text::{escape, field, name, shown};
+
+pub(super) type Task = TaskInfo<Any>;
+
+/// Heads of the columns of [`row`].
+pub(super) const HEADS: [&str; 9] =
+    ["id", "state", "age", "attempts", "due", "priority", "key", "task", "last error"];
+
+/// Units of durations with their milliseconds, from the greatest down.
+const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+
+pub(super) fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Formats a duration as a flag takes it: `90s`.
+pub(super) fn exact(time: Duration) -> String {
+    let time = milliseconds(time);
+    let unit = UNITS.into_iter().find(|(_, unit)| time >= *unit && time.is_multiple_of(*unit));
+    let (name, unit) = unit.unwrap_or(("s", 1_000));
+    format!("{}{name}", time / unit)
+}
+
+/// Formats a duration in at most two units: `1m30s`.
+pub(super) fn rough(time: Duration) -> String {
+    let time = milliseconds(time);
+    match UNITS[UNITS.iter().position(|(_, unit)| time >= *unit).unwrap_or(UNITS.len())..] {
+        [(name, unit), (next, part), _, ..] if time % unit >= part => {
+            format!("{}{name}{}{next}", time / unit, time % unit / part)
+        }
+        [(name, unit), ..] => format!("{}{name}", time / unit),
+        [] => "0s".into(),
+    }
+}
+
+/// Formats a time as in RFC 3339, in UTC.
+pub(super) fn utc(time: SystemTime) -> String {
+    Timestamp::try_from(time).unwrap_or(Timestamp::MAX).to_string()
+}
+
+pub(super) fn reason(returned: Option<Returned>) -> &'static str {
+    match returned {
+        Some(Returned::GivenBack | Returned::Cancelled) => "given back",
+        Some(Returned::Failed) => "failed",
+        Some(Returned::SessionEnded) => "session ended",
+        Some(Returned::TooSlow) => "too slow",
+        _ => "unreadable",
+    }
+}
+
+fn state(task: &Task) -> String {
+    match (task.state, task.running_for) {
+        (TaskState::Dead, _) => "dead".into(),
+        (TaskState::InHand, Some(time)) => format!("in hand for {}", rough(time)),
+        (TaskState::InHand, None) => "in hand".into(),
+        (_, Some(time)) => format!("late, runs for {}", rough(time)),
+        _ if task.is_unreadable => "unreadable".into(),
+        _ => "waiting".into(),
+    }
+}
+
+fn due(task: &Task) -> String {
+    match task.state {
+        TaskState::Waiting if task.delay.is_zero() => "now".into(),
+        TaskState::Waiting => format!("in {}", rough(task.delay)),
+        _ => "-".into(),
+    }
+}
+
+fn value(task: &Task) -> String {
+    task.task.as_ref().map_or_else(|error| format!("({error})"), |value| shown(value, false))
+}
+
+/// Returns the last error. A worker of an earlier version leaves only a reason.
+fn last_error(task: &Task) -> Option<&str> {
+    let kept = task.errors.last().map(|error| error.text.as_str());
+    kept.or_else(|| task.returned.is_some().then(|| reason(task.returned)))
+}
+
+/// Returns the cells of a task, with long texts shortened.
+pub(super) fn row(task: &Task) -> [String; 9] {
+    [
+        task.id.to_string(),
+        state(task),
+        or_dash(task.age.map(rough)),
+        task.attempts.to_string(),
+        due(task),
+        task.priority.to_string(),
+        or_dash(task.key.as_ref().map(|key| shortened(key, 20, 10))),
+        shortened(value(task), 40, 0),
+        or_dash(last_error(task).map(|error| shortened(error, 50, 70))),
+    ]
+}
+
+/// Returns the line of `dead --long`.
+pub(super) fn dead_line(task: &Task) -> String {
+    let id = task.id;
+    let attempts = task.attempts;
+    let reason = reason(task.returned);
+    let key = task.key.as_deref().unwrap_or_default();
+    let error = last_error(task).unwrap_or_default();
+    let age = task.age.map(rough).unwrap_or_default();
+    format!("{id}\t{attempts}\t{reason}\t{}\t{age}\t{}\t{}", escape(&value(task)), escape(key), escape(error))
+}
+
+/// Returns all that is known of a task, in several lines.
+pub(super) fn as_text(task: &Task) -> String {
+    let mut table = Table::new(["id".into(), task.id.to_string()]);
+    let explanation = if task.is_unreadable { ": it waits for a worker that can decode it" } else { "" };
+    table.row(["state", &(state(task) + explanation)]);
+    table.row(["age", &or_dash(task.age.map(rough))]);
+    table.row(["attempts", &task.attempts.to_string()]);
+    table.row(["due", &due(task)]);
+    table.row(["priority", &task.priority.to_string()]);
+    table.row(["key", &or_dash(task.key.as_deref().map(escape))]);
+    table.row(["tick", &or_dash(task.tick.map(utc))]);
+    table.row(["task", &escape(&value(task))]);
+    for AttemptError { attempt, age, reason: why, text, .. } in &task.errors {
+        let age = rough(*age);
+        let why = reason(Some(*why));
+        let text = escape(text);
+        table.row(["error", &format!("attempt {attempt}, {age} ago, {why}: {text}")]);
+    }
+    table.to_string().trim_end().into()
+}
+
+/// Returns all that is known of a task, as one line of JSON.
+pub(super) fn as_json(task: &Task) -> String {
+    let error = |error: &AttemptError| {
+        let age = milliseconds(error.age);
+        let reason = reason(Some(error.reason));
+        json!({ "attempt": error.attempt, "age_ms": age, "reason": reason, "text": error.text })
+    };
+    let state = match task.state {
+        TaskState::Dead => "dead",
+        TaskState::InHand => "in_hand",
+        _ => "waiting",
+    };
+    let details = json!({
+        "state": state,
+        "unreadable": task.is_unreadable,
+        "age_ms": task.age.map(milliseconds),
+        "due_in_ms": (task.state == TaskState::Waiting).then(|| milliseconds(task.delay)),
+        "running_ms": task.running_for.map(milliseconds),
+        "attempts": task.attempts,
+        "reason": task.returned.is_some().then(|| reason(task.returned)),
+        "priority": task.priority,
+        "key": task.key,
+        "tick": task.tick.map(utc),
+        "errors": Vec::from_iter(task.errors.iter().map(error)),
+    });
+    // A task may hold what `serde_json` can't, such as keys that are not text. So it is printed as by other
+    // commands.
+    let value = task.task.as_ref().map_or("null".into(), |value| field(value, true));
+    format!(r#"{{"id":{},"task":{value},{}"#, task.id, &name(&details.to_string())[1..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_have_an_exact_and_a_rough_form() {
+        for (time, expected) in [
+            (0, ["0s", "0s"]),
+            (250, ["250ms", "250ms"]),
+            (1_500, ["1500ms", "1s"]),
+            (90_000, ["90s", "1m30s"]),
+            (3_600_000, ["1h", "1h"]),
+            (3_659_000, ["3659s", "1h"]),
+            (90_000_000, ["25h", "1d1h"]),
+        ] {
+            let time = Duration::from_millis(time);
+            assert_eq!([exact(time), rough(time)], expected);
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! The commands that print tasks. They read page by page, so a queue may have any length.
+
+use atomix::collections::queue::{TaskCounts, TaskState};
+use serde_json::json;
+
+use super::forms::{self, HEADS, Task};
+use super::{AnyTasks, manage, schedule, settings};
+use crate::args::{ChosenTask, ListedState, Look, TaskList};
+use crate::exit::{Result, note, say};
+use crate::output::table::Table;
+use crate::output::text::{field, name};
+
+/// Default number of tasks of each state in a table.
+const LIMIT: u64 = 100;
+/// Most rows that wait in memory. A longer list is printed as several tables.
+const TABLE_ROWS: usize = 1_000;
+
+/// Runs `atomix tasks list`.
+pub(super) async fn run(args: &TaskList) -> Result {
+    let Look { at, json } = &args.look;
+    let limit = args.limit.unwrap_or(if args.all || *json { u64::MAX } else { LIMIT });
+    let wants = |state| args.state.is_empty() || args.state.contains(&state);
+    let wants_waiting = wants(ListedState::Waiting);
+    let states = [
+        (TaskState::InHand, "in hand", wants(ListedState::InHand)),
+        (TaskState::Waiting, "waiting", wants_waiting || wants(ListedState::Unreadable)),
+        (TaskState::Dead, "dead", wants(ListedState::Dead)),
+    ];
+    let mut rows = Rows::default();
+    let cut = at.find(async |tasks: AnyTasks| {
+        let mut cut = Vec::new();
+        for (state, words, _) in states.into_iter().filter(|(.., is_wanted)| *is_wanted) {
+            let mut count = 0;
+            let print = |task: &Task| {
+                if state == TaskState::Waiting && !wants_waiting && !task.is_unreadable {
+                    return true;
+                }
+                count += 1;
+                match json {
+                    _ if count > limit => cut.push(words),
+                    true => say!("{}", forms::as_json(task)),
+                    false => rows.push(task),
+                }
+                count <= limit
+            };
+            each(&tasks, state, print).await?;
+        }
+        Ok(cut)
+    });
+    let cut = cut.await?;
+    if !json && (!rows.waiting.is_empty() || !rows.has_printed) {
+        rows.print();
+    }
+    if !cut.is_empty() {
+        note(&format!("more than {limit} tasks are {}: use --limit or --all", cut.join(", and ")));
+    }
+    Ok(())
+}
+
+/// Rows that are printed together, so that their columns are aligned.
+#[derive(Default)]
+struct Rows {
+    waiting: Vec<[String; HEADS.len()]>,
+    has_printed: bool,
+}
+
+impl Rows {
+    fn push(&mut self, task: &Task) {
+        self.waiting.push(forms::row(task));
+        if self.waiting.len() == TABLE_ROWS {
+            self.print();
+        }
+    }
+
+    fn print(&mut self) {
+        let mut table = Table::new(HEADS);
+        self.waiting.drain(..).for_each(|row| table.row(row));
+        say!("{}", table.to_string().trim_end());
+        self.has_printed = true;
+    }
+}
+
+/// Visits the tasks in a state until `visit` returns false.
+async fn each(tasks: &AnyTasks, state: TaskState, mut visit: impl FnMut(&Task) -> bool) -> Result {
+    let mut after = None;
+    loop {
+        let page = tasks.list(state, after).await?;
+        if page.is_empty() || !page.iter().all(&mut visit) {
+            return Ok(());
+        }
+        after = page.last().map(|task| task.id);
+    }
+}
+
+/// Runs `atomix tasks show`.
+pub(super) async fn show(chosen: &ChosenTask, json: bool) -> Result {
+    let task = chosen.at.find(async |tasks: AnyTasks| chosen.get(&tasks).await).await?;
+    let task = task.ok_or_else(|| manage::absent(chosen))?;
+    say!("{}", if json { forms::as_json(&task) } else { forms::as_text(&task) });
+    Ok(())
+}
+
+/// Runs `atomix tasks dead`.
+pub(super) async fn dead(Look { at, json }: &Look, long: bool) -> Result {
+    if long {
+        let print = |task: &Task| {
+            say!("{}", if *json { forms::as_json(task) } else { forms::dead_line(task) });
+            true
+        };
+        return at.find(async |tasks: AnyTasks| each(&tasks, TaskState::Dead, print).await).await;
+    }
+    for dead in at.find(async |tasks: AnyTasks| Ok(tasks.dead().await?)).await? {
+        let reason = forms::reason(dead.returned);
+        let id = dead.id;
+        let attempts = dead.attempts;
+        let task = field(&dead.task?, *json);
+        if *json {
+            say!(r#"{{"id":{id},"attempts":{attempts},"reason":"{reason}","task":{task}}}"#);
+        } else {
+            say!("{id}\t{attempts}\t{reason}\t{task}");
+        }
+    }
+    Ok(())
+}
+
+/// Runs `atomix tasks status`.
+pub(super) async fn status(Look { at, json }: &Look) -> Result {
+    let found = at.find(async |tasks: AnyTasks| {
+        let (counts, inspection, schedules) =
+            tokio::try_join!(tasks.counts(), tasks.inspect(), tasks.schedules())?;
+        Ok(Some((counts, inspection.settings, schedules)))
+    });
+    let found = found.await?;
+    if found.is_none() && !json {
+        say!("unused");
+        return Ok(());
+    }
+    let (TaskCounts { due, delayed, unreadable, in_hand, dead, .. }, settings, schedules) =
+        found.unwrap_or_default();
+    if *json {
+        let status = json!({
+            "due": due,
+            "delayed": delayed,
+            "unreadable": unreadable,
+            "in_hand": in_hand,
+            "dead": dead,
+            "settings": settings::as_json(&settings),
+            "schedules": Vec::from_iter(schedules.iter().map(schedule::as_json)),
+        });
+        say!("{}", name(&status.to_string()));
+        return Ok(());
+    }
+    say!("{due} due, {delayed} delayed, {unreadable} unreadable, {in_hand} in hand, {dead} dead");
+    if unreadable > 0 {
+        say!(
+            "unreadable tasks wait for a worker that can decode them: see `atomix tasks list --state unreadable`"
+        );
+    }
+    say!("\n{}", settings::as_text(&settings));
+    if !schedules.is_empty() {
+        say!("\n{}", schedule::as_text(&schedules));
+    }
+    Ok(())
+}

@@ -1,0 +1,75 @@
+//! The commands that change one task. After a refusal, they look the task up to name the reason.
+
+use atomix::Index;
+use atomix::collections::queue::TaskState;
+
+use super::AnyTasks;
+use super::forms::Task;
+use crate::args::{ChosenTask, TaskAt};
+use crate::exit::{Failure, Result, bail, ensure, failure};
+use crate::output::text::excerpt;
+
+impl ChosenTask {
+    pub(super) async fn get(&self, tasks: &AnyTasks) -> Result<Option<Task>> {
+        Ok(match &self.key {
+            Some(key) => tasks.get_by_key(key).await?,
+            None => tasks.get(self.index()).await?,
+        })
+    }
+
+    fn index(&self) -> Index {
+        Index(self.id.expect("required by the command line, unless there is a key"))
+    }
+}
+
+/// Returns the failure for a task that the queue does not have.
+pub(super) fn absent(chosen: &ChosenTask) -> Failure {
+    let path = &chosen.at.path;
+    match &chosen.key {
+        Some(key) => failure!("{path} has no task with the key `{}` that waits or is in hand", excerpt(key)),
+        None => failure!("{path} has no task {}: it may be done, or removed", chosen.index()),
+    }
+}
+
+/// Runs `atomix tasks cancel`.
+pub(super) async fn cancel(chosen: &ChosenTask) -> Result {
+    let is_cancelled = chosen.at.find(async |tasks: AnyTasks| {
+        let is_cancelled = match &chosen.key {
+            Some(key) => tasks.cancel_by_key(key).await?,
+            None => tasks.cancel(chosen.index()).await?,
+        };
+        if is_cancelled {
+            return Ok(true);
+        }
+        let Some(Task { id, state, .. }) = chosen.get(&tasks).await? else { return Ok(false) };
+        match state {
+            TaskState::Dead => bail!("task {id} is dead: remove it with `atomix tasks discard`"),
+            TaskState::InHand => bail!("task {id} is in hand: only a task that waits can be cancelled"),
+            _ => bail!("task {id} was not waiting a moment ago: try again"),
+        }
+    });
+    if is_cancelled.await? { Ok(()) } else { Err(absent(chosen)) }
+}
+
+/// Runs `atomix tasks revive`.
+pub(super) async fn revive(TaskAt { at, id }: &TaskAt) -> Result {
+    let is_there = at.find(async |tasks: AnyTasks| {
+        if tasks.revive(Index(*id)).await? {
+            return Ok(true);
+        }
+        // Earlier servers can't answer this, and have no keys.
+        let dead = tasks.get(Index(*id)).await.ok().flatten().filter(|task| task.state == TaskState::Dead);
+        let Some(key) = dead.and_then(|task| task.key) else { return Ok(false) };
+        let holder = tasks.get_by_key(&key).await.ok().flatten();
+        let holder = holder.map_or("another task".into(), |task| format!("task {}", task.id));
+        let advice = "try again when that task is done, or cancel it";
+        bail!("task {id} stays dead, because {holder} has its key `{}`: {advice}", excerpt(&key))
+    });
+    ensure(is_there.await?, format!("{} has no dead task {id}", at.path))
+}
+
+/// Runs `atomix tasks discard`.
+pub(super) async fn discard(TaskAt { at, id }: &TaskAt) -> Result {
+    let is_there = at.find(async |tasks: AnyTasks| Ok(tasks.discard(Index(*id)).await?)).await?;
+    ensure(is_there, format!("{} has no dead task {id}", at.path))
+}

@@ -1,0 +1,141 @@
+//! The commands for schedules.
+
+use std::time::{Duration, SystemTime};
+
+use atomix::collections::queue::{Missed, Schedule, ScheduleInfo};
+use serde_json::{Value, json};
+
+use super::AnyTasks;
+use super::forms::{rough, utc};
+use crate::args::{At, Look, MissedTicks, TaskSchedule};
+use crate::client::session;
+use crate::exit::{Result, ensure, failure, say};
+use crate::output::stderr;
+use crate::output::table::{Table, or_dash};
+use crate::output::text::{excerpt, name, read};
+use crate::process::signals::{INTERRUPTS, Listening};
+
+/// Runs `atomix tasks schedule`.
+pub(super) async fn run(args: &TaskSchedule) -> Result {
+    let TaskSchedule { at: At { path, cluster }, name, .. } = args;
+    let schedule = schedule(args)?;
+    let task = read(Some(&args.value), None, args.json)?;
+    // The library logs when a tick waits for room in the queue.
+    session::print_warnings(&format!("{},atomix_collections=warn", session::TLS_WARNINGS));
+    session::with_client(cluster, true, async |atomix| {
+        let mut signals = Listening::to(INTERRUPTS)?;
+        let ticking = async {
+            let tasks: AnyTasks = atomix.get(path).await?;
+            let name_shown = excerpt(name);
+            let times = schedule.to_string();
+            let known = tasks.schedules().await?.into_iter().find(|known| known.name == *name);
+            if let Some(known) = known.filter(|known| known.times != times) {
+                let advice = "stop the processes that still run that one";
+                stderr::tell(format_args!(
+                    "the schedule `{name_shown}` was {} so far: {advice}",
+                    known.times
+                ));
+            }
+            let next = schedule.next_after(SystemTime::now()).map_or("never".into(), with_distance);
+            stderr::tell(format_args!(
+                "running the schedule `{name_shown}` of {path}, {times}; next tick: {next}"
+            ));
+            match tasks.schedule(name, schedule, &task).await? {}
+        };
+        tokio::select! {
+            failure = ticking => failure,
+            _ = signals.next() => Ok(()),
+        }
+    })
+    .await
+}
+
+fn schedule(args: &TaskSchedule) -> Result<Schedule> {
+    let schedule = match (args.every, &args.cron, &args.time_zone) {
+        (Some(interval), ..) => Schedule::every(interval),
+        (None, Some(cron), Some(zone)) => {
+            Schedule::cron(cron, zone).map_err(|error| failure!(Usage, "{error}"))?
+        }
+        _ => unreachable!("the command line requires --every, or --cron with --time-zone"),
+    };
+    let missed = match args.missed {
+        MissedTicks::Latest => Missed::Latest,
+        MissedTicks::All => Missed::All,
+        MissedTicks::Skip => Missed::Skip,
+    };
+    let schedule = schedule.missed(missed).options(args.options.for_task());
+    Ok(match args.tolerance {
+        Some(tolerance) => schedule.tolerance(tolerance),
+        None => schedule,
+    })
+}
+
+/// Runs `atomix tasks schedules`.
+pub(super) async fn list(Look { at, json }: &Look) -> Result {
+    let schedules = at.find(async |tasks: AnyTasks| Ok(tasks.schedules().await?)).await?;
+    match json {
+        true => schedules.iter().for_each(|schedule| say!("{}", name(&as_json(schedule).to_string()))),
+        false => say!("{}", as_text(&schedules)),
+    }
+    Ok(())
+}
+
+/// Runs `atomix tasks forget-schedule`.
+pub(super) async fn forget(at: &At, name: &str) -> Result {
+    let was_known = at.find(async |tasks: AnyTasks| Ok(tasks.forget_schedule(name).await?)).await?;
+    ensure(was_known, format!("{} has no schedule `{}`", at.path, excerpt(name)))
+}
+
+pub(super) fn as_text(schedules: &[ScheduleInfo]) -> String {
+    let mut table = Table::new(["schedule", "times", "last tick", "next tick"]);
+    for ScheduleInfo { name, times, last_tick, .. } in schedules {
+        let [last, next] = [*last_tick, next_tick(times)].map(|tick| or_dash(tick.map(with_distance)));
+        table.row([name, times, &last, &next]);
+    }
+    table.to_string().trim_end().into()
+}
+
+pub(super) fn as_json(ScheduleInfo { name, times, last_tick, .. }: &ScheduleInfo) -> Value {
+    json!({ "name": name, "times": times, "last_tick": last_tick.map(utc), "next_tick": next_tick(times).map(utc) })
+}
+
+fn next_tick(times: &str) -> Option<SystemTime> {
+    parse(times)?.next_after(SystemTime::now())
+}
+
+/// Parses the text as which a schedule displays.
+fn parse(times: &str) -> Option<Schedule> {
+    let Some(interval) = times.strip_prefix("every ") else {
+        let (expression, zone) = times.rsplit_once(" in ")?;
+        return Schedule::cron(expression, zone).ok();
+    };
+    Some(Schedule::every(match interval.strip_suffix("ms") {
+        Some(number) => Duration::from_millis(number.parse().ok()?),
+        None => Duration::from_secs(interval.strip_suffix('s')?.parse().ok()?),
+    }))
+}
+
+/// Formats a time, and how far it is from now.
+fn with_distance(time: SystemTime) -> String {
+    match time.duration_since(SystemTime::now()) {
+        Ok(left) => format!("{} (in {})", utc(time), rough(left)),
+        Err(past) => format!("{} ({} ago)", utc(time), rough(past.duration())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_text_of_a_schedule_is_understood() {
+        let every = |time| Schedule::every(Duration::from_millis(time));
+        for schedule in
+            [every(1_500), every(60_000), Schedule::cron("30 2 * * MON", "Europe/Berlin").unwrap()]
+        {
+            let times = schedule.to_string();
+            assert_eq!(parse(&times).map(|parsed| parsed.to_string()), Some(times));
+        }
+        assert!(parse("every full moon").is_none());
+    }
+}

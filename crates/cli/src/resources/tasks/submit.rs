@@ -1,0 +1,149 @@
+//! `atomix tasks submit`.
+
+use std::path::Path;
+
+use atomix::collections::queue::op::{BATCH_TASKS, NAME_BYTES};
+use atomix::collections::queue::{Outcome, Submitted, TaskOptions};
+use atomix::resource::encoding::{Any, encode_value};
+use atomix::resource::limits::COMMAND_BYTES;
+
+use super::{AnyTasks, input, settings};
+use crate::args::{Submission, Submit, ValueAt};
+use crate::client::session;
+use crate::exit::{Exit, Failure, Result, bail, ensure, failure, note, say, try_write};
+use crate::output::text::{read, typed};
+
+/// Most bytes of the lines that are submitted together. They fit into one command, so the queue adds all of
+/// them or none.
+const BATCH_BYTES: usize = COMMAND_BYTES / 8;
+/// Most bytes of a command beside its task and key.
+const COMMAND_OVERHEAD: usize = 64;
+
+impl Submission {
+    pub(super) fn for_task(&self) -> TaskOptions {
+        let options =
+            TaskOptions::new().delay(self.delay.unwrap_or_default()).priority(self.priority.unwrap_or(0));
+        match &self.key {
+            Some(key) => options.key(key),
+            None => options,
+        }
+    }
+}
+
+pub(super) async fn run(args: &Submit) -> Result {
+    let ValueAt { at, value, json } = &args.value;
+    if let Some(file) = &args.lines {
+        return submit_lines(args, file).await;
+    }
+    let task = read(value.as_deref(), None, *json)?;
+    session::with(&at.cluster, async |atomix| {
+        let tasks = settings::open(atomix, &at.path, &args.settings).await?;
+        if args.outcome {
+            return await_outcome(&tasks, &task).await;
+        }
+        // Servers of all versions know this operation.
+        if !args.long && args.options == Submission::default() {
+            return Ok(tasks.submit(&task).await?);
+        }
+        let submitted = tasks.submit_with(&task, args.options.for_task()).await?;
+        if !args.long && !submitted.is_new {
+            note(&format!("nothing was added: task {} has the same key", submitted.id));
+        }
+        print_ids(args, &[submitted])
+    })
+    .await
+}
+
+async fn await_outcome(tasks: &AnyTasks, task: &Any) -> Result {
+    let outcome = tasks.submit_and_wait(task).await?;
+    let text = match outcome {
+        Outcome::Done => "done",
+        Outcome::Dead => "dead",
+        _ => "removed",
+    };
+    say!("{text}");
+    ensure(outcome == Outcome::Done, format!("the task was not done: it is {text}"))
+}
+
+async fn submit_lines(args: &Submit, file: &Path) -> Result {
+    let at = &args.value.at;
+    let text = input::read(file)?;
+    let lines = Vec::from_iter(input::lines(&text));
+    if lines.is_empty() {
+        note("the input has no task");
+    }
+    lines.iter().try_for_each(|line| task(args, *line).map(drop))?;
+    session::with(&at.cluster, async |atomix| {
+        let tasks = settings::open(atomix, &at.path, &args.settings).await?;
+        let mut rest = &lines[..];
+        let mut existing = 0;
+        while let Some(&(first, _)) = rest.first() {
+            let is_first = rest.len() == lines.len();
+            let (batch, later) = rest.split_at(batch_length(rest));
+            let batch = batch.iter().map(|line| task(args, *line)).collect::<Result<Vec<_>>>()?;
+            let submitted = match tasks.submit_all_with(batch).await {
+                Ok(submitted) => submitted,
+                Err(error) if is_first => return Err(error.into()),
+                Err(error) if error.is_not_done() => {
+                    bail!(
+                        OutcomeUnknown,
+                        "the lines before line {first} were submitted, and the others were not: {error}"
+                    )
+                }
+                Err(error) => {
+                    bail!(
+                        OutcomeUnknown,
+                        "the lines before line {first} were submitted, and later ones may be: {error}"
+                    )
+                }
+            };
+            existing += submitted.iter().filter(|task| !task.is_new).count();
+            print_ids(args, &submitted)?;
+            rest = later;
+        }
+        if !args.long && existing > 0 {
+            note(&format!("{existing} of {} tasks were not added: other tasks have their keys", lines.len()));
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Returns the task of a line.
+fn task(args: &Submit, (number, line): (usize, &str)) -> Result<(Any, TaskOptions)> {
+    if args.unique && line.len() > NAME_BYTES {
+        bail!(Usage, "line {number} is too long for --unique: a key has at most {NAME_BYTES} bytes");
+    }
+    let in_line = |failure: Failure| Failure::new(Exit::Usage, format!("line {number}: {failure}"));
+    let value = typed(line, args.value.json).map_err(in_line)?;
+    let key = if args.unique { line } else { args.options.key.as_deref().unwrap_or_default() };
+    if !encode_value(&value)
+        .is_ok_and(|encoded| encoded.len() + key.len() + COMMAND_OVERHEAD <= COMMAND_BYTES)
+    {
+        return Err(failure!("not done: line {number} is too long: a task may have 1 MiB"));
+    }
+    let options = args.options.for_task();
+    Ok((value, if args.unique { options.key(line) } else { options }))
+}
+
+/// Returns how many of the first lines are submitted together.
+fn batch_length(lines: &[(usize, &str)]) -> usize {
+    let mut bytes = 0;
+    let fitting = lines.iter().take(BATCH_TASKS).take_while(|(_, line)| {
+        bytes += line.len();
+        bytes <= BATCH_BYTES
+    });
+    fitting.count().max(1)
+}
+
+/// Prints the lines of `--long`. If their reader has gone, the remaining tasks are submitted all the same.
+fn print_ids(args: &Submit, submitted: &[Submitted]) -> Result {
+    if !args.long {
+        return Ok(());
+    }
+    let line = |Submitted { id, is_new, .. }: &Submitted| match args.value.json {
+        true => format!("{{\"id\":{id},\"added\":{is_new}}}\n"),
+        false => format!("{id}\t{}\n", if *is_new { "added" } else { "exists" }),
+    };
+    try_write(String::from_iter(submitted.iter().map(line)).as_bytes()).map(drop)
+}

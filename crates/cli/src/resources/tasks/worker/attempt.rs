@@ -1,0 +1,280 @@
+//! One attempt at a task: running the command, and reporting to the queue how it has ended.
+
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::time::Duration;
+
+use atomix::QueueError;
+use atomix::collections::queue::{self, Attempt, TakenTask};
+use atomix::resource::encoding::Any;
+use atomix::resource::fencing::Fencing;
+use rustix::process::Signal;
+use tokio::time::timeout;
+
+use super::feedback::{Progress, Tail};
+use super::shutdown::Shutdown;
+use crate::args::{At, Handler};
+use crate::exit::{Exit, Failure, Result, bail, failure};
+use crate::output::stderr;
+use crate::output::text::shown;
+use crate::process::job::{self, Ended, Environment, Job, Status};
+use crate::resources::tasks::forms::{exact, utc};
+
+/// Longest task that a command can get. Linux limits a variable and its name to 128 KiB.
+const TASK_BYTES: usize = 131_000;
+/// Longest time between the signals with which a service manager stops the command and this process.
+const SIGNAL_LAG: Duration = Duration::from_millis(250);
+/// Probable reasons for the loss of a task.
+const LOSS: &str =
+    "it took longer than the patience or the time limit, it was removed, or the cluster was out of reach";
+
+/// What all attempts of a worker have in common.
+pub(super) struct Attempts<'a> {
+    pub(super) at: &'a At,
+    pub(super) handler: &'a Handler,
+    pub(super) grace: Duration,
+    /// Whether this process makes only one attempt.
+    is_alone: bool,
+}
+
+/// How an attempt has ended.
+pub(super) enum End {
+    /// The command's result counts. `error` describes a failure, and what follows from it.
+    Exited {
+        code: u8,
+        error: Option<String>,
+    },
+    /// A signal has prevented a result, and the attempt does not count. Has the exit code, unless this
+    /// process has ended the command.
+    GivenBack(Option<u8>),
+    /// The command can't be started, and the attempt does not count. Has the exit code of the supervisor.
+    NotStarted(u8),
+    /// No command can get the task. The attempt counts.
+    Unfit(Failure),
+    Lost(Failure),
+}
+
+impl<'a> Attempts<'a> {
+    /// Fails if the flags contradict each other.
+    pub(super) fn new(at: &'a At, handler: &'a Handler, is_alone: bool) -> Result<Self> {
+        let delayed = handler.retry_on.iter().chain(&handler.postpone_on).map(|(code, _)| code);
+        let mut codes = BTreeSet::new();
+        if let Some(code) = handler.dead_on.iter().chain(delayed).find(|code| !codes.insert(**code)) {
+            bail!(
+                Usage,
+                "--dead-on, --retry-on and --postpone-on name the exit code {code} twice: remove one"
+            );
+        }
+        Ok(Attempts {
+            at,
+            handler,
+            grace: job::grace(handler.job.grace, handler.job.session_timeout)?,
+            is_alone,
+        })
+    }
+
+    /// Runs the command for a task. Fails, and gives the task back, if the system refuses a process or a
+    /// file.
+    pub(super) async fn make(&self, task: TakenTask<Any>, mut shutdown: Shutdown) -> Result<End> {
+        let path = &self.at.path;
+        let id = task.attempt().id();
+        let lost = |when: &str| End::Lost(failure!(LockLost, "task {id} of {path} was lost {when}"));
+        let text = shown(&task, false);
+        if let Some(misfit) = misfit(&text, task.attempt().key()) {
+            self.report(task.fail(format!("the task {misfit}"))).await;
+            let advice = "unless `atomix tasks dead` lists it now, remove it with `atomix tasks cancel`";
+            return Ok(End::Unfit(failure!("task {id} of {path} {misfit}; {advice}")));
+        }
+        if shutdown.has_begun() {
+            self.report(task.give_back()).await;
+            return Ok(End::GivenBack(None));
+        }
+        // The session may have expired unnoticed while this process was paused.
+        if task.valid_for() <= self.grace {
+            drop(task.give_back());
+            return Ok(lost("before the command was started: try again"));
+        }
+        let (status, last_words) = match self.run(&task, text, &mut shutdown).await {
+            Err(failure) => {
+                self.report(task.give_back()).await;
+                return Err(failure);
+            }
+            Ok((Ended::Lost, _)) => {
+                // The cluster may be out of reach, and an answer could take long.
+                drop(task.fail("the worker has ended the command, because the cluster was out of reach"));
+                return Ok(lost(&format!("and the command ended: {LOSS}")));
+            }
+            Ok(_) if task.valid_for().is_zero() => {
+                return Ok(lost("before the command ended by itself: check what it has done"));
+            }
+            Ok((Ended::Interrupted, _)) => {
+                self.report(task.give_back()).await;
+                return Ok(End::GivenBack(None));
+            }
+            Ok((Ended::Exited(status), last_words)) => (status, last_words),
+        };
+        Ok(self.conclude(task, status, &last_words, &shutdown).await)
+    }
+
+    /// Runs the command. Also returns the end of its standard error, if that is kept.
+    async fn run(
+        &self,
+        task: &TakenTask<Any>,
+        text: String,
+        shutdown: &mut Shutdown,
+    ) -> Result<(Ended, String)> {
+        let attempt = task.attempt();
+        let progress = self.handler.extend.map(Progress::new).transpose();
+        let progress = progress
+            .map_err(|error| failure!("can't create the file for --extend: {error}; check TMPDIR"))?;
+        let tail = self.handler.keep_stderr.then(Tail::new).transpose();
+        let (tail, stderr) = tail.map_err(|error| job::unsupervised(&error))?.unzip();
+        let environment = variables(text, attempt.number(), Some(attempt), progress.as_ref());
+        let job = Job {
+            is_alone: self.is_alone,
+            finishes_at_sigterm: true,
+            stderr,
+            ..Job::new(self.at, &self.handler.job, self.grace, environment)
+        };
+        let extending = async {
+            match &progress {
+                Some(progress) => progress.follow(attempt).await,
+                None => pending().await,
+            }
+        };
+        let ended = tokio::select! {
+            ended = job::watch(&job, || task.valid_for(), task.lost(), async || shutdown.interrupt().await) => ended,
+            never = extending => match never {},
+        };
+        // This closes the last writer of the command's standard error.
+        drop(job);
+        let last_words = match tail {
+            Some(tail) => tail.text().await,
+            None => String::new(),
+        };
+        Ok((ended.map_err(|error| job::unsupervised(&error))?, last_words))
+    }
+
+    /// Reports the result of a command that has exited.
+    async fn conclude(
+        &self,
+        task: TakenTask<Any>,
+        status: Status,
+        last_words: &str,
+        shutdown: &Shutdown,
+    ) -> End {
+        let code = status.code;
+        if code == 0 {
+            self.report(task.done()).await;
+            return End::Exited { code, error: None };
+        }
+        if !status.is_started && code == Exit::Usage as u8 {
+            self.report(task.give_back()).await;
+            return End::NotStarted(code);
+        }
+        if self.has_died_of_shutdown(status, shutdown).await {
+            self.report(task.give_back()).await;
+            return End::GivenBack(Some(code));
+        }
+        let exit = describe(code);
+        let error = if last_words.is_empty() { exit.clone() } else { format!("{exit}: {last_words}") };
+        let (failure, sequel) = self.failure(code, error, task.attempt().is_last());
+        self.report(task.fail(failure)).await;
+        End::Exited { code, error: Some(format!("{exit}; {sequel}")) }
+    }
+
+    /// Returns whether a command has failed because it got the signal that stops this process.
+    async fn has_died_of_shutdown(
+        &self,
+        Status { code, group_signal, .. }: Status,
+        shutdown: &Shutdown,
+    ) -> bool {
+        // Ctrl-C reaches only the command while it has the terminal.
+        if self.is_alone && group_signal == Some(Signal::INT) {
+            return true;
+        }
+        let is_ending = |signal| matches!(signal, Signal::INT | Signal::TERM | Signal::HUP | Signal::QUIT);
+        let got_signal = group_signal.is_some() || signal_of(code).is_some_and(is_ending);
+        got_signal && timeout(SIGNAL_LAG, shutdown.begun()).await.is_ok()
+    }
+
+    /// Returns the failure that an exit code stands for, and words for what follows from it.
+    fn failure(&self, code: u8, error: String, is_last: bool) -> (queue::Failure, String) {
+        let delay = |rules: &[(u8, Duration)]| rules.iter().find(|rule| rule.0 == code).map(|rule| rule.1);
+        if let Some(delay) = delay(&self.handler.postpone_on) {
+            (queue::Failure::postpone(delay, error), format!("the task is postponed by {}", exact(delay)))
+        } else if self.handler.dead_on.contains(&code) {
+            (queue::Failure::permanent(error), "the task is dead".into())
+        } else {
+            let (failure, wait) = match delay(&self.handler.retry_on) {
+                Some(delay) => (queue::Failure::retry_after(delay, error), exact(delay)),
+                None => (queue::Failure::new(error), "its backoff".into()),
+            };
+            (
+                failure,
+                if is_last {
+                    "that was the last attempt".into()
+                } else {
+                    format!("the task waits for {wait}")
+                },
+            )
+        }
+    }
+
+    /// Waits for a report. If it fails, the exit code of the command stays.
+    async fn report(&self, report: impl Future<Output = Result<bool, QueueError>>) {
+        let path = &self.at.path;
+        match report.await {
+            Ok(true) => {}
+            Ok(false) => {
+                stderr::tell(format_args!("a result does not count, because {path} had taken its task back"))
+            }
+            Err(error) => {
+                stderr::tell(format_args!(
+                    "can't report a result to {path}: {error}; the task may run again"
+                ));
+            }
+        }
+    }
+}
+
+/// Returns why no command can get a task.
+pub(super) fn misfit(text: &str, key: Option<&str>) -> Option<String> {
+    if text.len() > TASK_BYTES || text.contains('\0') {
+        return Some(format!(
+            "does not fit into ATOMIX_TASK: it has more than {TASK_BYTES} bytes, or a zero byte"
+        ));
+    }
+    key.is_some_and(|key| key.contains('\0')).then(|| "has a zero byte in its key".into())
+}
+
+/// Returns the variables of a command. Those without a value are removed, since this process may be the
+/// command of another task.
+pub(super) fn variables(
+    text: String,
+    number: u32,
+    attempt: Option<&Attempt>,
+    progress: Option<&Progress>,
+) -> Environment {
+    vec![
+        ("ATOMIX_TASK", Some(text)),
+        ("ATOMIX_TASK_ATTEMPT", Some(number.to_string())),
+        ("ATOMIX_TASK_ID", attempt.map(|attempt| attempt.id().to_string())),
+        ("ATOMIX_TASK_TOKEN", attempt.map(|attempt| attempt.fencing_token().token.to_string())),
+        ("ATOMIX_TASK_KEY", attempt.and_then(Attempt::key).map(str::to_owned)),
+        ("ATOMIX_TASK_TICK", attempt.and_then(Attempt::tick).map(utc)),
+        ("ATOMIX_TASK_PROGRESS", progress.map(|progress| progress.file.display().to_string())),
+    ]
+}
+
+/// Returns the signal that an exit code stands for in shells.
+fn signal_of(code: u8) -> Option<Signal> {
+    Signal::from_named_raw(code.checked_sub(128)?.into())
+}
+
+fn describe(code: u8) -> String {
+    match signal_of(code).and_then(|signal| nix::sys::signal::Signal::try_from(signal.as_raw()).ok()) {
+        Some(signal) => format!("exit code {code} ({signal})"),
+        None => format!("exit code {code}"),
+    }
+}

@@ -1,0 +1,45 @@
+//! `atomix tasks run` while a server has an earlier version. It takes the task as an item of a plain queue.
+
+use atomix::Atomix;
+use atomix::collections::DistributedQueue;
+use atomix::resource::encoding::Any;
+
+use super::attempt::{Attempts, misfit, variables};
+use crate::args::{Handler, Patience};
+use crate::exit::{Result, bail};
+use crate::output::text::shown;
+use crate::process::job::{self, Job};
+use crate::process::signals::Listening;
+
+/// Returns whether the command line has no flag that needs later servers.
+pub(super) fn suffices(handler: &Handler) -> bool {
+    let Handler { stop_timeout, dead_on, retry_on, postpone_on, extend, keep_stderr, job: _ } = handler;
+    let has_rules = !dead_on.is_empty() || !retry_on.is_empty() || !postpone_on.is_empty();
+    !has_rules && !keep_stderr && stop_timeout.is_none() && extend.is_none()
+}
+
+/// Runs the command for one task. Returns the exit code.
+pub(super) async fn run(
+    atomix: &Atomix,
+    attempts: &Attempts<'_>,
+    patience: &Patience,
+    signals: &mut Listening,
+) -> Result<u8> {
+    let path = &attempts.at.path;
+    let take = async {
+        let queue: DistributedQueue<Any> = atomix.get(path).await?;
+        Ok(match patience.limit() {
+            Some(limit) => queue.take_for(limit).await?,
+            None => Some(queue.take().await?),
+        })
+    };
+    let Some(task) = signals.interrupt(take).await? else { bail!("{path} has no task") };
+    let text = shown(&task, false);
+    if let Some(misfit) = misfit(&text, None) {
+        task.fail().await?;
+        let advice = "unless `atomix tasks dead` lists it now, remove it with `atomix queue pop`";
+        bail!("the first task of {path} {misfit}; {advice}");
+    }
+    let environment = variables(text, task.attempts(), None, None);
+    job::hold(task, &Job::new(attempts.at, &attempts.handler.job, attempts.grace, environment), signals).await
+}

@@ -1,0 +1,217 @@
+//! `atomix tasks run` and `atomix tasks work`: taking tasks, one or many.
+
+mod attempt;
+mod feedback;
+mod legacy;
+mod shutdown;
+
+use std::pin::pin;
+use std::time::Duration;
+
+use atomix::collections::queue::TakenTask;
+use atomix::resource::encoding::Any;
+use atomix::{Atomix, NotDone, QueueError, ResourceError, SessionEnd};
+use futures_util::future::OptionFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use rustix::process::Signal;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use self::attempt::{Attempts, End};
+use self::shutdown::Shutdown;
+use super::{AnyTasks, settings};
+use crate::args::{At, Handler, Patience, TaskSettings};
+use crate::client::session;
+use crate::exit::{Exit, Failure, Result, bail};
+use crate::output::stderr;
+use crate::process::job;
+use crate::process::signals::Listening;
+
+/// Time before a worker asks again after an error.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Longest time for which a worker begins no task beside one that may have ended other workers.
+const QUARANTINE: Duration = Duration::from_secs(30);
+
+/// Runs `atomix tasks run`. Returns the exit code.
+pub(super) async fn run_one(
+    at: &At,
+    patience: &Patience,
+    handler: &Handler,
+    given: &TaskSettings,
+) -> Result<u8> {
+    let attempts = Attempts::new(at, handler, true)?;
+    let mut signals = Listening::to_pass_on(at.cluster.exit_with_stdin)?;
+    let atomix = signals.interrupt(session::connect(&at.cluster, handler.job.session_timeout, false)).await?;
+    let result = async {
+        let tasks = signals.interrupt(settings::open(&atomix, &at.path, given)).await?;
+        let taken = tokio::select! {
+            biased;
+            _ = signals.next() => bail!(Interrupted, "interrupted"),
+            taken = take(&tasks, patience) => taken,
+        };
+        let task = match taken {
+            Err(QueueError::Resource(ResourceError::NotUnderstood { .. })) if legacy::suffices(handler) => {
+                return legacy::run(&atomix, &attempts, patience, &mut signals).await;
+            }
+            taken => taken?,
+        };
+        let Some(task) = task else { bail!("{} has no task", at.path) };
+        let shutdown = Shutdown::of_run(signals, handler.stop_timeout);
+        match attempts.make(task, shutdown.clone()).await? {
+            End::Exited { code, .. } if shutdown.has_begun() => {
+                let result = if code == 0 { "the task is done" } else { "the attempt has failed" };
+                bail!(Interrupted, "interrupted; {result}")
+            }
+            End::Exited { code, .. } | End::NotStarted(code) => Ok(code),
+            End::GivenBack(Some(code)) if !shutdown.has_begun() => Ok(code),
+            End::GivenBack(_) => bail!(Interrupted, "interrupted; the task was given back"),
+            End::Unfit(failure) | End::Lost(failure) => Err(failure),
+        }
+    };
+    job::close(&atomix, at, result.await).await
+}
+
+async fn take(tasks: &AnyTasks, patience: &Patience) -> Result<Option<TakenTask<Any>>, QueueError> {
+    match patience.limit() {
+        Some(limit) => tasks.take_for(limit).await,
+        None => tasks.take().await.map(Some),
+    }
+}
+
+/// Runs `atomix tasks work`.
+pub(super) async fn work(at: &At, concurrency: usize, handler: &Handler, given: &TaskSettings) -> Result {
+    let attempts = Attempts::new(at, handler, false)?;
+    // These signals are for the commands. They must not end an idle worker.
+    let _caught = Listening::to(&[Signal::USR1, Signal::USR2])?;
+    let shutdown =
+        Shutdown::of_work(Listening::to_pass_on(at.cluster.exit_with_stdin)?, handler.stop_timeout);
+    let mut worker = Worker { attempts, concurrency, shutdown, given: Some(given) };
+    loop {
+        let connect = session::connect(&at.cluster, handler.job.session_timeout, false);
+        let (result, has_lost_session) = match worker.shutdown.unless_begun(connect).await {
+            None => return Ok(()),
+            Some(Err(failure)) => (Err(failure), false),
+            Some(Ok(atomix)) => {
+                let result = session::explained(&atomix, worker.serve(&atomix).await);
+                let has_lost_session = atomix.session_end().is_some_and(|end| end != SessionEnd::Closed);
+                session::close(&atomix, if result.is_ok() { at.cluster.timeout } else { session::COURTESY })
+                    .await;
+                (result, has_lost_session)
+            }
+        };
+        let Err(failure) = result else { return Ok(()) };
+        let is_outage = has_lost_session || matches!(failure.exit, Exit::Unreachable | Exit::OutcomeUnknown);
+        let has_worked = worker.given.is_none();
+        if !is_outage || !has_worked {
+            return Err(failure);
+        }
+        stderr::tell(format_args!("{failure}; this worker goes on when it reaches the cluster"));
+        worker.shutdown.unless_begun(sleep(PAUSE)).await;
+    }
+}
+
+/// The state of `atomix tasks work` that outlasts a session.
+struct Worker<'a> {
+    attempts: Attempts<'a>,
+    concurrency: usize,
+    shutdown: Shutdown,
+    /// The settings, until the queue was opened with them. Later sessions accept what an operator has
+    /// configured meanwhile.
+    given: Option<&'a TaskSettings>,
+}
+
+impl Worker<'_> {
+    /// Does tasks in one session, until the shutdown or an error. In both cases, it waits for the commands
+    /// that run.
+    async fn serve(&mut self, atomix: &Atomix) -> Result {
+        let path = &self.attempts.at.path;
+        let open = async {
+            let tasks = settings::open(atomix, path, self.given.unwrap_or(&TaskSettings::default())).await?;
+            // Earlier servers refuse this, as they would refuse to hand out a task.
+            tasks.get_by_key("").await?;
+            Ok::<_, Failure>(tasks)
+        };
+        let Some(tasks) = self.shutdown.unless_begun(open).await.transpose()? else { return Ok(()) };
+        self.given = None;
+        stderr::tell(format_args!("working on {path}, {} at a time", self.concurrency));
+        let mut running = FuturesUnordered::new();
+        let mut result = self.take_all(atomix, &tasks, &mut running, |task| self.attempt(task)).await;
+        while let Some(ended) = running.next().await {
+            result = result.and(ended);
+        }
+        result
+    }
+
+    /// Starts an attempt whenever there is room and a task.
+    async fn take_all<F: Future<Output = Result>>(
+        &self,
+        atomix: &Atomix,
+        tasks: &AnyTasks,
+        running: &mut FuturesUnordered<F>,
+        attempt: impl Fn(TakenTask<Any>) -> F,
+    ) -> Result {
+        let mut quarantine = None;
+        loop {
+            let has_room = running.len() < self.concurrency && quarantine.is_none();
+            // The request begins at its first poll, and keeps its place while commands end.
+            let mut next = pin!(next_task(atomix, tasks));
+            loop {
+                tokio::select! {
+                    biased;
+                    () = self.shutdown.begun() => return Ok(()),
+                    Some(ended) = running.next() => {
+                        ended?;
+                        quarantine.take_if(|_| running.is_empty());
+                        if !has_room {
+                            break;
+                        }
+                    }
+                    Some(()) = OptionFuture::from(quarantine.map(sleep_until)) => {
+                        quarantine = None;
+                        break;
+                    }
+                    task = &mut next, if has_room => {
+                        let task = task?;
+                        quarantine = task.attempt().is_suspect().then(|| Instant::now() + QUARANTINE);
+                        running.push(attempt(task));
+                        break;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Makes an attempt, and prints its end unless the task is done. Fails if other tasks would fare no
+    /// better.
+    async fn attempt(&self, task: TakenTask<Any>) -> Result {
+        let id = task.attempt().id();
+        let number = task.attempt().number();
+        let end = match self.attempts.make(task, self.shutdown.clone()).await? {
+            End::Exited { error: None, .. } => return Ok(()),
+            End::Exited { error: Some(error), .. } => error,
+            End::GivenBack(_) => "given back".into(),
+            End::NotStarted(_) => bail!(Usage, "the command can't be started; task {id} was given back"),
+            End::Unfit(failure) | End::Lost(failure) => failure.message,
+        };
+        stderr::tell(format_args!("task {id}, attempt {number}: {end}"));
+        Ok(())
+    }
+}
+
+/// Waits for a task. Asks again after errors that can pass within the session.
+async fn next_task(atomix: &Atomix, tasks: &AnyTasks) -> Result<TakenTask<Any>> {
+    loop {
+        let error = match tasks.take().await {
+            Ok(task) => return Ok(task),
+            Err(error) => error,
+        };
+        let passes = match &error {
+            QueueError::Resource(ResourceError::NotDone(reason)) => *reason != NotDone::Forbidden,
+            error => *error == QueueError::TooManyWait || error.is_unknown(),
+        };
+        if !passes || atomix.session_end().is_some() {
+            return Err(error.into());
+        }
+        stderr::tell(format_args!("can't take a task: {error}; this worker asks again"));
+        sleep(PAUSE).await;
+    }
+}

@@ -1,0 +1,104 @@
+//! What signals mean to a worker: first it finishes its commands, then it ends them.
+
+use std::future::pending;
+use std::time::Duration;
+
+use rustix::process::Signal;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::output::stderr;
+use crate::process::job::Interrupt;
+use crate::process::signals::Listening;
+
+/// Signals within this time count as one. `timeout` and `sudo` deliver a signal twice: to the process, and to
+/// its group.
+const ECHO: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    Working,
+    /// The worker takes no task, and its commands may finish.
+    Finishing,
+    Interrupting(Interrupt),
+}
+
+/// The progress of a worker's shutdown. Each clone gets each [`Interrupt`].
+#[derive(Clone, Debug)]
+pub(super) struct Shutdown(watch::Receiver<Phase>);
+
+impl Shutdown {
+    /// Follows the signals to `tasks run`. Only SIGTERM lets its command finish: the command gets the other
+    /// signals.
+    pub(super) fn of_run(signals: Listening, limit: Option<Duration>) -> Self {
+        Shutdown::follow(signals, limit, |signal| signal == Signal::TERM)
+    }
+
+    /// Follows the signals to `tasks work`. Each lets its commands finish.
+    pub(super) fn of_work(signals: Listening, limit: Option<Duration>) -> Self {
+        Shutdown::follow(signals, limit, |_| true)
+    }
+
+    fn follow(mut signals: Listening, limit: Option<Duration>, is_graceful: fn(Signal) -> bool) -> Self {
+        let (phase, receiver) = watch::channel(Phase::Working);
+        tokio::spawn(async move {
+            let mut signal = signals.next().await;
+            let patience = async {
+                if is_graceful(signal) {
+                    phase.send_replace(Phase::Finishing);
+                    return second_signal(&mut signals).await;
+                }
+                loop {
+                    phase.send_replace(Phase::Interrupting(Interrupt::PassOn(signal)));
+                    signal = signals.next().await;
+                }
+            };
+            let _ = timeout(limit.unwrap_or(Duration::MAX), patience).await;
+            phase.send_replace(Phase::Interrupting(Interrupt::End));
+        });
+        Shutdown(receiver)
+    }
+
+    pub(super) fn has_begun(&self) -> bool {
+        !matches!(*self.0.borrow(), Phase::Working)
+    }
+
+    /// Resolves when the first signal has arrived.
+    pub(super) async fn begun(&self) {
+        let _ = self.0.clone().wait_for(|phase| !matches!(phase, Phase::Working)).await;
+    }
+
+    /// Runs a future until the first signal.
+    pub(super) async fn unless_begun<T>(&self, future: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.begun() => None,
+            output = future => Some(output),
+        }
+    }
+
+    /// Waits for the next request to end a command. Cancel-safe.
+    pub(super) async fn interrupt(&mut self) -> Interrupt {
+        while self.0.changed().await.is_ok() {
+            if let Phase::Interrupting(interrupt) = *self.0.borrow_and_update() {
+                return interrupt;
+            }
+        }
+        pending().await
+    }
+}
+
+async fn second_signal(signals: &mut Listening) {
+    let mut echo = std::pin::pin!(sleep(ECHO));
+    loop {
+        tokio::select! {
+            biased;
+            _ = signals.next() => {}
+            () = &mut echo => break,
+        }
+    }
+    stderr::tell(
+        "stopping when no command runs any more; a second signal ends each command, and gives its task back",
+    );
+    signals.next().await;
+}

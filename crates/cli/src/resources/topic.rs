@@ -1,0 +1,33 @@
+//! `atomix topic`.
+
+use atomix::messaging::{Delivery, DistributedTopic, Messages};
+use atomix::resource::encoding::Any;
+
+use crate::args::{Look, Topic, ValueAt};
+use crate::exit::{Result, failure, print};
+use crate::output::text::{field, read};
+
+type AnyTopic = DistributedTopic<Any>;
+
+/// Runs the command.
+pub(crate) async fn run(args: Topic) -> Result {
+    match args {
+        Topic::Publish { value: ValueAt { at, value, json }, atomic } => {
+            let message = read(value.as_deref(), None, json)?;
+            let delivery = if atomic { Delivery::Atomic } else { Delivery::Sequential };
+            let late = "not all subscribers have answered in time; the message may have been sent";
+            let publish = async |topic: AnyTopic| {
+                // A subscriber that does not answer can delay an atomic message for long.
+                let sent = tokio::time::timeout(at.cluster.timeout, topic.with(delivery).publish(&message));
+                Ok(sent.await.map_err(|_| failure!(OutcomeUnknown, "{late}"))?.map(print)?)
+            };
+            at.open(publish).await
+        }
+        Topic::Follow(Look { at, json }) => {
+            let open = async |topic: AnyTopic| Ok(topic.on_message().await?);
+            let line = |message| field(&message, json);
+            let next = async |messages: &mut Messages<Any>| messages.next().await.map(line);
+            at.follow(["following", "follow it again"], false, open, next).await
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! `atomix value`, `atomix long`, `atomix ids`.
+
+use atomix::resource::encoding::Any;
+use atomix::{DistributedIdGenerator, DistributedLong, DistributedValue};
+
+use crate::args::{Ids, Long, Look, NumberAt, Value, ValueAt};
+use crate::exit::{Result, ensure, print, say};
+use crate::output::text::{field, print_values, read};
+
+type AnyValue = DistributedValue<Any>;
+
+/// Words for messages of a watch.
+const WATCH: [&str; 2] = ["watching", "watch again, which begins with the present value"];
+
+/// Runs `atomix value`.
+pub(crate) async fn run_value(args: Value) -> Result {
+    match args {
+        Value::Get(Look { at, json }) => {
+            let value = at.find(async |value: AnyValue| Ok(value.get().await?)).await?;
+            ensure(print_values(value.as_slice(), json), format!("{} has no value", at.path))
+        }
+        Value::Set { value: ValueAt { at, value, json }, ttl } => {
+            let value = read(value.as_deref(), None, json)?;
+            let set = async |variable: AnyValue| match ttl {
+                Some(ttl) => Ok(variable.set_for(&value, ttl).await?),
+                None => {
+                    print_values(variable.get_and_set(&value).await?.as_slice(), json);
+                    Ok(())
+                }
+            };
+            at.open(set).await
+        }
+        Value::Clear(at) => at.find(async |value: AnyValue| Ok(value.clear().await?)).await,
+        Value::Watch(Look { at, json }) => {
+            let line = |value| match value {
+                None => "none".into(),
+                Some(value) => format!("value\t{}", field(&value, json)),
+            };
+            let open = async |value: AnyValue| Ok(value.watch().await?);
+            at.follow(WATCH, false, open, async |values| values.next().await.map(line)).await
+        }
+    }
+}
+
+/// Runs `atomix long`.
+pub(crate) async fn run_long(args: Long) -> Result {
+    match args {
+        Long::Get(at) => at.find(async |long: DistributedLong| Ok(long.get().await?)).await.map(print),
+        Long::Set(NumberAt { at, number }) => {
+            at.open(async |long: DistributedLong| Ok(long.get_and_set(number).await.map(print)?)).await
+        }
+        Long::Add(NumberAt { at, number }) => {
+            at.open(async |long: DistributedLong| Ok(long.add_and_get(number).await.map(print)?)).await
+        }
+        Long::Watch(at) => {
+            let open = async |long: DistributedLong| Ok(long.watch().await?);
+            let line = |number: i64| number.to_string();
+            at.follow(WATCH, false, open, async |numbers| numbers.next().await.map(line)).await
+        }
+    }
+}
+
+/// Runs `atomix ids`.
+pub(crate) async fn run_ids(Ids::Next { at, count }: Ids) -> Result {
+    at.open(async |ids: DistributedIdGenerator| {
+        for _ in 0..count {
+            say!("{}", ids.next_id().await?);
+        }
+        Ok(())
+    })
+    .await
+}

@@ -1,0 +1,156 @@
+//! Finds missing and contradictory settings, without a look at the network or the data directory.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use atomix::tls::{TlsError, TlsFiles, TlsTransport};
+use atomix::{AccessToken, parse_addresses};
+
+use super::{Layers, Origin, Values};
+use crate::args::Settings;
+use crate::args::sources::variable;
+use crate::client::credentials;
+use crate::exit::{Failure, Result};
+
+/// Settings that contradict `bootstrap`.
+pub(super) const FOR_JOINING: [&str; 3] = ["join", "as", "priority"];
+pub(crate) const TLS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
+/// Most servers that form a cluster.
+const VOTERS: usize = 7;
+/// Shortest session timeout that a server grants.
+const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(200);
+
+/// Settings with which a server can start.
+#[derive(Debug)]
+pub(crate) struct Checked {
+    pub(crate) listen: String,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) tls: Option<TlsFiles>,
+    pub(crate) token: Option<AccessToken>,
+    pub(crate) settings: Settings,
+    pub(crate) origin: Origin,
+    pub(crate) values: Values,
+    /// Whether other machines can connect without TLS.
+    pub(super) is_open: bool,
+}
+
+impl Layers {
+    pub(super) fn check(&self) -> Result<Checked> {
+        let settings = self.parse()?;
+        let listen = settings.listen.clone().ok_or_else(|| self.missing("listen", &[]))?;
+        let data_dir = settings.data_dir.clone().ok_or_else(|| self.missing("data-dir", &[]))?;
+        let own = settings.advertise.as_ref().unwrap_or(&listen);
+        self.check_lists(&settings, own)?;
+        self.check_times(&settings)?;
+        let tls = self.tls(&settings, own)?;
+        // The server decides about a host name when it listens.
+        let is_exposed = |address: SocketAddr| !address.ip().to_canonical().is_loopback();
+        let is_open = tls.is_none() && listen.parse().is_ok_and(is_exposed);
+        if settings.require_auth && is_open {
+            let advice = format!("set {}, or listen on loopback", TLS.join(", "));
+            let problem = format!("authentication is required, but {listen} has no TLS: {advice}");
+            return Err(self.refuse(&["require-auth", "listen"], &problem));
+        }
+        if settings.admin == settings.listen && !listen.ends_with(":0") {
+            let problem = "the addresses are the same: give `admin` another port";
+            return Err(self.refuse(&["admin", "listen"], problem));
+        }
+        let token = credentials::token(settings.token_file.as_deref())
+            .map_err(|failure| self.refuse(&["token-file"], &failure.message))?;
+        let values = self.given.iter().map(|(name, given)| (*name, given.texts.clone())).collect();
+        Ok(Checked { is_open, listen, data_dir, tls, token, settings, origin: self.origin.clone(), values })
+    }
+
+    fn missing(&self, name: &str, needed_by: &[&str]) -> Failure {
+        let advice = format!("give --{name} or {}, or set it in the file of --config", variable(name));
+        self.refuse(needed_by, &format!("`{name}` is missing: {advice}"))
+    }
+
+    fn check_lists(&self, Settings { bootstrap, join, .. }: &Settings, own: &str) -> Result {
+        let listed = parse_addresses(bootstrap.iter().chain(join))?;
+        let others = listed.iter().filter(|address| address.as_str() != own).count();
+        let problem = match FOR_JOINING.into_iter().find(|name| self.given.contains_key(name)) {
+            _ if bootstrap.is_empty() && join.is_empty() => {
+                "no servers are listed: set --bootstrap to form a new cluster, or --join to enter an existing one".into()
+            }
+            _ if bootstrap.is_empty() && others > 0 => return Ok(()),
+            _ if bootstrap.is_empty() => "the list of servers to join names only this server, or none: name a member of the cluster".into(),
+            Some(name) => {
+                let problem = format!("`bootstrap` forms a new cluster, and `{name}` is for an existing one: remove one of them");
+                return Err(self.refuse(&["bootstrap", name], &problem));
+            }
+            None if others == listed.len() => {
+                format!("the list of servers that form the cluster lacks this one: add {own}, or set `advertise` to its listed address")
+            }
+            None if listed.len() > VOTERS => format!("the list names {} servers: at most {VOTERS} can form a cluster", listed.len()),
+            None => return Ok(()),
+        };
+        Err(self.refuse(&["bootstrap", "join"], &problem))
+    }
+
+    fn check_times(&self, settings: &Settings) -> Result {
+        let Settings { heartbeat, election_timeout: (shortest, _), lease, .. } = *settings;
+        for (name, timeout) in [
+            ("longest-session-timeout", settings.longest_session_timeout),
+            ("reader-session-timeout", settings.reader_session_timeout),
+        ] {
+            if timeout.is_some_and(|timeout| timeout < SESSION_TIMEOUT_MIN) {
+                let problem =
+                    format!("no session can be that short: choose at least {SESSION_TIMEOUT_MIN:?}");
+                return Err(self.refuse(&[name], &problem));
+            }
+        }
+        let (name, rule, most) = match lease {
+            _ if heartbeat.is_zero() => {
+                return Err(self.refuse(&["heartbeat"], "the heartbeat is zero: choose at least 1ms"));
+            }
+            _ if heartbeat > shortest / 2 => ("heartbeat", "at most half of", shortest / 2),
+            Some(lease) if lease > shortest => ("lease", "at most", shortest),
+            _ => return Ok(()),
+        };
+        let advice = format!("choose at most {}ms, or a longer `election-timeout`", most.as_millis());
+        let problem = format!("the {name} must be {rule} the shortest election timeout: {advice}");
+        Err(self.refuse(&[name, "election-timeout"], &problem))
+    }
+
+    fn tls(&self, settings: &Settings, own: &str) -> Result<Option<TlsFiles>> {
+        let paths = [&settings.tls_ca, &settings.tls_cert, &settings.tls_key];
+        let files = match paths {
+            [Some(ca), Some(certificate), Some(key)] => TlsFiles::new(ca).identity(certificate, key),
+            [None, None, None] => return Ok(None),
+            _ => return Err(self.missing(TLS[paths.iter().take_while(|path| path.is_some()).count()], &TLS)),
+        };
+        let tls = TlsTransport::new(credentials::transport(None, None)?, files.clone()).map_err(|error| {
+            let is_meant = |path: &PathBuf| !matches!(&error, TlsError::File { file, .. } if !file.ends_with(&*path.to_string_lossy()));
+            let meant = TLS.into_iter().zip(paths).filter(|(_, path)| path.as_ref().is_some_and(is_meant));
+            self.refuse(&Vec::from_iter(meant.map(|(name, _)| name)), &error.to_string())
+        })?;
+        let names = tls.server_names();
+        if names.iter().any(|name| name.eq_ignore_ascii_case(own) || name.parse::<u64>().is_ok()) {
+            return Ok(Some(files));
+        }
+        let problem = match &*names.join(", ") {
+            "" => "a client's, not a server's".into(),
+            names => format!("for {names}, and names neither the advertised address nor a server id"),
+        };
+        let advice = format!("issue one with `atomix cert server {own}`");
+        Err(self.refuse(&["tls-cert"], &format!("the certificate is {problem}: {advice}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix_protocol::limits;
+
+    use super::*;
+
+    #[test]
+    fn the_checks_use_the_numbers_of_the_server() {
+        let Settings { heartbeat, election_timeout, .. } = Layers::default().parse().expect("defaults");
+        assert_eq!(
+            (heartbeat, election_timeout, VOTERS, SESSION_TIMEOUT_MIN),
+            (limits::HEARTBEAT, limits::ELECTION_TIMEOUT, limits::VOTERS, limits::SESSION_TIMEOUT_MIN)
+        );
+    }
+}

@@ -1,0 +1,90 @@
+//! Reads a file of settings.
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use toml::de::{DeTable, DeValue};
+
+use super::{Given, Setting};
+use crate::args::sources::read_text;
+use crate::exit::{Result, bail, failure};
+
+/// Returns the settings in a file, in the order of its lines.
+pub(super) fn read(path: &Path) -> Result<Vec<Given>> {
+    let text = read_text(path).map_err(|problem| failure!(Usage, "{}: {problem}", path.display()))?;
+    let place = |offset| {
+        format!("{}:{}", path.display(), 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count())
+    };
+    let table = DeTable::parse(&text).map_err(|error| {
+        let place = place(error.span().map_or(0, |span| span.start));
+        let advice = "write each setting once, as name = \"value\", with plain spaces and quotes";
+        failure!(Usage, "{place}: {}; {advice}", error.message())
+    })?;
+    let mut entries = Vec::from_iter(table.get_ref());
+    entries.sort_by_key(|(key, _)| key.span().start);
+    let mut layer = Vec::<Given>::new();
+    for (key, value) in entries {
+        let source = place(key.span().start);
+        let key = key.get_ref();
+        let value = value.get_ref();
+        if value.is_table() {
+            let advice = "write each setting at the top, such as tls-ca = \"ca.pem\"";
+            bail!(Usage, "{source}: `{key}` is a section, and this file has none: {advice}");
+        }
+        let setting = find(key).map_err(|problem| failure!(Usage, "{source}: {problem}"))?;
+        if let Some(earlier) = layer.iter().find(|given| given.setting.name() == setting.name()) {
+            bail!(Usage, "{source}: `{key}` is set at {} already: remove one of them", earlier.source);
+        }
+        let values = match value {
+            DeValue::Array(items) if setting.is_list() => items.iter().map(|item| item.get_ref()).collect(),
+            value => vec![value],
+        };
+        let texts: Result<_, _> = values.into_iter().map(|value| as_text(setting, value, path)).collect();
+        let texts = texts.map_err(|problem| failure!(Usage, "{source}: `{key}` {problem}"))?;
+        layer.push(Given { setting, texts, source });
+    }
+    layer.retain(|given| !given.texts.is_empty());
+    Ok(layer)
+}
+
+fn find(key: &str) -> Result<Setting, String> {
+    let name = key.to_lowercase().replace('_', "-");
+    let likeness = |setting: &Setting| strsim::jaro_winkler(&name, setting.name());
+    match Setting::all().max_by(|a, b| likeness(a).total_cmp(&likeness(b))) {
+        Some(setting) if setting.name() == name => Ok(setting),
+        Some(nearest) if likeness(&nearest) > 0.7 => {
+            Err(format!("there is no setting `{key}`: did you mean `{}`?", nearest.name()))
+        }
+        _ => Err(format!("there is no setting `{key}`: `atomix serve --help` lists the settings")),
+    }
+}
+
+/// Returns a value as its flag would have it.
+fn as_text(setting: Setting, value: &DeValue<'_>, file: &Path) -> Result<OsString, String> {
+    match (value, setting.unit()) {
+        (DeValue::String(text), _) if text.contains('\u{fffd}') => {
+            Err("has an unreadable character: save the file as UTF-8".into())
+        }
+        (DeValue::String(text), _) if setting.is_path() && text.starts_with("~/") => {
+            Err("begins with `~`, which only a shell expands: write the whole path".into())
+        }
+        (DeValue::String(text), _) if setting.is_path() && !text.is_empty() => {
+            Ok(file.parent().unwrap_or(file).join(&**text).into())
+        }
+        (DeValue::String(text), _) => Ok(text.trim().into()),
+        (DeValue::Boolean(is_on), "BOOL") => Ok(is_on.to_string().into()),
+        (DeValue::Integer(number), "NUMBER" | "BYTES") => Ok(number.to_string().into()),
+        (DeValue::Integer(_) | DeValue::Float(_), "DURATION") => {
+            Err("needs a unit and quotes: write a duration such as \"50ms\" or \"5s\"".into())
+        }
+        (value, unit) => {
+            let form = match unit {
+                "BOOL" => "true or false".into(),
+                "NUMBER" => "a whole number".into(),
+                "BYTES" => "a size such as \"16MiB\"".into(),
+                unit => format!("\"{unit}\", in quotes"),
+            };
+            Err(format!("has the wrong type, {}: write {form}", value.type_str()))
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! SIGHUP, at which a server reads its settings again.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::{future, io};
+
+use atomix::Replica;
+use tokio::signal::unix::{self, SignalKind};
+use tracing::{error, info, warn};
+
+use crate::exit::{Result, failure};
+use crate::process::signals;
+use crate::server::config::{Checked, Origin, TLS, Values};
+use crate::server::logging::Log;
+
+/// The signals that ask a server to reload.
+#[derive(Debug)]
+pub(crate) struct Hangups(unix::Signal);
+
+impl Hangups {
+    /// From now on SIGHUP does not end this process. A server under `nohup` reloads too.
+    pub(crate) fn listen() -> io::Result<Self> {
+        let signals = unix::signal(SignalKind::hangup())?;
+        signals::hold_back_hangup(false);
+        Ok(Hangups(signals))
+    }
+
+    /// Waits for the next signal. It may have arrived before the call.
+    pub(crate) async fn next(&mut self) {
+        if self.0.recv().await.is_none() {
+            future::pending().await
+        }
+    }
+}
+
+/// The settings of a running server.
+#[derive(Debug)]
+pub(crate) struct Running<'a> {
+    pub(crate) replica: &'a Replica,
+    pub(crate) log: &'a Log,
+    pub(crate) origin: Origin,
+    /// The settings at the start.
+    pub(crate) values: Values,
+    pub(crate) has_tls: bool,
+    pub(crate) has_token: bool,
+}
+
+impl Running<'_> {
+    /// Reloads at each signal.
+    pub(crate) async fn reload_at(&self, mut hangups: Hangups) -> Infallible {
+        loop {
+            hangups.next().await;
+            if let Err(failure) = self.reload().await {
+                error!("SIGHUP: nothing was reloaded, and the server keeps its settings: {failure}");
+            }
+        }
+    }
+
+    async fn reload(&self) -> Result {
+        let origin = self.origin.clone();
+        // A slow disk must not block consensus, which runs on this thread.
+        let loaded = tokio::task::spawn_blocking(move || origin.load()).await.map_err(io::Error::other)?;
+        let Checked { tls, token, settings, values, .. } = loaded?;
+        let filter = self.log.parse(settings.log.as_deref()).map_err(|problem| failure!("{problem}"))?;
+        let names = self.values.keys().chain(values.keys()).copied();
+        let mut changed: BTreeSet<&str> =
+            names.filter(|name| self.values.get(name) != values.get(name)).collect();
+        let mut reloaded = Vec::new();
+        // Only this step can still fail, so it comes first.
+        if let Some(files) = tls.filter(|_| self.has_tls) {
+            self.replica.replace_tls(files).await?;
+            changed.retain(|name| !TLS.contains(name));
+            reloaded.push("the certificates");
+        }
+        if let Some(token) = token.filter(|_| self.has_token) {
+            self.replica.replace_token(token)?;
+            changed.remove("token-file");
+            reloaded.push("the token");
+        }
+        self.log.set(filter);
+        changed.remove("log");
+        reloaded.push("the log filter");
+        info!("SIGHUP: reloaded {}", reloaded.join(", "));
+        if !changed.is_empty() {
+            warn!("SIGHUP: these changed settings need a restart: {}", Vec::from_iter(changed).join(", "));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,113 @@
+//! `atomix serve`.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::pin::pin;
+use std::time::Duration;
+
+use atomix::resource::Registry;
+use atomix::{Error, Replica, ReplicaBuilder};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::args::Settings;
+use crate::exit::Result;
+use crate::process::signals::{self, ENDINGS, Listening};
+use crate::server::admin::Admin;
+use crate::server::config::Checked;
+use crate::server::logging::Log;
+use crate::server::reload::{Hangups, Running};
+
+/// Longest time of a clean end, which needs the rest of the cluster.
+const SHUTDOWN: Duration = Duration::from_secs(5);
+
+/// Runs a server until a signal ends it, or until it can't continue.
+pub(crate) async fn run(
+    Checked { listen, data_dir, tls, token, settings: args, origin, values, .. }: Checked,
+    register: impl FnOnce(Registry) -> Registry,
+    store: impl FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>,
+) -> Result {
+    let hangups = Hangups::listen()?;
+    let log = Log::start(args.log.as_deref(), "info");
+    let has_tls = tls.is_some();
+    let has_token = token.is_some();
+    allow_many_files();
+    let admin = args.admin.as_deref().map(Admin::start).transpose()?;
+    let advertised = args.advertise.as_ref().unwrap_or(&listen);
+    if advertised.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
+        tracing::warn!(
+            "other machines can't reach this server at {advertised}: use --advertise with its address"
+        );
+    }
+    let builder = store(Replica::builder(listen).registry(register), &data_dir)?;
+    let builder = set(builder, tls, ReplicaBuilder::tls);
+    let builder = configure(set(builder, token, ReplicaBuilder::token), &args);
+    let replica = if args.join.is_empty() {
+        builder.bootstrap(args.bootstrap.iter().map(String::as_str)).await?
+    } else {
+        builder.join(args.join.iter().map(String::as_str)).await?
+    };
+    if let Some(admin) = admin {
+        admin.watch([&replica]);
+    }
+    let mut endings = Listening::to(ENDINGS)?;
+    tracing::info!(listen = %replica.address(), data = %data_dir.display(), "serving");
+    let result = {
+        let running = Running { replica: &replica, log: &log, origin, values, has_tls, has_token };
+        let mut end = pin!(async {
+            tokio::select! {
+                _ = endings.next() => {}
+                _ = signals::parent_ended(args.exit_with_stdin) => {}
+                never = running.reload_at(hangups) => match never {},
+            }
+        });
+        let result = tokio::select! {
+            error = replica.failed() => Err(error),
+            () = &mut end => Ok(()),
+        };
+        match result {
+            // The server has logged the cause, and reports it in its status until the process ends.
+            Err(Error::DiskFailed(_)) => end.await,
+            Err(error) => {
+                tracing::error!("{error}");
+                return Err(error.into());
+            }
+            Ok(()) => {}
+        }
+        result
+    };
+    tracing::info!("stopping");
+    Ok(tokio::time::timeout(SHUTDOWN, replica.shutdown()).await.unwrap_or_else(|_| {
+        tracing::warn!("the server did not stop in {} s: it ends without a hand-over", SHUTDOWN.as_secs());
+        result
+    })?)
+}
+
+fn configure(builder: ReplicaBuilder, args: &Settings) -> ReplicaBuilder {
+    let (shortest, longest) = args.election_timeout;
+    let builder = builder.heartbeat(args.heartbeat).election_timeout(shortest, longest);
+    let builder = set(builder, args.advertise.as_deref(), ReplicaBuilder::advertise);
+    let builder = set(builder, args.lease, ReplicaBuilder::lease_reads);
+    let builder = set(builder, args.longest_session_timeout, ReplicaBuilder::longest_session_timeout);
+    let builder = set(builder, args.reader_session_timeout, ReplicaBuilder::reader_session_timeout);
+    let builder = set(builder, args.snapshot_log_bytes, ReplicaBuilder::snapshot_log_bytes);
+    let builder = set(builder, args.segment_bytes, ReplicaBuilder::segment_bytes);
+    let builder = set(builder, args.wanted, ReplicaBuilder::member_kind);
+    let builder = set(builder, args.priority, ReplicaBuilder::priority);
+    let superusers = args.superuser.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
+    let builder = superusers.fold(builder, ReplicaBuilder::superuser);
+    let builder = args.limits.iter().fold(builder, |builder, (limit, most)| builder.limit(*limit, *most));
+    if args.require_auth { builder.require_auth() } else { builder }
+}
+
+/// Applies a setting if it is given.
+pub(crate) fn set<B, T>(builder: B, value: Option<T>, apply: impl Fn(B, T) -> B) -> B {
+    value.into_iter().fold(builder, apply)
+}
+
+/// Raises the limit of open files, since each client takes one. The default limit suits programs that use
+/// `select`.
+pub(crate) fn allow_many_files() {
+    let limit = getrlimit(Resource::Nofile);
+    // If the system refuses, the server continues with the present limit.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+}
