@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 
-use crate::run::{WAIT, command, ended};
+use crate::support::run::{WAIT, command, ended};
 
 #[tokio::test]
 async fn the_demo_passes_and_leaves_nothing() {

@@ -7,8 +7,8 @@ use atomix::{Atomix, DistributedMap};
 use atomix_cli::cluster::{Cluster, free_addresses, until};
 use atomix_cli::exit::Failure;
 
-use crate::run::{WAIT, executable, run};
-use crate::{Row, row};
+use super::{Row, row};
+use crate::support::run::{WAIT, executable, run};
 
 /// A cluster that has formed.
 pub(crate) async fn started(servers: usize) -> Cluster {

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use atomix_cli::cluster::{Cluster, free_addresses};
 
-use crate::clusters::started;
-use crate::run::{WAIT, run};
-use crate::{Row, row};
+use super::clusters::started;
+use super::{Row, row};
+use crate::support::run::{WAIT, run};
 
 pub(crate) async fn of_another_cluster() -> Vec<Row> {
     let mut other = started(1).await;

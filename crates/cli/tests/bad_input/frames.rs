@@ -16,8 +16,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::process::Child;
 
-use crate::run::{WAIT, command, run};
-use crate::{Row, row};
+use super::{Row, row};
+use crate::support::run::{WAIT, command, run};
 
 /// The handshake's time, and some more.
 const CUT_OFF: Duration = Duration::from_secs(15);

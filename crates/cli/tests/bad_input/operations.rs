@@ -13,9 +13,9 @@ use bytes::Bytes;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt, SeedableRng};
 
-use crate::clusters::started;
-use crate::run::{WAIT, run};
-use crate::{Row, row};
+use super::clusters::started;
+use super::{Row, row};
+use crate::support::run::{WAIT, run};
 
 /// Beyond the highest operation of a map.
 const NUMBERS: u16 = 64;
@@ -143,7 +143,7 @@ impl ResourceHandle for Tally {
 /// and its servers meet a client of this process that wants another.
 pub(crate) async fn wrong_type_for_a_path() -> Vec<Row> {
     let mut rows = vec![path_of_another_kind().await];
-    let cluster = Cluster::start(&crate::run::executable(), 1, &[]).expect("a server");
+    let cluster = Cluster::start(&crate::support::run::executable(), 1, &[]).expect("a server");
     let servers = cluster.addresses();
     let atomix = Atomix::connect(cluster.addresses()).await.expect("a client");
     let Err(error) = atomix.get::<Tally>("/tally").await else { panic!("opened") };

@@ -1,0 +1,9 @@
+//! Commands of operators.
+
+mod backup;
+mod cluster;
+mod log;
+mod member_safeguards;
+mod members;
+mod permit;
+mod tls;

@@ -1,0 +1,137 @@
+//! Rules, tokens and limits, without TLS.
+
+use atomix_cli::cluster::{free_addresses, until};
+use serde_json::json;
+
+use crate::support::process::Running;
+use crate::support::run::WAIT;
+use crate::support::shell::Shell;
+
+/// Starts a server whose manager is the user of the shell. The client `app` has its token in `app`.
+async fn managed(options: &str) -> (Shell, String, Running) {
+    let mut shell = Shell::new();
+    let address = free_addresses(1).expect("a port").remove(0);
+    let server =
+        shell.start(&format!("serve --listen {address} --bootstrap {address} --data-dir d {options}"));
+    shell.export("ATOMIX_CLUSTER", &address);
+    let token = shell.out("permit token add operator --timeout 1m").await;
+    shell.run("permit add opertor manage /").await.check(1, &["token add opertor", "--force"]);
+    shell.run("permit add operator manage /").await.check(0, &["first rule", "ended this client's session"]);
+    shell.export("ATOMIX_TOKEN", &token);
+    shell.export("ATOMIX_TOKEN_FILE", "");
+    shell.export("ATOMIX_TLS_CA", "");
+    assert!(!shell.out("status --help").await.contains(token.trim()));
+    let mistaken = shell.run(&format!("status --token-file={token}")).await;
+    assert!(mistaken.code == Some(2) && !mistaken.err.contains(token.trim()), "{mistaken:?}");
+    shell.write("app", shell.out("permit token add app").await);
+    shell.out("permit add app write /app --and app own app/").await;
+    (shell, address, server)
+}
+
+#[tokio::test]
+async fn denials_exit_with_1() {
+    let (mut shell, _, _server) = managed("--superuser rescue").await;
+    shell.out("map put /app/m k v --token-file app").await;
+    shell.out("backup b").await;
+    let backup = std::fs::read(shell.path("b")).expect("a backup");
+    let token = shell.read("app");
+    let backup = String::from_utf8_lossy(&backup);
+    assert!(
+        backup.contains("operator") && !backup.contains(token.trim()),
+        "the state has names, but no secrets"
+    );
+    for line in ["map put /m k v", "map watch /m", "backup b", "member transfer", "permit list"] {
+        shell.run(&format!("{line} --token-file app")).await.check(1, &["no rule allows"]);
+    }
+    for job in ["lock run", "election run", "group join", "tasks run"] {
+        shell.run(&format!("{job} /x --token-file app -- true")).await.check(1, &["no rule allows"]);
+    }
+    shell.out("permit remove app write /app").await;
+    shell.run("permit remove app write /app").await.check(1, &["no such right"]);
+    let listing = shell.json("permit list --json").await;
+    assert_eq!(listing["rules"][0], json!({ "client": "app", "right": "own", "prefix": "/app" }));
+    shell.write("rescue", shell.out("permit token add rescue").await);
+    let remove_own = format!("permit token remove {}", listing["tokens"][0]["id"]);
+    shell.run(&remove_own).await.check(1, &["--force"]);
+    shell.out(&format!("{remove_own} --force")).await;
+    shell.run("status").await.check(1, &["does not know this token"]);
+    shell.export("ATOMIX_TOKEN", "");
+    for line in ["status", "member list", "member remove 1", "list"] {
+        shell.run(&format!("{line} --timeout 1h")).await.check(1, &["give a certificate or a token"]);
+    }
+    shell.out("permit clear --token-file rescue").await;
+    assert!(shell.out("permit list").await.contains("no rules"));
+}
+
+#[tokio::test]
+async fn running_commands_end_when_they_lose_their_rights() {
+    let (shell, _, _server) = managed("").await;
+    shell.write("job", "echo started; exec cat");
+    let mut running = Vec::new();
+    for (line, code) in [("election run /app/e", 1), ("group join /app/g", 5), ("lock run /app/l", 5)] {
+        let mut job = shell.start(&format!("{line} --token-file app -- sh job"));
+        job.line().await;
+        running.push((job, code));
+    }
+    for line in ["map watch /app/m", "group watch /app/g", "topic follow /app/t"] {
+        let mut watch = shell.start(&format!("{line} --token-file app"));
+        watch.says("/app/").await;
+        running.push((watch, 1));
+    }
+    shell.out("permit remove app write,own /app").await;
+    for (command, code) in running {
+        command.ended().await.check(code, &["the right to read"]);
+    }
+}
+
+#[tokio::test]
+async fn a_limit_is_named_and_counted() {
+    let (shell, _, _server) = managed("--max-client-resources 1 --max-client-bytes-in-flight 16MiB").await;
+    shell.out("map put /app/a k v --token-file app").await;
+    shell.run("map put /app/b k v --token-file app").await.check(1, &["`max-client-resources`"]);
+    let text = shell.out("status").await;
+    assert!(
+        text.contains("max_client_resources_refusals_total") && !text.contains("max_connections"),
+        "{text}"
+    );
+    assert_eq!(
+        shell.json("status --json").await["servers"][0]["named_counters"]["max_connections_refusals_total"],
+        0
+    );
+}
+
+#[tokio::test]
+async fn servers_enter_a_cluster_with_rules() {
+    let ((mut shell, first, _server), addresses) = (managed("").await, free_addresses(2).expect("ports"));
+    let [joins, waits] = &addresses[..] else { unreachable!() };
+    shell.write("operator", shell.out("permit token add operator").await);
+    shell.export("ATOMIX_TOKEN", "");
+    let _joins = shell.start(&format!(
+        "serve --listen {joins} --join {first} --as learner --data-dir j --token-file operator"
+    ));
+    let _waits = shell.start(&format!("serve --listen {waits} --bootstrap {first},{waits} --data-dir w"));
+    shell.export("ATOMIX_TOKEN_FILE", "operator");
+    until("the join", WAIT, async || shell.out("member list").await.contains("learner").then_some(()))
+        .await
+        .expect("joined");
+    assert!(shell.out(&format!("member add {waits} --learner --timeout 40s")).await.contains(waits));
+}
+
+#[tokio::test]
+async fn an_open_server_warns_or_refuses() {
+    // The socket reserves its port on all addresses, and lets the server listen beside it.
+    let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+    socket.set_reuseaddr(true).and_then(|()| socket.bind(([0; 4], 0).into())).expect("bound");
+    let mut shell = Shell::new();
+    let port = socket.local_addr().expect("an address").port();
+    let serve = format!(
+        "serve --listen 0.0.0.0:{port} --advertise 127.0.0.1:{port} --bootstrap 127.0.0.1:{port} --data-dir d"
+    );
+    shell.run(&format!("{serve} --require-auth")).await.check(2, &["authentication is required", "tls-ca"]);
+    let mut server = shell.start(&serve);
+    server.says("without TLS").await;
+    shell.export("ATOMIX_CLUSTER", &format!("127.0.0.1:{port}"));
+    shell.out("map put /m k v").await;
+    assert!(shell.out("status").await.contains("warning: no TLS and no rules"));
+    assert_eq!(shell.json("status --json").await["servers"][0]["ready"], true);
+}

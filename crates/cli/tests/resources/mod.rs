@@ -1,0 +1,12 @@
+//! Commands that use resources.
+
+mod collections;
+mod election;
+mod group;
+mod lock;
+mod management;
+mod shared_grants;
+mod tasks;
+mod topic;
+mod watch;
+mod workers;

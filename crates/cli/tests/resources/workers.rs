@@ -1,0 +1,172 @@
+//! `atomix tasks run` and `atomix tasks work`: results, losses and signals.
+
+use atomix_cli::cluster::{Cluster, until};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use serde_json::json;
+
+use crate::support::jobs::{gone, listed};
+use crate::support::process::Running;
+use crate::support::run::WAIT;
+use crate::support::servers::served;
+use crate::support::shell::Shell;
+
+/// Prints its task, its id and that of its supervisor. Succeeds when there is a file with the name of the
+/// task. Fails at SIGTERM.
+const JOB: &str =
+    "trap 'exit 1' TERM; echo $ATOMIX_TASK $$ $PPID; until [ -e $ATOMIX_TASK ]; do sleep 0.02; done";
+
+/// A command that runs [`JOB`].
+struct Begun {
+    task: String,
+    pid: String,
+    supervisor: Pid,
+}
+
+async fn begun(worker: &mut Running) -> Begun {
+    let line = worker.line().await;
+    let [task, pid, supervisor] = Vec::from_iter(line.split(' '))[..] else { panic!("{line}") };
+    let supervisor = Pid::from_raw(supervisor.parse().expect("a number")).expect("an id");
+    Begun { task: task.into(), pid: pid.into(), supervisor }
+}
+
+/// Starts a server whose queue `/t` has a task for each word.
+async fn with_tasks(words: &str, settings: &str) -> (Cluster, Shell) {
+    let (cluster, shell) = served().await;
+    shell.write("job", JOB);
+    shell.write("lines", words.replace(' ', "\n"));
+    shell.out(&format!("tasks submit /t --lines lines {settings}")).await;
+    (cluster, shell)
+}
+
+#[tokio::test]
+async fn exit_codes_can_postpone_delay_or_bury_a_task() {
+    let (_cluster, shell) = with_tasks("3 4 5 6", "--backoff 1d").await;
+    shell.write("job", "echo $ATOMIX_TASK_ID $ATOMIX_TASK_TOKEN; exit $ATOMIX_TASK");
+    let run = "tasks run /t --postpone-on 3=1h --retry-on 4=1h --dead-on 5";
+    shell.run(&format!("{run},4 -- true")).await.check(2, &["exit code 4 twice"]);
+    shell.run("tasks work /t -- ./missing").await.check(2, &["can't run", "given back"]);
+    let mut printed = Vec::new();
+    for code in 3..=6 {
+        let ended = shell.run(&format!("{run} -- sh job")).await;
+        ended.check(code, &[]);
+        printed.push(ended.out);
+    }
+    let tasks = listed(&shell).await;
+    assert!(printed[0].starts_with(&format!("{} ", tasks[0]["id"])), "{printed:?}");
+    let found = tasks.iter().map(|task| {
+        let waits_for_backoff = task["due_in_ms"].as_u64() > Some(3_600_000);
+        json!([task["state"], task["attempts"], waits_for_backoff, task["errors"][0]["text"]])
+    });
+    let expected = [
+        json!(["waiting", 0, false, "exit code 3"]),
+        json!(["waiting", 1, false, "exit code 4"]),
+        json!(["waiting", 1, true, "exit code 6"]),
+        json!(["dead", 1, false, "exit code 5"]),
+    ];
+    assert_eq!(Vec::from_iter(found), expected);
+}
+
+#[tokio::test]
+async fn a_late_command_goes_on_until_its_task_is_lost() {
+    let (_cluster, shell) = with_tasks("a", "--patience 50ms --backoff none").await;
+    let is_in = async |state: &str| (listed(&shell).await[0]["state"] == state).then_some(());
+    let mut first = shell.start("tasks run /t -- sh job");
+    let command = begun(&mut first).await;
+    shell.write("slow", "echo; read x; touch $ATOMIX_TASK_PROGRESS; read x");
+    let mut second = shell.start("tasks run /t --extend 1h -- sh slow");
+    second.line().await;
+    first.ended().await.check(5, &["was lost and the command ended"]);
+    gone(&command.pid).await;
+    until("the end of the patience", WAIT, async || is_in("waiting").await).await.expect("late");
+    second.type_in("\n").await;
+    until("the extension", WAIT, async || is_in("in_hand").await).await.expect("extended");
+    second.type_in("\n").await;
+    second.ended().await.check(0, &[]);
+    assert!(listed(&shell).await.is_empty());
+}
+
+#[tokio::test]
+async fn a_stopped_run_uses_up_no_attempt() {
+    let (_cluster, shell) = with_tasks("a", "--attempts 1").await;
+    for way in ["twice", "timeout", "group", "interrupt"] {
+        let limit = if way == "timeout" { "--stop-timeout 10ms" } else { "" };
+        let mut run = shell.start(&format!("tasks run /t {limit} -- sh job"));
+        let command = begun(&mut run).await;
+        run.signal(if way == "interrupt" { Signal::INT } else { Signal::TERM });
+        if matches!(way, "twice" | "group") {
+            run.says("a second signal").await;
+        }
+        match way {
+            "twice" => run.signal(Signal::TERM),
+            "group" => kill_process_group(command.supervisor, Signal::TERM).expect("a signal"),
+            _ => {}
+        }
+        run.ended().await.check(130, &["given back"]);
+    }
+    shell.write("deaf", format!("trap '' INT; {JOB}"));
+    let mut run = shell.start("tasks run /t --stop-timeout 10ms -- sh deaf");
+    begun(&mut run).await;
+    run.signal(Signal::INT);
+    run.ended().await.check(130, &["given back"]);
+    let mut run = shell.start("tasks run /t -- sh job");
+    begun(&mut run).await;
+    run.signal(Signal::TERM);
+    run.says("a second signal").await;
+    shell.write("a", "");
+    run.ended().await.check(130, &["the task is done"]);
+    assert!(listed(&shell).await.is_empty());
+}
+
+#[tokio::test]
+async fn a_worker_keeps_its_limit_and_finishes_its_commands() {
+    let (_cluster, shell) = with_tasks("a b c d", "--attempts 1").await;
+    let mut worker = shell.start("tasks work /t --concurrency 2 -- sh job");
+    let (first, second) = (begun(&mut worker).await, begun(&mut worker).await);
+    assert_eq!(shell.out("queue status /t").await, "2 ready, 2 in hand, 0 dead\n");
+    shell.write(&second.task, "");
+    assert_eq!(begun(&mut worker).await.task, "c");
+    worker.signal(Signal::TERM);
+    worker.says("a second signal").await;
+    // The later command outlives the death of the other one's supervisor.
+    kill_process(first.supervisor, Signal::KILL).expect("a signal");
+    gone(&first.pid).await;
+    shell.write("c", "");
+    worker.ended().await.check(0, &["exit code 137"]);
+    let left =
+        listed(&shell).await.into_iter().map(|task| json!([task["task"], task["state"], task["attempts"]]));
+    assert_eq!(Vec::from_iter(left), [json!(["d", "waiting", 0]), json!([first.task, "dead", 1])]);
+}
+
+#[tokio::test]
+async fn a_worker_outlives_its_session_but_no_command_outlives_its_worker() {
+    let (_cluster, shell) = with_tasks("a", "--backoff none").await;
+    let mut worker = shell.start("tasks work /t --session-timeout 1s -- sh job");
+    let first = begun(&mut worker).await;
+    worker.signal(Signal::STOP);
+    gone(&first.pid).await;
+    let has_returned = async || (listed(&shell).await[0]["reason"] == "session ended").then_some(());
+    until("the end of the session", WAIT, has_returned).await.expect("the task returns");
+    worker.signal(Signal::CONT);
+    let second = begun(&mut worker).await;
+    worker.signal(Signal::KILL);
+    gone(&second.pid).await;
+}
+
+#[tokio::test]
+async fn a_task_that_was_in_hand_at_two_crashes_runs_alone() {
+    let (_cluster, shell) = with_tasks("a b", "--backoff none").await;
+    let work = "tasks work /t --concurrency 2 --session-timeout 1s -- sh job";
+    for crashes in 1..=2 {
+        let mut worker = shell.start(work);
+        begun(&mut worker).await;
+        begun(&mut worker).await;
+        worker.signal(Signal::KILL);
+        let has_returned = async || listed(&shell).await[1]["errors"].get(crashes - 1).map(drop);
+        until("the end of the session", WAIT, has_returned).await.expect("the tasks return");
+    }
+    let mut worker = shell.start(work);
+    let first = begun(&mut worker).await;
+    assert_eq!(shell.out("queue status /t").await, "1 ready, 1 in hand, 0 dead\n");
+    shell.write(&first.task, "");
+    assert_ne!(begun(&mut worker).await.task, first.task);
+}

@@ -1,0 +1,43 @@
+//! The admin address.
+
+use atomix_cli::cluster::{free_addresses, until};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::support::run::WAIT;
+use crate::support::servers::answers;
+use crate::support::shell::Shell;
+
+#[tokio::test]
+async fn a_server_is_ready_while_it_knows_a_leader() {
+    let mut shell = Shell::new();
+    let addresses = free_addresses(3).expect("ports");
+    let [a, b, admin] = &addresses[..] else { unreachable!() };
+    shell.export("ATOMIX_BOOTSTRAP", &format!("{a},{b}"));
+    shell.write("a.toml", format!("listen = '{a}'\nadmin = '{admin}'\ndata-dir = 'a'"));
+    let _first = shell.start("serve --config a.toml");
+    answers(admin, "GET /ready", 503, &format!("missing: {b}")).await;
+    answers(admin, "GET /live?verbose", 200, "live").await;
+    answers(admin, "GET /", 404, "/metrics").await;
+    answers(admin, "POST /live", 405, "GET").await;
+    shell.run(&format!("dev --admin {admin}")).await.check(1, &["another --admin"]);
+    let second = shell.start(&format!("serve --listen {b} --data-dir b"));
+    answers(admin, "GET /ready", 200, "ready").await;
+    answers(admin, "GET /metrics", 200, "_seconds_bucket{").await;
+    drop(second);
+    answers(admin, "GET /ready", 503, "no leader").await;
+}
+
+#[tokio::test]
+async fn silent_connections_are_closed_and_keep_no_probe_out() {
+    let mut shell = Shell::new();
+    let admin = free_addresses(1).expect("a port").remove(0);
+    let _dev = shell.dev(&format!("--servers 1 --admin {admin}")).await;
+    let mut silent = Vec::new();
+    for _ in 0..100 {
+        silent.push(TcpStream::connect(&admin).await.expect("connected"));
+    }
+    answers(&admin, "GET /ready", 200, "ready").await;
+    let oldest = silent.remove(0).into_std().expect("a socket");
+    assert_eq!(oldest.peek(&mut [0]).ok(), Some(0));
+}

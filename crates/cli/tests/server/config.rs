@@ -1,0 +1,123 @@
+//! The layers of settings, and the examples in `docs/operations/deploy`.
+
+use crate::support::shell::Shell;
+
+const FILE: &str = "listen = '127.0.0.1:1'\nbootstrap = ['127.0.0.1:1', '127.0.0.1:2']\ndata-dir = 'dätä'\n";
+
+#[track_caller]
+fn has_rows(table: &str, rows: &[&str]) {
+    for row in rows {
+        assert!(
+            table.lines().any(|line| line.split_whitespace().eq(row.split(' '))),
+            "`{row}` is not in\n{table}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn later_layers_override_earlier_ones() {
+    let mut shell = Shell::new();
+    shell.write(
+        "etc/a",
+        format!("{FILE}heartbeat = '10ms'\nlease = '10ms'\nrequire-auth = true\nmax-connections = 1_000"),
+    );
+    let variables = [
+        ("CONFIG", "etc/a"),
+        ("HEARTBEAT", "20ms"),
+        ("LEASE", "20ms"),
+        ("LISTEN", ""),
+        ("PORT", "tcp://127.0.0.1:1"),
+    ];
+    for (name, value) in variables.into_iter().chain([("JOIN", "127.0.0.1:2"), ("AS", "learner")]) {
+        shell.export(&format!("ATOMIX_{name}"), value);
+    }
+    let table = shell.out("config check --lease 30ms --require-auth=false").await;
+    has_rows(
+        &table,
+        &["listen etc/a:1 127.0.0.1:1", "data-dir etc/a:3 etc/dätä", "max-connections etc/a:7 1000"],
+    );
+    has_rows(
+        &table,
+        &["heartbeat ATOMIX_HEARTBEAT 20ms", "lease --lease 30ms", "require-auth --require-auth false"],
+    );
+    has_rows(&table, &["bootstrap default -", "election-timeout default 300ms..600ms"]);
+    has_rows(
+        &shell.out("config check --bootstrap 127.0.0.1:1").await,
+        &["join default -", "as default voter"],
+    );
+    shell.export("ATOMIX_LEASE", "20");
+    shell.run("serve").await.check(2, &["ATOMIX_LEASE", "needs a unit"]);
+}
+
+#[tokio::test]
+async fn a_mistake_has_file_line_and_remedy() {
+    let shell = Shell::new();
+    for (line, remedy) in [
+        ("hartbeat = '50ms'", "did you mean `heartbeat`"),
+        ("heartbeat = 50", "needs a unit"),
+        ("heartbeat = 50ms", "quotes"),
+        ("heartbeat = '1s'", "at most 150ms"),
+        ("heartbeat = '0.1s'", "whole number"),
+        ("longest-session-timeout = '100ms'", "at least 200ms"),
+        ("admin = 9701", "HOST:PORT"),
+        ("admin = '127.0.0.1:1'", "another port"),
+        ("data_dir = 'b'", "a.toml:3 already"),
+        ("join = '127.0.0.1:2'", "remove one"),
+        ("as = 'king'", "voter, learner, reserve"),
+        ("require-auth = 'maybe'", "true, false"),
+        ("max-client-sessions = 0", "raise it"),
+        ("max-client-bytes-in-flight = '16M'", "16MiB"),
+        ("[tls]", "section"),
+        ("tls-ca = 'ca.pem'", "`tls-cert` is missing"),
+        ("tls-ca = 'x'\ntls-cert = 'y'\ntls-key = 'z'", "Check the path"),
+        ("token-file = '/dev/null'", "is empty"),
+    ] {
+        shell.write("a.toml", format!("{FILE}{line}"));
+        shell.run("config check a.toml").await.check(2, &["a.toml:4", remedy]);
+        shell.run("serve --config a.toml").await.check(2, &["a.toml:4", remedy]);
+    }
+    shell.write("a.toml", FILE);
+    shell.run("config check a.toml --advertise 127.0.0.1:3").await.check(2, &["a.toml:2", "add 127.0.0.1:3"]);
+    shell.run("config check b.toml").await.check(2, &["b.toml", "can't read"]);
+}
+
+#[tokio::test]
+async fn files_are_read_as_people_save_them() {
+    let shell = Shell::new();
+    let windows = format!("\u{feff}{}", FILE.replace('\n', "\r\n"));
+    shell.write("a", FILE);
+    let expected = shell.out("config check a").await;
+    let utf16 = |bytes: fn(u16) -> [u8; 2]| Vec::from_iter(windows.encode_utf16().flat_map(bytes));
+    let typed = FILE.replace("data-dir", "data_dir").replace("', '", ",").replace(['[', ']'], "");
+    for saved in [utf16(u16::to_le_bytes), utf16(u16::to_be_bytes), typed.into(), windows.into()] {
+        shell.write("a", saved);
+        assert_eq!(shell.out("config check a").await, expected);
+    }
+}
+
+#[tokio::test]
+async fn the_examples_of_deployments_pass_the_check() {
+    for (file, address, certificate) in [
+        ("atomix.toml", "10.0.0.1:8701", "server"),
+        ("compose.yaml", "atomix-2:8701", "server"),
+        ("kubernetes.yaml", "atomix-1.atomix.default.svc:8701", "atomix-1"),
+    ] {
+        let mut shell = Shell::new();
+        shell.out("cert init prod --dir tls").await;
+        shell.out(&format!("cert server {address} --dir tls --out tls/{certificate}")).await;
+        let text = shell.read(&format!("{}/../../docs/operations/deploy/{file}", env!("CARGO_MANIFEST_DIR")));
+        let text = text.replace("/etc/atomix/", "").replace("$(POD)", "atomix-1").replace("$(NS)", "default");
+        shell.write("a", if file == "atomix.toml" { &text } else { "" });
+        let mut names = Vec::new();
+        for line in text.lines().filter_map(|line| line.get(line.find("ATOMIX_")?..)) {
+            let name = line.split([':', ',']).next().expect("a name");
+            shell.export(name, line.split('"').nth(1).expect("a value"));
+            names.push(name);
+        }
+        let table = shell.out("config check a").await;
+        assert!(
+            names.iter().all(|name| table.contains(&format!("{name} "))),
+            "{file} has an unknown variable: {table}"
+        );
+    }
+}

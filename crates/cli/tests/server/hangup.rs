@@ -1,0 +1,110 @@
+//! SIGHUP ends no server, and reloads its settings.
+
+use std::fs::File;
+use std::io::Write;
+
+use atomix_cli::cluster::free_addresses;
+use rustix::fs::{CWD, Mode, mkfifoat};
+use rustix::process::Signal;
+
+use crate::support::servers::answers;
+use crate::support::shell::Shell;
+
+#[tokio::test]
+async fn a_server_reloads_its_filter_names_what_needs_a_restart_and_survives_a_bad_file() {
+    let shell = Shell::new();
+    let address = free_addresses(1).expect("a port").remove(0);
+    let file = |more: &str| format!("listen = '{address}'\nbootstrap = '{address}'\ndata-dir = 'd'\n{more}");
+    shell.write("a.toml", file(""));
+    let mut server = shell.start("serve --config a.toml");
+    server.says("serving").await;
+    for (more, words) in [
+        ("hartbeat = '1s'", "keeps its settings: a.toml:4"),
+        ("log = 'loud'", "keeps its settings: `loud` is no log filter"),
+        ("heartbeat = '40ms'\nlog = 'debug'", "need a restart: heartbeat"),
+    ] {
+        shell.write("a.toml", file(more));
+        server.signal(Signal::HUP);
+        server.says(words).await;
+    }
+    shell.out(&format!("map put /m k v --cluster {address}")).await;
+    server.says("DEBUG").await;
+    server.signal(Signal::TERM);
+    server.ended().await.check(0, &[]);
+}
+
+#[tokio::test]
+async fn a_server_takes_certificates_from_other_paths() {
+    let shell = Shell::new();
+    let address = free_addresses(1).expect("a port").remove(0);
+    for ca in ["old", "new"] {
+        shell.out(&format!("cert init prod --dir {ca}")).await;
+        shell.out(&format!("cert client ada --dir {ca}")).await;
+        shell.out(&format!("cert server {address} --dir {ca} --out {ca}/server")).await;
+    }
+    let file = |ca: &str, key: &str| {
+        format!("tls-ca = '{ca}/ca.pem'\ntls-cert = '{ca}/server.pem'\ntls-key = '{key}/server.key'")
+    };
+    let status = |ca: &str| {
+        format!(
+            "status --cluster {address} --tls-ca {ca}/ca.pem --tls-cert {ca}/ada.pem --tls-key {ca}/ada.key"
+        )
+    };
+    shell.write("a.toml", file("old", "old"));
+    let mut server =
+        shell.start(&format!("serve --config a.toml --listen {address} --bootstrap {address} --data-dir d"));
+    server.says("serving").await;
+    for (key, words, trusted, refused) in
+        [("old", "does not match", "old", "new"), ("new", "reloaded the certificates", "new", "old")]
+    {
+        shell.write("a.toml", file("new", key));
+        server.signal(Signal::HUP);
+        server.says(words).await;
+        shell.out(&status(trusted)).await;
+        shell.run(&status(refused)).await.check(3, &[]);
+    }
+}
+
+#[tokio::test]
+async fn a_server_joins_with_a_corrected_token() {
+    let mut shell = Shell::new();
+    let addresses = free_addresses(2).expect("ports");
+    let [address, admin] = &addresses[..] else { unreachable!() };
+    let _dev = shell.dev("--servers 1").await;
+    let token = shell.out("permit token add operator").await;
+    let cluster =
+        shell.json("status --json").await["servers"][0]["address"].as_str().expect("an address").to_owned();
+    shell.out("permit add operator manage /").await;
+    shell.write("join.token", "atx_wrong");
+    let server = shell.start(&format!(
+        "serve --listen {address} --join {cluster} --admin {admin} --data-dir d --token-file join.token"
+    ));
+    answers(admin, "GET /ready", 503, "no vote").await;
+    shell.write("join.token", token);
+    server.signal(Signal::HUP);
+    answers(admin, "GET /ready", 200, "ready").await;
+}
+
+#[tokio::test]
+async fn a_development_cluster_goes_on() {
+    let mut shell = Shell::new();
+    let mut dev = shell.dev("--servers 1").await;
+    dev.signal(Signal::HUP);
+    dev.says("SIGHUP").await;
+    shell.out("map put /m k v").await;
+}
+
+#[tokio::test]
+async fn a_server_that_still_reads_its_settings_goes_on() {
+    let shell = Shell::new();
+    let address = free_addresses(1).expect("a port").remove(0);
+    mkfifoat(CWD, shell.path("a.toml"), Mode::RWXU).expect("a pipe");
+    let server = shell.start(&format!("serve --config a.toml --listen {address} --bootstrap {address}"));
+    // This call returns when the server has opened the other end.
+    let mut file = File::options().write(true).open(shell.path("a.toml")).expect("opened");
+    server.signal(Signal::HUP);
+    std::fs::remove_file(shell.path("a.toml")).expect("removed");
+    file.write_all(b"data-dir = 'd'").expect("written");
+    drop(file);
+    shell.out(&format!("map put /m k v --cluster {address} --timeout 30s")).await;
+}

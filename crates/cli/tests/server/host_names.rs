@@ -1,0 +1,127 @@
+//! One host name for all servers, whose first address is of no use.
+
+use atomix_cli::cluster::free_addresses;
+use rustix::process::Signal;
+
+use crate::support::namespace;
+use crate::support::process::{Running, spawn};
+use crate::support::run::Ended;
+use crate::support::servers::answers;
+use crate::support::shell::Shell;
+
+/// Runs commands for which the name `all.test` stands for five addresses of loopback.
+struct Named {
+    shell: Shell,
+    port: String,
+    has_tls: bool,
+}
+
+impl Named {
+    async fn new(has_tls: bool) -> Self {
+        let shell = Shell::new();
+        let free = free_addresses(1).expect("a port").remove(0);
+        // The resolver keeps the order of these, because they are equally near to 127.0.0.1.
+        shell.write("hosts", String::from_iter((8..13).map(|host| format!("127.0.0.{host} all.test\n"))));
+        shell.write("host.conf", "multi on\n");
+        let named = Named { shell, port: free.rsplit_once(':').expect("a port").1.into(), has_tls };
+        named.shell.out("cert init prod").await;
+        named.shell.out("cert client ada").await;
+        for server in 0..5 {
+            named
+                .shell
+                .out(&format!("cert server {} --host all.test --out s{server}", named.address(server)))
+                .await;
+        }
+        named
+    }
+
+    fn address(&self, server: u8) -> String {
+        format!("127.0.0.{}:{}", 8 + server, self.port)
+    }
+
+    fn start(&self, own: &str, line: &str) -> Running {
+        let tls = if self.has_tls {
+            format!("--tls-ca ca.pem --tls-cert {own}.pem --tls-key {own}.key")
+        } else {
+            String::new()
+        };
+        let line = format!("{line} {tls}").replace("NAME", &format!("all.test:{}", self.port));
+        let mounts =
+            "mount --bind hosts /etc/hosts; [ ! -e /etc/host.conf ] || mount --bind host.conf /etc/host.conf";
+        let mut command = namespace::after(mounts, &Vec::from_iter(line.split_whitespace()));
+        command.current_dir(self.shell.path(""));
+        spawn(command)
+    }
+
+    fn serve(&self, server: u8, options: &str) -> Running {
+        self.start(
+            &format!("s{server}"),
+            &format!("serve --listen {} --data-dir d{server} {options}", self.address(server)),
+        )
+    }
+
+    /// Starts a cluster of these servers.
+    async fn form(&self, servers: [u8; 3]) -> [Running; 3] {
+        let all = servers.map(|server| self.address(server)).join(",");
+        let running = servers.map(|server| self.serve(server, &format!("--bootstrap {all}")));
+        self.start("ada", &format!("map put /m k v --cluster {all} --timeout 30s"))
+            .ended()
+            .await
+            .check(0, &[]);
+        running
+    }
+
+    async fn run(&self, line: &str) -> Ended {
+        let ended = self.start("ada", &format!("{line} --cluster NAME")).ended().await;
+        assert_eq!(ended.code, Some(0), "{line}: {ended:?}");
+        ended
+    }
+
+    async fn commands_work(&self) {
+        assert_eq!(self.run("map get /m k --timeout 30s").await.out, "v\n");
+        assert!(self.run("status").await.out.contains("leader"));
+        self.run("member list").await;
+        self.run("backup copy --timeout 10s").await;
+    }
+
+    async fn joins(&self, server: u8) -> Running {
+        let admin = free_addresses(1).expect("a port").remove(0);
+        let running = self.serve(server, &format!("--join NAME --admin {admin}"));
+        answers(&admin, "GET /ready", 200, "ready").await;
+        running
+    }
+}
+
+async fn the_first_server_is_frozen(has_tls: bool) {
+    if !namespace::are_allowed() {
+        return;
+    }
+    let named = Named::new(has_tls).await;
+    let servers = named.form([0, 1, 2]).await;
+    servers[0].signal(Signal::STOP);
+    named.commands_work().await;
+    named.joins(3).await;
+}
+
+#[tokio::test]
+async fn a_frozen_server_is_passed_over() {
+    the_first_server_is_frozen(false).await;
+}
+
+#[tokio::test]
+async fn a_frozen_server_is_passed_over_with_tls() {
+    the_first_server_is_frozen(true).await;
+}
+
+#[tokio::test]
+async fn a_server_without_a_cluster_and_the_joining_server_itself_are_passed_over() {
+    if !namespace::are_allowed() {
+        return;
+    }
+    let named = Named::new(false).await;
+    let mut empty = named.serve(0, &format!("--join 127.0.0.13:{}", named.port));
+    empty.says("serving").await;
+    let _servers = named.form([2, 3, 4]).await;
+    named.commands_work().await;
+    named.joins(1).await;
+}

@@ -1,0 +1,10 @@
+//! `atomix serve` and `atomix dev`.
+
+mod admin;
+mod config;
+mod dev;
+mod directory;
+mod directory_errors;
+mod hangup;
+mod host_names;
+mod routine_events;

@@ -1,0 +1,10 @@
+//! Fixtures that several tests share. This folder has no tests.
+
+pub(crate) mod data_directory;
+pub(crate) mod jobs;
+pub(crate) mod members;
+pub(crate) mod namespace;
+pub(crate) mod process;
+pub(crate) mod run;
+pub(crate) mod servers;
+pub(crate) mod shell;

@@ -1,0 +1,13 @@
+//! What a client reports and how it recovers, when calls, networks or processes fail.
+
+mod cancellation;
+mod effects;
+mod errors;
+#[cfg(unix)]
+mod extremes;
+#[cfg(unix)]
+mod freeze;
+#[cfg(unix)]
+mod outages;
+mod outcomes;
+mod recovery;

@@ -1,0 +1,9 @@
+//! Whole clusters through lost leaders, restarts, new members and upgrades.
+
+mod leader_loss;
+mod lease_reads;
+mod map_migration;
+mod members;
+mod older_data;
+mod restart;
+mod two_releases;

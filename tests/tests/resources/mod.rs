@@ -1,0 +1,12 @@
+//! The resources of Atomix over real sockets, also while servers and clients are killed.
+
+#[cfg(unix)]
+mod executions;
+#[expect(unreachable_pub, reason = "the handle of a resource is public, and needs a public state")]
+mod fencing;
+mod lock;
+mod messages;
+#[cfg(unix)]
+mod requests;
+mod tasks;
+mod watch;
