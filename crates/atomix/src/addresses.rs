@@ -5,10 +5,11 @@ use atomix_protocol::text::brief;
 
 use crate::Error;
 
-/// Parses a list of servers, for example from a configuration file. Each text holds any number of addresses
-/// `host:port`, separated by commas, semicolons or spaces. Empty items and repeated addresses are dropped.
-/// [`Atomix::connect`](crate::Atomix::connect) and [`ReplicaBuilder`](crate::ReplicaBuilder) parse their
-/// lists in the same way.
+/// Parses a list of servers, for example from a configuration file.
+///
+/// Each text holds any number of addresses `host:port`, separated by commas, semicolons or spaces. Empty
+/// items and repeated addresses are dropped. [`Atomix::connect`](crate::Atomix::connect) and
+/// [`ReplicaBuilder`](crate::ReplicaBuilder) parse their lists in the same way.
 ///
 /// ```
 /// use atomix::parse_addresses;

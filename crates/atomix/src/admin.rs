@@ -12,9 +12,10 @@ pub use atomix_protocol::change::{Change, ChangeRefused, NewMember, Plan, Tolera
 pub use atomix_protocol::client::{ManageAction, ManageOutcome};
 pub use atomix_protocol::member::Configuration;
 
-/// Sends a request to the leader over TCP, and waits for the answer for at most `patience`. The leader plans
-/// or makes a change of the configuration, or hands leadership over. The call searches the leader at the
-/// given addresses, and at those that the servers name.
+/// Asks the leader to plan or make a change of the members, or to hand leadership over.
+///
+/// The call searches the leader over TCP: at the given addresses, and at those that the servers name. It
+/// waits for the answer for at most `timeout`.
 ///
 /// A request whose answer is lost is not repeated, and returns [`ManageOutcome::Unknown`]. The configuration
 /// then shows whether it was done.
@@ -26,12 +27,12 @@ pub use atomix_protocol::member::Configuration;
 pub async fn manage<A>(
     servers: impl IntoAddresses<A>,
     action: ManageAction,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<ManageOutcome, Error> {
-    manage_over(crate::credentials::default_transport()?, servers, action, patience).await
+    manage_over(crate::credentials::default_transport()?, servers, action, timeout).await
 }
 
-/// As `manage`, over a transport of your own.
+/// Sends a request to the leader as `manage` does, over TLS or another transport.
 ///
 /// # Errors
 /// [`Error::Unreachable`] if no server that leads was reached in time: nothing was changed.
@@ -40,8 +41,8 @@ pub async fn manage_over<A>(
     transport: Arc<dyn Transport>,
     servers: impl IntoAddresses<A>,
     action: ManageAction,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<ManageOutcome, Error> {
     let servers = servers.into_addresses();
-    Ok(atomix_client::manage(transport, &servers, action, patience).await?)
+    Ok(atomix_client::manage(transport, &servers, action, timeout).await?)
 }

@@ -1,4 +1,4 @@
-//! Everything that can go wrong for an embedder.
+//! The error of this crate, and its conversions from those of clients and servers.
 
 use std::fmt;
 #[cfg(unix)]
@@ -16,10 +16,17 @@ use atomix_server::ServerError;
 use atomix_storage::StorageError;
 use thiserror::Error;
 
-/// Everything that can go wrong for an embedder.
+/// Any error of a client, a handle or an embedded server.
 ///
-/// The errors of all handles convert to it with `?`. The conversion keeps their [`Effect`]: *not done*,
-/// *unknown* or *done*.
+/// The errors of all handles convert to it with `?`. The conversion keeps their [`Effect`], which tells what
+/// to do next:
+///
+/// - [*Not done*](Error::is_not_done): the call has changed nothing, and never will. It is safe to repeat.
+/// - [*Unknown*](Error::is_unknown): the call may have taken effect, or may yet. A linearizable read by the
+///   same client settles the question.
+/// - *Done*: the call has taken effect, and only its result is missing.
+///
+/// Decide by the effect, and not by the variant.
 ///
 /// ```
 /// use atomix::{Effect, Error, HasEffect, ResourceError};

@@ -32,8 +32,9 @@ mod collections {
 
     use crate::{Atomix, Error};
 
+    /// # Collections
     impl Atomix {
-        /// The map at `path`, created if need be: as [`Atomix::get`].
+        /// Opens the [map](crate::collections::map) at `path`, and creates it if there is none.
         ///
         /// # Errors
         /// As [`Atomix::get`].
@@ -45,7 +46,7 @@ mod collections {
             self.get(path).await
         }
 
-        /// The set at `path`, created if need be: as [`Atomix::get`].
+        /// Opens the [set](crate::collections::set) at `path`, and creates it if there is none.
         ///
         /// # Errors
         /// As [`Atomix::get`].
@@ -53,7 +54,7 @@ mod collections {
             self.get(path).await
         }
 
-        /// The multimap at `path`, created if need be: as [`Atomix::get`].
+        /// Opens the [multimap](crate::collections::multimap) at `path`, and creates it if there is none.
         ///
         /// # Errors
         /// As [`Atomix::get`].
@@ -61,7 +62,7 @@ mod collections {
             self.get(path).await
         }
 
-        /// The queue at `path`, created if need be: as [`Atomix::get`].
+        /// Opens the [queue](crate::queue) at `path`, and creates it if there is none.
         ///
         /// # Errors
         /// As [`Atomix::get`].
@@ -69,8 +70,11 @@ mod collections {
             self.get(path).await
         }
 
-        /// The task queue at `path`, created with these settings if need be. To change the settings of a
-        /// queue that is in use, open it with [`Atomix::get`], and call [`DistributedTaskQueue::configure`].
+        /// Opens the [task queue](crate::queue) at `path`, and creates it with these settings if there is
+        /// none.
+        ///
+        /// To change the settings of a queue that is in use, open it with [`Atomix::get`], and call
+        /// [`DistributedTaskQueue::configure`].
         ///
         /// # Errors
         /// As [`Atomix::get`], and if it has other settings.
@@ -129,8 +133,9 @@ mod coordination {
 
     use crate::{Atomix, Error};
 
+    /// # Coordination
     impl Atomix {
-        /// The lock at `path`, created if need be: as [`Atomix::get`].
+        /// Opens the [lock](crate::coordination::lock) at `path`, and creates it if there is none.
         ///
         /// # Errors
         /// As [`Atomix::get`].
@@ -138,7 +143,7 @@ mod coordination {
             self.get(path).await
         }
 
-        /// The leader election at `path`, created if need be: as [`Atomix::get`].
+        /// Opens the [election](crate::coordination::election) at `path`, and creates it if there is none.
         ///
         /// # Errors
         /// As [`Atomix::get`].
@@ -146,8 +151,8 @@ mod coordination {
             self.get(path).await
         }
 
-        /// The membership group at `path`, created if need be: as [`Atomix::get`]. Its members have data of
-        /// the type `M`.
+        /// Opens the [group](crate::coordination::group) at `path`, and creates it if there is none. Its
+        /// members have data of the type `M`.
         ///
         /// # Errors
         /// As [`Atomix::get`].
@@ -158,7 +163,8 @@ mod coordination {
             self.get(path).await
         }
 
-        /// The read-write lock at `path`, created if need be: as [`Atomix::get`].
+        /// Opens the [read-write lock](crate::coordination::read_write_lock) at `path`, and creates it if
+        /// there is none.
         ///
         /// # Errors
         /// As [`Atomix::get`].
@@ -166,7 +172,8 @@ mod coordination {
             self.get(path).await
         }
 
-        /// The semaphore at `path`, created with this number of permits if need be.
+        /// Opens the [semaphore](crate::coordination::semaphore) at `path`, and creates it with this number
+        /// of permits if there is none.
         ///
         /// # Errors
         /// As [`Atomix::get`], and if it was created with another number of permits, unless its number was
@@ -175,8 +182,8 @@ mod coordination {
             self.open(path, &Some(permits), Sharing::Shared).await
         }
 
-        /// The semaphore at `path`, whatever its number of permits. If there is none, it is created with this
-        /// number.
+        /// Opens the semaphore at `path`, whatever its number of permits. If there is none, creates it with
+        /// this number.
         ///
         /// A release that changes the number starts with these two lines, while instances of the former
         /// release still run:
@@ -198,7 +205,8 @@ mod coordination {
             self.open_with(|session| DistributedSemaphore::open_as_is(session, path, permits)).await
         }
 
-        /// The barrier at `path`, created for this number of parties if need be.
+        /// Opens the [barrier](crate::coordination::barrier) at `path`, and creates it for this number of
+        /// parties if there is none.
         ///
         /// # Errors
         /// As [`Atomix::get`], and if it has another number of parties.
@@ -206,7 +214,8 @@ mod coordination {
             self.open(path, &Some(parties), Sharing::Shared).await
         }
 
-        /// The latch at `path`, created with this count if need be.
+        /// Opens the [latch](crate::coordination::latch) at `path`, and creates it with this count if there
+        /// is none.
         ///
         /// # Errors
         /// As [`Atomix::get`], and if it was created with another count.
@@ -249,8 +258,10 @@ mod messaging {
 
     use crate::{Atomix, Error};
 
+    /// # Messaging
     impl Atomix {
-        /// The topic at `path`, created if need be: as [`Atomix::get`]. Its messages have the type `T`.
+        /// Opens the [topic](crate::messaging::topic) at `path`, and creates it if there is none. Its
+        /// messages have the type `T`.
         ///
         /// # Errors
         /// As [`Atomix::get`].
@@ -261,8 +272,8 @@ mod messaging {
             self.get(path).await
         }
 
-        /// The message bus at `path`, created if need be: as [`Atomix::get`]. Clients of the bus connect to
-        /// each other over the transport of this one.
+        /// Opens the [message bus](crate::messaging::bus) at `path`, and creates it if there is none. Clients
+        /// of the bus connect to each other over the transport of this client.
         ///
         /// # Errors
         /// As [`Atomix::get`].
@@ -298,8 +309,9 @@ mod variables {
 
     use crate::{Atomix, Error};
 
+    /// # Variables
     impl Atomix {
-        /// The value at `path`, created if need be: as [`Atomix::get`].
+        /// Opens the [value](crate::variables::value) at `path`, and creates it if there is none.
         ///
         /// # Errors
         /// As [`Atomix::get`].
@@ -307,7 +319,7 @@ mod variables {
             self.get(path).await
         }
 
-        /// The number at `path`, created if need be: as [`Atomix::get`].
+        /// Opens the [long](crate::variables::long) at `path`, and creates it if there is none.
         ///
         /// # Errors
         /// As [`Atomix::get`].
@@ -315,7 +327,7 @@ mod variables {
             self.get(path).await
         }
 
-        /// The id generator at `path`, created if need be: as [`Atomix::get`].
+        /// Opens the [id generator](crate::variables::ids) at `path`, and creates it if there is none.
         ///
         /// # Errors
         /// As [`Atomix::get`].

@@ -10,9 +10,10 @@ use atomix_resource::ResourceError;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::coop;
 
-/// Waits for a call, in a program without async code. It works for all calls of Atomix whose error type can
-/// contain a [`ResourceError`]. Futures without an error have [a `join` of their
-/// own](atomix_resource::Joinable).
+/// Waits for a call, in a program without async code.
+///
+/// It works for all calls of Atomix whose error type can contain a [`ResourceError`]. Futures without an
+/// error have [a `join` of their own](atomix_resource::Joinable).
 ///
 /// When a client that was connected with `join` is dropped, or one of its guards, the thread waits a moment
 /// until the release has left. So a program frees its locks when `main` returns.

@@ -17,7 +17,7 @@ pub async fn cluster_status(address: impl Into<Address>) -> Result<Status, Error
     cluster_status_over(crate::credentials::default_transport()?, address).await
 }
 
-/// As `cluster_status`, over a transport of your own.
+/// Returns the status of one server, over TLS or another transport.
 ///
 /// # Errors
 /// [`Error::Unreachable`] if the server does not answer within 5 s.
@@ -28,8 +28,9 @@ pub async fn cluster_status_over(
     Ok(atomix_client::status(transport, &address.into(), limits::HANDSHAKE_TIMEOUT).await?)
 }
 
-/// Returns the names and values of one server's counters that [`Status`] lacks. A server of an earlier
-/// version has none.
+/// Returns the names and values of one server's counters that [`Status`] lacks.
+///
+/// A server of an earlier version has none.
 ///
 /// # Errors
 /// As [`cluster_status_over`].

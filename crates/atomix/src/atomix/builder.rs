@@ -10,7 +10,9 @@ use atomix_transport::Transport;
 
 use crate::{AccessToken, Atomix, Credentials, Error, Host, IntoAddresses};
 
-/// Settings of an [`Atomix`] client.
+/// Settings of a client: timeouts, credentials, and recovery after a lost session.
+///
+/// Begin with [`Atomix::builder`], and end with [`connect`](AtomixBuilder::connect).
 #[must_use]
 pub struct AtomixBuilder {
     pub(super) options: ClientOptions,
@@ -43,7 +45,10 @@ impl AtomixBuilder {
         self
     }
 
-    /// Sets the session timeout. The cluster may raise or lower it to its own limits.
+    /// Sets the session timeout, 5 seconds by default. The cluster may raise or lower it to its own limits.
+    ///
+    /// A shorter timeout frees the locks of a crashed process sooner. But a shorter pause then costs a live
+    /// process its session.
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.options.session_timeout = timeout;
         self
@@ -111,7 +116,7 @@ impl AtomixBuilder {
     /// let mut states = atomix.states();
     /// loop {
     ///     match *states.borrow_and_update() {
-    ///         ClientState::Recovering { guards } => println!("the session has ended; {guards} guards are to be dropped"),
+    ///         ClientState::Recovering { guards } => println!("{guards} lost guards are to be dropped"),
     ///         ClientState::Ended => break,
     ///         _ => {}
     ///     }

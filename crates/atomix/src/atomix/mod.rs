@@ -17,10 +17,22 @@ use tokio::time::{Instant, timeout};
 pub use self::builder::AtomixBuilder;
 use crate::{Credentials, DistributedPermissions, Error, IntoAddresses, join};
 
-/// A client of a cluster. It opens the resources of the cluster. Clones share its session.
+/// A client of a cluster: it opens resources, and keeps their session alive.
 ///
-/// The session is closed by [`Atomix::close`], or when the last clone and the last resource opened through it
-/// are gone.
+/// Get one from [`Atomix::connect`], from [`Atomix::builder`], or from a [`Replica`](crate::Replica) or
+/// [`Cluster`](crate::Cluster) in this process. A process usually needs only one. Clones are cheap, and share
+/// the session.
+///
+/// | to | call |
+/// |---|---|
+/// | open a resource of Atomix | [`map`](Atomix::map), [`lock`](Atomix::lock), [`task_queue`](Atomix::task_queue), and [the others](crate#resources) |
+/// | open a resource of any kind, also your own | [`get`](Atomix::get), [`create`](Atomix::create), [`open`](Atomix::open) |
+/// | find or delete resources | [`exists`](Atomix::exists), [`keys`](Atomix::keys), [`delete`](Atomix::delete) |
+/// | follow the [session](crate#sessions) | [`states`](Atomix::states), [`session_end`](Atomix::session_end) |
+/// | operate the cluster | [`permissions`](Atomix::permissions), [`back_up`](Atomix::back_up) |
+///
+/// The session closes when the last clone and the last handle are dropped. Call [`Atomix::close`] before the
+/// program exits. Otherwise other clients may wait for its locks until the session timeout.
 #[derive(Clone)]
 pub struct Atomix {
     inner: Arc<Inner>,

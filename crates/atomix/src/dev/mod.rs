@@ -24,8 +24,9 @@ const POLL: Duration = Duration::from_millis(10);
 /// Time between two heartbeats of a single server in virtual time.
 const SINGLE_HEARTBEAT: Duration = Duration::from_millis(500);
 
-/// Servers in this process that listen on loopback. They are numbered from zero. Dropping the cluster stops
-/// them.
+/// A whole cluster in this process, for tests and for trying things out.
+///
+/// Its servers listen on loopback, and are numbered from zero. Dropping the cluster stops them.
 ///
 /// A test can [stop](Cluster::stop), [kill](Cluster::kill), [freeze](Cluster::freeze) or
 /// [isolate](Cluster::isolate) a server.

@@ -17,7 +17,20 @@ use super::Replica;
 use crate::families::families;
 use crate::{AccessToken, Atomix, Credentials, Error, Host, IntoAddresses, Limit};
 
-/// Settings of a [`Replica`].
+/// Settings of a [`Replica`], and its start.
+///
+/// Begin with [`Replica::builder`], and set a [`data_dir`](Self::data_dir). Then
+/// [`bootstrap`](Self::bootstrap) a cluster, or [`join`](Self::join) one. All other settings have defaults.
+///
+/// | subject | main settings |
+/// |---|---|
+/// | addresses | [`advertise`](Self::advertise), [`client_address`](Self::client_address) |
+/// | resources of your own | [`registry`](Self::registry) |
+/// | role in the cluster | [`member_kind`](Self::member_kind), [`priority`](Self::priority) |
+/// | timing | [`heartbeat`](Self::heartbeat), [`election_timeout`](Self::election_timeout), [`lease_reads`](Self::lease_reads) |
+/// | security | `tls`, [`token`](Self::token), [`require_auth`](Self::require_auth), [`limit`](Self::limit) |
+/// | the replica's own client | [`session_timeout`](Self::session_timeout), [`recover`](Self::recover) |
+/// | other devices | [`storage`](Self::storage), [`transport`](Self::transport), [`host`](Self::host) |
 #[must_use]
 pub struct ReplicaBuilder {
     server: ServerOptions,

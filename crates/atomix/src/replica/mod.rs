@@ -29,11 +29,40 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time after which [`Replica::ready`] logs what is missing.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// A server of a cluster in this process, with a client of its own. Dropping it stops the server. To wait
-/// until it has stopped, use [`Replica::shutdown`].
+/// A server inside your program, with a client of its own.
 ///
-/// Resources that were opened through [`Replica::atomix`] then go on with the other servers. If there are
-/// none, calls fail after 30 seconds.
+/// If several instances of a service each start a replica, they are the cluster. Other clients and the
+/// command line connect to a replica as to any server.
+///
+/// ```no_run
+/// # async fn example() -> Result<(), atomix::Error> {
+/// use atomix::Replica;
+///
+/// let replica = Replica::builder("127.0.0.1:8701")
+///     .data_dir("data/1")
+///     .bootstrap(["127.0.0.1:8701", "127.0.0.1:8702", "127.0.0.1:8703"])
+///     .await?; // it has recovered its data, and listens
+/// replica.ready().await?; // it has caught up with a leader
+///
+/// let users = replica.atomix().map::<String, u32>("/users").await?;
+/// users.put("ada", &36).await?;
+///
+/// replica.shutdown().await?; // if it leads, it hands over first
+/// # Ok(())
+/// # }
+/// ```
+///
+/// The first start of a cluster needs all listed servers. Later, a majority is enough. A further server
+/// [joins](ReplicaBuilder::join) a running cluster.
+///
+/// # Stopping
+///
+/// Dropping a replica stops its server. [`Replica::shutdown`] also waits until it has stopped. Handles from
+/// [`Replica::atomix`] whose session is still open go on with the other servers. If there are none, calls
+/// fail after 30 seconds.
+///
+/// A server can also stop by itself, for example after a failure of its disk. [`Replica::failed`] reports
+/// that.
 pub struct Replica {
     server: Server,
     data_dir: Option<PathBuf>,
@@ -45,21 +74,7 @@ pub struct Replica {
 
 impl Replica {
     /// Returns a builder for a replica that listens at `address`. The other servers and clients connect to
-    /// the same address.
-    ///
-    /// ```no_run
-    /// # async fn example() -> Result<(), atomix::Error> {
-    /// use atomix::Replica;
-    ///
-    /// let replica = Replica::builder("127.0.0.1:8701")
-    ///     .data_dir("data/1")
-    ///     .bootstrap(["127.0.0.1:8701", "127.0.0.1:8702", "127.0.0.1:8703"])
-    ///     .await?;
-    /// replica.ready().await?;
-    /// let users = replica.atomix().map::<String, u32>("/users").await?;
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// the same address, unless the replica [advertises](ReplicaBuilder::advertise) another.
     pub fn builder(address: impl Into<Address>) -> ReplicaBuilder {
         ReplicaBuilder::new(address.into())
     }

@@ -5,9 +5,10 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use atomix::inspect::REACH_UNKNOWN;
 use atomix::{
-    Counters, DifferentClusters, Error, Index, Member, MemberKind, REACH_UNKNOWN, Status, Transport,
-    cluster_counters_over, cluster_status_over, parse_addresses,
+    Counters, DifferentClusters, Error, Index, Member, MemberKind, Status, Transport, cluster_counters_over,
+    cluster_status_over, parse_addresses,
 };
 use serde_json::{Value, json};
 use tokio::task::JoinSet;

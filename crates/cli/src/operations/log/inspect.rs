@@ -1,7 +1,8 @@
 //! The content of a data directory, as text and as JSON.
 
+use atomix::Member;
+use atomix::inspect::REACH_UNKNOWN;
 use atomix::inspect::{Finding, ManifestCopy, Report, SegmentFile, SnapshotFile};
-use atomix::{Member, REACH_UNKNOWN};
 use serde_json::{Value, json};
 
 use crate::operations::status::{kind_in_words, member_as_json, repair_until_as_json};
