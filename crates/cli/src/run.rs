@@ -5,9 +5,9 @@ use std::process::ExitCode;
 
 use atomix::resource::Registry;
 use atomix::{ReplicaBuilder, Storage};
-use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use clap::{ArgMatches, FromArgMatches};
 
-use crate::args::Command;
+use crate::args::{Command, command_line};
 use crate::demo;
 use crate::exit::{Exit, Failure, Result, complain, failure};
 use crate::operations::{backup, cert, log, member, permit, status};
@@ -54,7 +54,7 @@ type Store<'a> = Box<dyn FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>
 /// Runs the command line. It is not generic, because every program would then compile all commands again.
 fn start(register: Register<'_>, store: Store<'_>) -> ExitCode {
     signals::hold_back_hangup(true);
-    let line = Command::command().try_get_matches().unwrap_or_else(|error| refuse(&error));
+    let line = command_line().try_get_matches().unwrap_or_else(|error| refuse(&error));
     let command = Command::from_arg_matches(&line).unwrap_or_else(|error| refuse(&error));
     if !matches!(command, Command::Serve(_) | Command::Dev(_)) {
         signals::hold_back_hangup(false);

@@ -3,6 +3,7 @@
 mod access;
 mod coordination;
 mod data;
+mod help;
 mod log;
 mod member;
 mod serve;
@@ -13,7 +14,7 @@ mod values;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser};
+use clap::{Args, CommandFactory, Parser};
 
 use self::values::{addresses, duration};
 pub(crate) use self::{access::*, coordination::*, data::*, log::*, member::*, serve::*, tasks::*};
@@ -39,12 +40,16 @@ Exit codes:
   130 interrupted
   Commands that run a program exit with the code of the program, or with 128 and the signal that ended it.";
 
+/// Returns the parser of the command line.
+pub(crate) fn command_line() -> clap::Command {
+    help::with_groups(Command::command())
+}
+
 /// Coordination that survives the loss of any minority of its servers.
 #[derive(Debug, Parser)]
 #[command(name = "atomix", version, after_help = EXAMPLES)]
 pub(crate) enum Command {
-    /// Shows on this machine what a cluster survives: a killed leader, a killed cluster, stopped holders of a
-    /// lock
+    /// Shows on this machine what a cluster survives: killed servers, and stopped holders of a lock
     #[command(after_help = "\
 Example:
   atomix demo
@@ -310,12 +315,10 @@ pub(crate) struct DemoMember {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]
     fn the_command_line_is_consistent() {
-        Command::command().debug_assert();
+        command_line().debug_assert();
     }
 }

@@ -51,6 +51,18 @@ async fn help_has_examples() {
 }
 
 #[tokio::test]
+async fn each_way_to_ask_for_help_lists_the_commands_in_groups() {
+    let help = run(&["--help"]).await.out;
+    assert!(help.contains("\nCoordination:\n  lock       Runs a command while a lock is held"), "{help}");
+    assert_eq!(run(&["-h"]).await.out, help);
+    assert_eq!(run(&["help"]).await.out, help);
+    assert_eq!(run(&[]).await.err, help);
+
+    let of_map = run(&["help", "map"]).await.out;
+    assert!(of_map.contains("\nCommands:\n") && !of_map.contains("Coordination:"), "{of_map}");
+}
+
+#[tokio::test]
 async fn a_wrong_call_exits_with_2() {
     for (arguments, word) in [
         (&[][..], "Usage"),

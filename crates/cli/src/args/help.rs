@@ -1,0 +1,67 @@
+//! The list of commands in `atomix --help`, in groups. Clap itself prints only one flat list.
+
+use std::fmt::Write;
+
+/// The headings, and the commands under each. A command's text is its comment in [`super::Command`].
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Trying it out", &["demo", "dev"]),
+    ("Data", &["map", "set", "multimap", "value", "long", "ids"]),
+    ("Coordination", &["lock", "election", "group", "semaphore", "barrier", "latch"]),
+    ("Tasks and messages", &["tasks", "queue", "topic"]),
+    ("Resources of any kind", &["list", "exists", "delete", "resume"]),
+    ("Running a server", &["serve", "config"]),
+    ("Operating a cluster", &["status", "member", "backup", "restore", "log"]),
+    ("Security", &["permit", "cert"]),
+];
+
+/// Replaces the flat list in the help of `atomix` by the groups. The help of each command stays.
+pub(super) fn with_groups(atomix: clap::Command) -> clap::Command {
+    let heading = atomix.get_styles().get_header();
+    let literal = atomix.get_styles().get_literal();
+    let width = names().map(str::len).max().unwrap_or_default();
+
+    let mut list = String::new();
+    for (title, names) in GROUPS {
+        // Writing to a string can't fail.
+        let _ = writeln!(list, "{heading}{title}:{heading:#}");
+        for name in *names {
+            let about = atomix.find_subcommand(name).and_then(clap::Command::get_about);
+            let about = about.map(ToString::to_string).unwrap_or_default();
+            let _ = writeln!(list, "  {literal}{name:width$}{literal:#}  {about}");
+        }
+        list.push('\n');
+    }
+
+    // Clap fills in the names in double braces.
+    let template = format!(
+        "{{about-with-newline}}\n\
+         {{usage-heading}} {{usage}}\n\n\
+         {list}\
+         `atomix help <COMMAND>` describes a command, with examples.\n\n\
+         {heading}Options:{heading:#}\n\
+         {{options}}{{after-help}}"
+    );
+    atomix.help_template(template)
+}
+
+/// Returns the commands of all groups.
+fn names() -> impl Iterator<Item = &'static str> {
+    GROUPS.iter().flat_map(|(_, names)| names.iter().copied())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::command_line;
+
+    #[test]
+    fn each_visible_command_is_in_exactly_one_group() {
+        let atomix = command_line();
+        let visible = atomix.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut visible: Vec<&str> = visible.map(clap::Command::get_name).collect();
+        let mut grouped: Vec<&str> = names().collect();
+        visible.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, visible);
+    }
+}
