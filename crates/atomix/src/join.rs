@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outside_of_async_code_it_waits() {
+    fn join_waits_outside_of_async_code() {
         let slow = async {
             tokio::time::sleep(std::time::Duration::from_millis(1)).await;
             Ok::<_, ResourceError>(7)
@@ -115,14 +115,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn in_async_code_it_names_the_remedy() {
+    async fn join_names_the_remedy_in_async_code() {
         let refused = async { Ok::<_, ResourceError>(7) }.join().expect_err("it would block the runtime");
         assert!(refused.is_unknown() && refused.to_string().contains("use `.await`"), "{refused}");
         assert!(coop::has_budget_remaining(), "the check has used up the task's budget");
     }
 
     #[tokio::test]
-    async fn in_a_blocking_job_it_waits() {
+    async fn join_waits_in_a_blocking_job() {
         let slow = async {
             tokio::time::sleep(std::time::Duration::from_millis(1)).await;
             Ok::<_, ResourceError>(7)

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 type Test = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
 /// Long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn runtime(threads: usize) -> Runtime {
     Builder::new_multi_thread().worker_threads(threads).enable_all().build().expect("a runtime starts")
@@ -27,7 +27,7 @@ fn runtime(threads: usize) -> Runtime {
 /// Blocks this thread until the driver has renewed the session twice. Returns `false` if it does not.
 fn computes_through_keep_alives(session: &dyn Session) -> bool {
     let mut seen = vec![session.valid_until()];
-    for _ in 0..PATIENCE.as_millis() / 10 {
+    for _ in 0..TIMEOUT.as_millis() / 10 {
         thread::sleep(Duration::from_millis(10));
         seen.push(session.valid_until());
         seen.dedup();
@@ -79,7 +79,7 @@ fn a_synchronous_client_has_closed_its_session_when_it_is_dropped() -> Test {
 fn a_runtime_that_ends_closes_the_sessions_that_the_watchdog_knows() -> Test {
     let (servers, program) = (runtime(1), runtime(2));
     let cluster = servers.block_on(Cluster::dev(1).into_future())?;
-    let builder = Atomix::builder().session_timeout(100 * PATIENCE);
+    let builder = Atomix::builder().session_timeout(100 * TIMEOUT);
     let atomix = program.block_on(builder.connect(cluster.addresses()))?;
     let (held, is_held) = mpsc::channel();
     program.spawn(async move { held.send(atomix.lock("/lock").await.unwrap().lock().await.unwrap()) });
@@ -87,7 +87,7 @@ fn a_runtime_that_ends_closes_the_sessions_that_the_watchdog_knows() -> Test {
     drop(program);
     servers.block_on(async {
         let lock = Atomix::connect(cluster.addresses()).await?.lock("/lock").await?;
-        Ok(timeout(PATIENCE, lock.lock()).await??.unlock().await?)
+        Ok(timeout(TIMEOUT, lock.lock()).await??.unlock().await?)
     })
 }
 
@@ -108,7 +108,7 @@ async fn a_client_ends_with_the_reason_if_its_cluster_was_made_anew() -> Test {
 
     let read = count.get();
     for atomix in [&plain, &patient] {
-        timeout(PATIENCE, atomix.states().wait_for(|state| *state == ClientState::Ended)).await??;
+        timeout(TIMEOUT, atomix.states().wait_for(|state| *state == ClientState::Ended)).await??;
         assert_eq!(atomix.session_end(), Some(SessionEnd::ClusterReplaced));
     }
     assert_eq!(read.await, Err(ResourceError::NotDone(NotDone::SessionEnded)));

@@ -28,4 +28,4 @@ mod server;
 pub use crate::operations::status;
 pub use crate::output::table;
 pub use crate::process::{cluster, signals};
-pub use crate::run::{run, run_over};
+pub use crate::run::{check_arguments, run, run_over};

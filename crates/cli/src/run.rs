@@ -46,6 +46,20 @@ pub fn run_over(open: impl FnOnce(&Path) -> Result<Box<dyn Storage>, Failure>) -
     start(Box::new(|registry| registry), Box::new(|builder, data_dir| Ok(builder.storage(open(data_dir)?))))
 }
 
+/// Checks a command line without running it. `words` begins with the program's name. The checks of this
+/// project's manual call it.
+///
+/// # Errors
+/// The message that `atomix` would print for these words.
+#[doc(hidden)]
+pub fn check_arguments(words: &[String]) -> Result<(), String> {
+    match command_line().try_get_matches_from(words) {
+        // `--help` and `--version` end the parsing too, but are no mistakes.
+        Err(error) if error.use_stderr() => Err(error.to_string()),
+        _ => Ok(()),
+    }
+}
+
 /// Adds a program's kinds of resources.
 type Register<'a> = Box<dyn FnOnce(Registry) -> Registry + 'a>;
 /// Gives a server its storage at the path that `--data-dir` names.

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use crate::World;
 use crate::disk::SimDisk;
-use crate::faults::{Doom, Trap};
+use crate::faults::{PendingCrash, Trap};
 use crate::journal::Journal;
 use crate::network::{Network, Packet};
 
@@ -112,7 +112,7 @@ pub(crate) struct Machine {
     pub(crate) disk: SimDisk,
     pub(crate) slow_disk_until: Time,
     pub(crate) drift_until: Time,
-    pub(crate) doom: Option<Doom>,
+    pub(crate) pending_crash: Option<PendingCrash>,
     /// Id of the machine's server in the cluster, once it has one.
     pub(crate) server: Option<u64>,
     /// Time at which the program starts again, while it is down.
@@ -167,7 +167,7 @@ impl State {
             disk: SimDisk::default(),
             slow_disk_until: 0,
             drift_until: 0,
-            doom: None,
+            pending_crash: None,
             server: None,
             restart: None,
             devices,
@@ -255,7 +255,7 @@ impl State {
         ended.life += 1;
         ended.has_power = !loses_power;
         ended.paused_until = None;
-        ended.doom = None;
+        ended.pending_crash = None;
         ended.disk = ended.disk.copy();
         if loses_power {
             ended.disk.lose_power(&mut ended.devices);

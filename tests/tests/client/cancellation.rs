@@ -18,12 +18,12 @@ type Map = DistributedMap<String, u64>;
 
 /// A future that is dropped when it waits for the n-th time: before it was ever polled, if that is the
 /// zeroth.
-struct GivenUp<F> {
+struct DropAtPoll<F> {
     future: Pin<Box<F>>,
     left: usize,
 }
 
-impl<F: Future> Future for GivenUp<F> {
+impl<F: Future> Future for DropAtPoll<F> {
     type Output = Option<F::Output>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -44,7 +44,7 @@ impl<F: Future> Future for GivenUp<F> {
 /// left to end.
 async fn at_each_point<F: Future>(mut operation: impl FnMut() -> F) -> F::Output {
     for left in 0..MOST {
-        if let Some(output) = (GivenUp { future: Box::pin(operation()), left }).await {
+        if let Some(output) = (DropAtPoll { future: Box::pin(operation()), left }).await {
             return output;
         }
     }
@@ -89,10 +89,10 @@ async fn a_lock_that_another_session_holds() {
     // Given up before it was polled, while it waits for the answer, and while it waits for the grant. Nothing
     // wakes it after that.
     for left in 0..=2 {
-        let given_up = GivenUp { future: Box::pin(wanted.lock()), left }.await;
+        let given_up = DropAtPoll { future: Box::pin(wanted.lock()), left }.await;
         assert!(given_up.is_none(), "granted though it is held");
         let wait = Duration::from_secs(600);
-        let given_up = GivenUp { future: Box::pin(wanted.try_lock_for(wait)), left }.await;
+        let given_up = DropAtPoll { future: Box::pin(wanted.try_lock_for(wait)), left }.await;
         assert!(given_up.is_none(), "granted though it is held");
         assert_eq!(wanted.queue_len().await.expect("answered"), 0, "given up at {left}");
     }
@@ -109,14 +109,14 @@ async fn a_guard() {
     let lock = atomix.lock("/lock").await.expect("opened");
     for left in 0..8 {
         let guard = lock.lock().await.expect("granted");
-        let _ = GivenUp { future: Box::pin(guard.unlock()), left }.await;
+        let _ = DropAtPoll { future: Box::pin(guard.unlock()), left }.await;
         expect_free(&lock, "a release given up").await;
     }
     for left in 0..=1 {
         let guard = lock.lock().await.expect("granted");
-        assert!((GivenUp { future: Box::pin(guard.lost()), left }).await.is_none(), "lost");
+        assert!((DropAtPoll { future: Box::pin(guard.lost()), left }).await.is_none(), "lost");
         let run = guard.run(std::future::pending::<()>());
-        assert!((GivenUp { future: Box::pin(run), left }).await.is_none());
+        assert!((DropAtPoll { future: Box::pin(run), left }).await.is_none());
         assert!(guard.valid_for() > Duration::ZERO, "giving up a look at it takes nothing away");
         drop(guard);
         expect_free(&lock, "a guard was dropped").await;

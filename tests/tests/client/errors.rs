@@ -29,7 +29,7 @@ async fn settings_that_can_not_work() {
 }
 
 #[tokio::test]
-async fn nobody_there() {
+async fn an_unreachable_cluster_is_an_error_that_names_its_addresses() {
     let addresses = free_addresses(2).expect("ports");
     let builder = Atomix::builder().connect_timeout(Duration::from_millis(300));
     let error = builder.connect(addresses.iter().map(String::as_str)).await.expect_err("nobody listens");

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
 /// Large replies take long on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 enum Tree {
@@ -121,10 +121,10 @@ impl Answer<Whole> for Garden {
 }
 
 /// TCP that hides its limit. So the server tries to send any reply, as those of earlier versions do.
-struct Boastful(TcpTransport);
+struct UnlimitedTcp(TcpTransport);
 
 #[async_trait]
-impl Transport for Boastful {
+impl Transport for UnlimitedTcp {
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
         self.0.connect(address).await
     }
@@ -160,7 +160,7 @@ impl Scene {
         let replica =
             builder.registry(|kinds| kinds.with::<Garden>()).bootstrap([address]).await.expect("a server");
         let client =
-            Atomix::builder().transport(transport).session_timeout(PATIENCE).operation_timeout(PATIENCE);
+            Atomix::builder().transport(transport).session_timeout(TIMEOUT).operation_timeout(TIMEOUT);
         let client = client.connect([address]).await.expect("a client");
         let session = client.session().await.expect("a session");
         let garden = Handle::open(&session, "/garden", &Tree::Leaf, Sharing::Shared).await.expect("opened");
@@ -255,7 +255,7 @@ async fn a_transport_with_longer_frames_carries_longer_replies() {
 
 #[tokio::test]
 async fn a_client_gives_up_a_reply_at_which_the_server_closes_each_link() {
-    let scene = Scene::over(Arc::new(Boastful(TcpTransport::default()))).await;
+    let scene = Scene::over(Arc::new(UnlimitedTcp(TcpTransport::default()))).await;
     let calls = [3, 5_000_000, 3].map(|bytes| scene.garden.command(&Drain(bytes)));
     let mut effects = Vec::new();
     for call in calls {

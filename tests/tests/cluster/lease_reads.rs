@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// Long, so that a lease outlasts whatever the machine is busy with between two lines of a test.
 const ELECTION: (Duration, Duration) = (Duration::from_secs(4), Duration::from_secs(5));
 /// A reader without an answer for so long gets none.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Two servers and a map with one value in it: neither is a majority.
 async fn pair(lease: Duration) -> (Replica, Replica, Map) {
@@ -41,18 +41,18 @@ async fn under_a_lease_a_read_needs_no_majority() {
     let (leader, follower, map) = pair(ELECTION.0).await;
     assert_eq!(timeout(LIMIT, map.get("one")).await.expect("in time").expect("answered"), Some(1));
     drop(follower);
-    let read = timeout(PATIENCE, map.get("one")).await;
+    let read = timeout(TIMEOUT, map.get("one")).await;
     assert_eq!(read.expect("the lease is long enough").expect("answered"), Some(1));
-    let written = timeout(PATIENCE, map.put("one", &2)).await;
+    let written = timeout(TIMEOUT, map.put("one", &2)).await;
     assert!(written.is_err(), "no majority, no write: {written:?}");
     drop(leader);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_lease_it_needs_one() {
+async fn without_a_lease_a_read_needs_a_majority() {
     let (leader, follower, map) = pair(Duration::ZERO).await;
     drop(follower);
-    let read = timeout(PATIENCE, map.get("one")).await;
+    let read = timeout(TIMEOUT, map.get("one")).await;
     assert!(read.is_err(), "{read:?}");
     drop(leader);
 }

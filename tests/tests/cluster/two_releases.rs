@@ -76,7 +76,7 @@ where
 }
 
 #[tokio::test]
-async fn each_reads_what_the_other_wrote() {
+async fn each_release_reads_what_the_other_wrote() {
     let mut cluster = Cluster::in_memory(3).await;
     let mut id = 0;
     for upgraded in 0..=3 {
@@ -97,7 +97,7 @@ async fn each_reads_what_the_other_wrote() {
 
 /// The first release has no such variant: it can't read this order, and reads all others.
 #[tokio::test]
-async fn what_only_one_release_knows_is_an_error_of_that_entry() {
+async fn a_value_that_only_one_release_knows_is_an_error_of_that_entry() {
     let cluster = Cluster::in_memory(1).await;
     let old = orders::<first::Order>(&cluster, 0).await;
     let new = orders::<second::Order>(&cluster, 0).await;

@@ -79,7 +79,7 @@ async fn replica() -> Replica {
 }
 
 #[tokio::test]
-async fn it_stands_beside_those_that_come_with_atomix() {
+async fn an_own_resource_works_beside_those_of_atomix() {
     let replica = replica().await;
     let atomix = replica.atomix();
     let tally: Tally = atomix.get("/tally").await.expect("it opens");

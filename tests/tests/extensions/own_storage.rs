@@ -21,14 +21,14 @@ const FULL: u8 = 3;
 
 /// What a test does to a disk, and sees of it.
 #[derive(Clone, Default)]
-struct Hand {
+struct DiskControl {
     state: Arc<AtomicU8>,
     /// Calls after one that failed for good.
     afterwards: Arc<AtomicU32>,
     failed: Arc<AtomicU32>,
 }
 
-impl Hand {
+impl DiskControl {
     fn set(&self, state: u8) {
         self.state.store(state, Ordering::Relaxed);
     }
@@ -57,7 +57,7 @@ impl Hand {
 #[derive(Default)]
 struct Disk {
     storage: MemoryStorage,
-    hand: Hand,
+    hand: DiskControl,
 }
 
 impl Storage for Disk {
@@ -98,7 +98,7 @@ impl Storage for Disk {
 struct Cluster {
     network: Arc<MemoryNetwork>,
     addresses: Vec<String>,
-    hands: Vec<Hand>,
+    hands: Vec<DiskControl>,
     replicas: Vec<Replica>,
 }
 
@@ -226,7 +226,7 @@ async fn full_disks_refuse_commands_and_answer_queries_and_come_back_by_themselv
 }
 
 #[tokio::test]
-async fn what_finds_no_room_at_all_is_written_when_there_is_some_again() {
+async fn a_write_to_a_full_disk_is_done_when_there_is_room_again() {
     let cluster = Cluster::start(1).await;
     let map = cluster.client().await;
     map.put("before", &1).await.expect("done");

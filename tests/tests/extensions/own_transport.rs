@@ -10,13 +10,13 @@ use atomix_transport::{Connection, FrameSender, Listener, MemoryNetwork, Transpo
 use bytes::Bytes;
 
 #[derive(Default)]
-struct Counting {
+struct CountingTransport {
     network: MemoryNetwork,
     frames: Arc<AtomicUsize>,
 }
 
 #[async_trait]
-impl Transport for Counting {
+impl Transport for CountingTransport {
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
         let connection = self.network.connect(address).await?;
         let sender = Box::new(CountingSender { sender: connection.sender, frames: self.frames.clone() });
@@ -43,7 +43,7 @@ impl FrameSender for CountingSender {
 
 #[tokio::test]
 async fn everything_goes_through_it() {
-    let transport = Counting::default();
+    let transport = CountingTransport::default();
     let frames = transport.frames.clone();
     let cluster = Cluster::over(Arc::new(transport), 3).await;
     let client = cluster.client().await.expect("connected");

@@ -45,7 +45,7 @@ release!(first, 1, divide);
 release!(second, 2, divide_if_possible);
 
 #[tokio::test]
-async fn it_stays_stopped_until_it_is_resumed_and_has_done_nothing_meanwhile() {
+async fn a_stopped_resource_does_nothing_until_it_is_resumed() {
     for servers in [1, 3] {
         let mut cluster = Cluster::hosting(|registry| registry.with::<first::Share>(), servers).await;
         let atomix = cluster.client().await.expect("it connects");

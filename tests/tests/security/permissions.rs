@@ -29,13 +29,13 @@ impl Seat {
 }
 
 /// One server. Each right has a client of its name, with that right below `/a`.
-struct Secured {
+struct TlsServer {
     replica: Replica,
     authority: Authority,
     network: Arc<MemoryNetwork>,
 }
 
-impl Secured {
+impl TlsServer {
     async fn start(log_rate: u64) -> Test<Self> {
         let authority = Authority::new("test", Validity::days(1))?;
         let network = Arc::new(MemoryNetwork::new());
@@ -50,7 +50,7 @@ impl Secured {
         for right in Right::ALL {
             permissions.add(right.name(), &[right], "/a").await?;
         }
-        Ok(Secured { replica, authority, network })
+        Ok(TlsServer { replica, authority, network })
     }
 
     fn builder(&self, files: TlsFiles) -> AtomixBuilder {
@@ -70,7 +70,7 @@ fn forbidden<T, E: std::fmt::Display>(result: Result<T, E>) {
 
 #[tokio::test]
 async fn a_reader_follows_data_that_only_a_writer_changes() -> Test {
-    let cluster = Secured::start(1 << 30).await?;
+    let cluster = TlsServer::start(1 << 30).await?;
     let (reader, writer) = (cluster.client("read").await?, cluster.client("write").await?);
     forbidden(reader.map::<String, u32>("/a/map").await);
     forbidden(writer.map::<String, u32>("/ab").await);
@@ -105,7 +105,7 @@ async fn a_reader_follows_data_that_only_a_writer_changes() -> Test {
 
 #[tokio::test]
 async fn only_an_owner_holds_something() -> Test {
-    let cluster = Secured::start(1 << 30).await?;
+    let cluster = TlsServer::start(1 << 30).await?;
     let (owner, writer) = (cluster.client("own").await?, cluster.client("write").await?);
     let guard = owner.lock("/a/lock").await?.lock().await?;
     forbidden(writer.lock("/a/lock").await?.try_lock().await);
@@ -134,7 +134,7 @@ async fn only_an_owner_holds_something() -> Test {
 
 #[tokio::test]
 async fn a_client_that_loses_one_right_recovers_with_the_others() -> Test {
-    let cluster = Secured::start(1 << 30).await?;
+    let cluster = TlsServer::start(1 << 30).await?;
     let permissions = cluster.replica.atomix().permissions().await?;
     let token = new_token()?;
     let without_certificate = || cluster.builder(TlsFiles::from_pem(cluster.authority.certificate_pem()));
@@ -156,7 +156,7 @@ async fn a_client_that_loses_one_right_recovers_with_the_others() -> Test {
 
 #[tokio::test]
 async fn a_client_above_its_rate_still_releases_its_lock() -> Test {
-    let cluster = Secured::start(2_000).await?;
+    let cluster = TlsServer::start(2_000).await?;
     let client = cluster.client("manage").await?;
     let guard = client.lock("/a/lock").await?.lock().await?;
     let map = client.map::<String, String>("/a/map").await?;
@@ -169,7 +169,7 @@ async fn a_client_above_its_rate_still_releases_its_lock() -> Test {
 
 #[tokio::test]
 async fn a_reader_creates_no_map_and_no_own_resource_behind_a_deletion() -> Test {
-    let cluster = Secured::start(1 << 30).await?;
+    let cluster = TlsServer::start(1 << 30).await?;
     let (manager, reader) = (cluster.client("manage").await?, cluster.client("read").await?);
     for _ in 0..10 {
         manager.map::<String, u32>("/a/map").await?;
@@ -189,7 +189,7 @@ async fn a_reader_creates_no_map_and_no_own_resource_behind_a_deletion() -> Test
 
 #[tokio::test]
 async fn the_own_client_of_a_joining_replica_waits_until_its_server_is_a_member() -> Test {
-    let cluster = Secured::start(1 << 30).await?;
+    let cluster = TlsServer::start(1 << 30).await?;
     let files = cluster.authority.server(&["second:1"], Validity::days(1))?.files();
     let stranger = cluster.builder(files.clone()).connect([SERVER]).await;
     assert_eq!(stranger.err(), Some(Error::Denied(Denial::NotAMember)));

@@ -19,12 +19,12 @@ const SERVER: &str = "server:1";
 
 /// A network that keeps what is sent on the connections that were dialled through it.
 #[derive(Clone, Default)]
-struct Recorded {
+struct RecordingNetwork {
     network: Arc<MemoryNetwork>,
     sent: Arc<Mutex<Vec<Bytes>>>,
 }
 
-impl Recorded {
+impl RecordingNetwork {
     fn has_carried(&self, token: &AccessToken) -> bool {
         let sent = self.sent.lock().expect("no panic");
         let secret = token.expose().as_bytes();
@@ -42,10 +42,13 @@ impl Recorded {
 }
 
 #[async_trait]
-impl Transport for Recorded {
+impl Transport for RecordingNetwork {
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
         let connection = self.network.connect(address).await?;
-        Ok(Connection { sender: Box::new(Recording(connection.sender, self.sent.clone())), ..connection })
+        Ok(Connection {
+            sender: Box::new(RecordingSender(connection.sender, self.sent.clone())),
+            ..connection
+        })
     }
 
     async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
@@ -53,10 +56,10 @@ impl Transport for Recorded {
     }
 }
 
-struct Recording(Box<dyn FrameSender>, Arc<Mutex<Vec<Bytes>>>);
+struct RecordingSender(Box<dyn FrameSender>, Arc<Mutex<Vec<Bytes>>>);
 
 #[async_trait]
-impl FrameSender for Recording {
+impl FrameSender for RecordingSender {
     async fn send(&mut self, frames: &mut Vec<Bytes>) -> Result<(), TransportError> {
         self.1.lock().expect("no panic").extend(frames.iter().cloned());
         self.0.send(frames).await
@@ -65,7 +68,7 @@ impl FrameSender for Recording {
 
 #[tokio::test]
 async fn a_token_does_not_leave_for_a_server_with_tls_when_the_ca_is_forgotten() -> Test {
-    let network = Recorded::default();
+    let network = RecordingNetwork::default();
     let token = new_token()?;
     let files = Authority::new("test", Validity::days(1))?.server(&[SERVER], Validity::days(1))?.files();
     let _server = network.replica(SERVER).tls(files).bootstrap([SERVER]).await?;
@@ -83,7 +86,7 @@ async fn a_token_does_not_leave_for_a_server_with_tls_when_the_ca_is_forgotten()
 
 #[tokio::test]
 async fn a_token_does_not_leave_for_another_program() -> Test {
-    let network = Recorded::default();
+    let network = RecordingNetwork::default();
     let token = new_token()?;
     // A client dials a host name several times, and this program answers once.
     let mut listener = network.listen("127.0.0.1:1").await?;
@@ -103,7 +106,7 @@ async fn a_token_does_not_leave_for_another_program() -> Test {
 
 #[tokio::test]
 async fn an_earlier_server_without_tls_gets_the_token_first_on_a_second_connection() -> Test {
-    let network = Recorded::default();
+    let network = RecordingNetwork::default();
     let token = new_token()?;
     let mut listener = network.listen(SERVER).await?;
     let transport = network.with_token(&token).transport()?;
@@ -122,7 +125,7 @@ async fn an_earlier_server_without_tls_gets_the_token_first_on_a_second_connecti
 
 #[tokio::test]
 async fn without_tls_a_token_serves_clients_and_joining_servers() -> Test {
-    let network = Recorded::default();
+    let network = RecordingNetwork::default();
     let token = new_token()?;
     let first = network.replica(SERVER).bootstrap([SERVER]).await?;
     first.atomix().permissions().await?.add_token("operator", &token).await?;

@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 /// A locked file, which is removed when this value is dropped. The lock ends with the process, so an unlocked
 /// file is the leftover of a process that was killed.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct LockedFile {
     pub(super) file: File,
     pub(super) path: PathBuf,
 }
 
-impl Held {
+impl LockedFile {
     /// Creates a file that only its owner can read. Returns `None` if the name is taken.
-    pub(super) fn create(path: PathBuf) -> io::Result<Option<Held>> {
+    pub(super) fn create(path: PathBuf) -> io::Result<Option<LockedFile>> {
         let file = match File::options().read(true).write(true).create_new(true).mode(0o600).open(&path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(None),
             file => file?,
@@ -23,7 +23,7 @@ impl Held {
         // Another process may take the file for a leftover until it is locked. If the file system has no
         // locks, no process removes leftovers.
         let is_taken = matches!(file.try_lock(), Err(TryLockError::WouldBlock)) || !is_at(&file, &path);
-        Ok((!is_taken).then(|| Held { file, path }))
+        Ok((!is_taken).then(|| LockedFile { file, path }))
     }
 
     /// Removes a file unless a process holds it. A leftover that this user can't open stays.
@@ -32,7 +32,7 @@ impl Held {
             && let Ok(file) = File::options().write(true).open(path)
             && file.try_lock().is_ok()
         {
-            drop(Held { file, path: path.into() });
+            drop(LockedFile { file, path: path.into() });
         }
     }
 
@@ -45,7 +45,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for LockedFile {
     fn drop(&mut self) {
         self.remove();
     }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::format;
-use super::locked_file::Held;
+use super::locked_file::LockedFile;
 use super::target::{Saved, Target};
 use crate::{Address, Atomix, Consistency, Error, Index, ResourceError};
 
@@ -47,7 +47,7 @@ impl Fault {
 
 /// Removes a draft when its future is dropped. A thread that waits for the disk may still have the draft
 /// open.
-struct Discard(Arc<Held>);
+struct Discard(Arc<LockedFile>);
 
 impl Drop for Discard {
     fn drop(&mut self) {
@@ -100,10 +100,10 @@ impl Atomix {
     async fn save(&self, file: &Path) -> Result<Saved, Fault> {
         let (options, transport) = self.reach();
         let path = file.to_owned();
-        let patience = options.connect_timeout;
+        let limit = options.connect_timeout;
         // The target is read before the query. So a backup that it has now and that reaches further is of
         // another history.
-        let target = Arc::new(blocking(move || Target::new(&path, patience)).await?);
+        let target = Arc::new(blocking(move || Target::new(&path, limit)).await?);
         let through = self.acknowledged().await.map_err(Fault::Cluster)?;
         let mut listed = Vec::new();
         for server in &options.servers {

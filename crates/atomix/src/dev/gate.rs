@@ -48,11 +48,11 @@ struct State {
 
 /// The gate of one server, from its start to its end.
 #[derive(Debug)]
-pub(super) struct Gate(Gated);
+pub(super) struct Gate(ServerSide);
 
 /// The server's side of a [`Gate`].
 #[derive(Clone, Debug)]
-struct Gated {
+struct ServerSide {
     network: Network,
     host: Arc<dyn Host>,
     state: watch::Sender<State>,
@@ -62,12 +62,12 @@ struct Gated {
 }
 
 // Its state is replaced as a whole, so a panic can't leave a part of a change.
-impl RefUnwindSafe for Gated {}
+impl RefUnwindSafe for ServerSide {}
 
 impl Gate {
     pub(super) fn new(network: Network, host: Arc<dyn Host>) -> Self {
         let state = watch::Sender::new(State { condition: Condition::Healthy, since: host.now() });
-        Gate(Gated { network, host, state, users: watch::Sender::new(()) })
+        Gate(ServerSide { network, host, state, users: watch::Sender::new(()) })
     }
 
     pub(super) fn transport(&self) -> Arc<dyn Transport> {
@@ -104,7 +104,7 @@ impl Drop for Gate {
     }
 }
 
-impl Host for Gated {
+impl Host for ServerSide {
     /// A frozen server sees its clock stand still, so none of its timeouts passes.
     fn now(&self) -> LocalTime {
         let state = self.state.borrow();
@@ -124,13 +124,13 @@ impl Host for Gated {
     }
 
     fn spawn(&self, name: &str, work: Box<dyn Blocking>) -> io::Result<Waker> {
-        let work = Behind { inner: work, door: self.door(), _user: Some(self.users.subscribe()) };
+        let work = BehindGate { inner: work, door: self.door(), _user: Some(self.users.subscribe()) };
         self.host.spawn(name, Box::new(work))
     }
 }
 
 #[async_trait]
-impl Transport for Gated {
+impl Transport for ServerSide {
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
         let mut door = self.door();
         door.opened().await?;
@@ -139,7 +139,7 @@ impl Transport for Gated {
 
     async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
         let inner = self.network.0.listen(address).await?;
-        Ok(Box::new(Behind { inner, door: self.door(), _user: Some(self.users.subscribe()) }))
+        Ok(Box::new(BehindGate { inner, door: self.door(), _user: Some(self.users.subscribe()) }))
     }
 
     fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {
@@ -157,11 +157,11 @@ impl Transport for Gated {
     /// A bus of the server's own client listens for as long as the program keeps it. So [`Gate::released`]
     /// must not wait for it.
     fn between_clients(&self) -> Option<Arc<dyn Transport>> {
-        Some(Arc::new(Gated { users: watch::Sender::new(()), ..self.clone() }))
+        Some(Arc::new(ServerSide { users: watch::Sender::new(()), ..self.clone() }))
     }
 }
 
-impl Gated {
+impl ServerSide {
     fn door(&self) -> Door {
         Door(self.state.subscribe())
     }
@@ -189,21 +189,21 @@ impl Door {
     }
 
     fn guard(&self, connection: Connection) -> Connection {
-        let sender = Box::new(Behind { inner: connection.sender, door: self.clone(), _user: None });
-        let receiver = Box::new(Behind { inner: connection.receiver, door: self.clone(), _user: None });
+        let sender = Box::new(BehindGate { inner: connection.sender, door: self.clone(), _user: None });
+        let receiver = Box::new(BehindGate { inner: connection.receiver, door: self.clone(), _user: None });
         Connection { sender, receiver, ..connection }
     }
 }
 
 /// A thread, a listener or a half of a connection, behind the gate.
-struct Behind<T: ?Sized> {
+struct BehindGate<T: ?Sized> {
     inner: Box<T>,
     door: Door,
     /// Dropped after `inner`.
     _user: Option<watch::Receiver<()>>,
 }
 
-impl Blocking for Behind<dyn Blocking> {
+impl Blocking for BehindGate<dyn Blocking> {
     fn step(&mut self) -> Step {
         let condition = self.door.0.borrow().condition;
         match condition {
@@ -215,7 +215,7 @@ impl Blocking for Behind<dyn Blocking> {
 }
 
 #[async_trait]
-impl Listener for Behind<dyn Listener> {
+impl Listener for BehindGate<dyn Listener> {
     async fn accept(&mut self) -> Result<Connection, TransportError> {
         Ok(self.door.guard(self.inner.accept().await?))
     }
@@ -230,7 +230,7 @@ impl Listener for Behind<dyn Listener> {
 }
 
 #[async_trait]
-impl FrameSender for Behind<dyn FrameSender> {
+impl FrameSender for BehindGate<dyn FrameSender> {
     async fn send(&mut self, frames: &mut Vec<Bytes>) -> Result<(), TransportError> {
         self.door.opened().await?;
         self.inner.send(frames).await
@@ -238,7 +238,7 @@ impl FrameSender for Behind<dyn FrameSender> {
 }
 
 #[async_trait]
-impl FrameReceiver for Behind<dyn FrameReceiver> {
+impl FrameReceiver for BehindGate<dyn FrameReceiver> {
     async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
         loop {
             self.door.opened().await?;

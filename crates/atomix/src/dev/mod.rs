@@ -18,7 +18,7 @@ use self::ports::Port;
 use crate::{Address, Atomix, AtomixBuilder, Error, Host, NotDone, Replica, ResourceError, Status};
 
 /// Longest wait for a leader.
-const PATIENCE: Duration = Duration::from_secs(30);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time between two looks for a leader.
 const POLL: Duration = Duration::from_millis(10);
 /// Time between two heartbeats of a single server in virtual time.
@@ -62,16 +62,17 @@ pub struct Cluster {
 struct Server {
     port: Port,
     memory: MemoryStorage,
-    running: Option<Running>,
+    running: Option<Instance>,
 }
 
+/// A server from one start to its end.
 #[derive(Debug)]
-struct Running {
+struct Instance {
     replica: Replica,
     gate: Gate,
 }
 
-impl Running {
+impl Instance {
     async fn shutdown(self) -> Result<(), Error> {
         // A frozen server could not finish its writes.
         if self.gate.condition() == Condition::Frozen {
@@ -119,7 +120,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::Unreachable`] after 30 seconds.
     pub async fn leader(&self) -> Result<usize, Error> {
-        let give_up = Instant::now() + PATIENCE;
+        let give_up = Instant::now() + LEADER_TIMEOUT;
         while Instant::now() < give_up {
             let statuses = Vec::from_iter(self.servers.iter().map(|server| {
                 let running = server.running.as_ref()?;
@@ -164,7 +165,7 @@ impl Cluster {
     /// If there is no such server.
     pub async fn kill(&mut self, server: usize) -> Result<(), Error> {
         self.check(server)?;
-        if let Some(Running { replica, gate }) = self.servers[server].running.take() {
+        if let Some(Instance { replica, gate }) = self.servers[server].running.take() {
             gate.set(Condition::Killed);
             drop(replica);
             gate.released().await;
@@ -237,7 +238,7 @@ impl Cluster {
             Some(directory) => builder.data_dir(directory.join(format!("server-{server}"))),
             None => builder.storage(Box::new(self.servers[server].memory.clone())),
         };
-        self.servers[server].running = Some(Running { replica: builder.bootstrap(addresses).await?, gate });
+        self.servers[server].running = Some(Instance { replica: builder.bootstrap(addresses).await?, gate });
         Ok(())
     }
 
@@ -247,7 +248,7 @@ impl Cluster {
     /// The reason, if a server had stopped by itself.
     pub async fn shutdown(self) -> Result<(), Error> {
         let stopping: JoinSet<_> =
-            self.servers.into_iter().filter_map(|server| server.running).map(Running::shutdown).collect();
+            self.servers.into_iter().filter_map(|server| server.running).map(Instance::shutdown).collect();
         stopping.join_all().await.into_iter().collect()
     }
 

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand, value_parser};
 
 pub(crate) use super::values::rights;
 use super::values::server_name;
-use super::{Cluster, ClusterLook};
+use super::{Cluster, ClusterQuery};
 
 /// How a client proves its name. The module `credentials` reads the variables, because an empty one counts as
 /// unset.
@@ -61,7 +61,7 @@ Examples:
     #[command(after_help = "Example:\n  atomix permit remove billing own /billing")]
     Remove(Rules),
     /// Prints all rules, and the ids of all tokens
-    List(ClusterLook),
+    List(ClusterQuery),
     /// Removes all rules, so that every client may do everything. Tokens stay
     Clear(Cluster),
     /// Creates or removes a token
@@ -85,7 +85,7 @@ pub(crate) enum PermitToken {
         /// Id of the token, as `atomix permit list` prints it
         id: u64,
         #[command(flatten)]
-        guarded: Guarded,
+        guarded: LockoutGuard,
     },
 }
 
@@ -103,12 +103,12 @@ pub(crate) struct Rules {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(crate) prefix: String,
     #[command(flatten)]
-    pub(crate) guarded: Guarded,
+    pub(crate) guarded: LockoutGuard,
 }
 
 /// A change that could lock all managers out.
 #[derive(Debug, Args)]
-pub(crate) struct Guarded {
+pub(crate) struct LockoutGuard {
     /// Make the change even if no manager has a token afterwards
     #[arg(long)]
     pub(crate) force: bool,
@@ -147,20 +147,20 @@ pub(crate) enum Cert {
         #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
         host: Vec<String>,
         #[command(flatten)]
-        issuing: Issuing,
+        options: CertificateOptions,
     },
     /// Issues or renews the certificate of a client: NAME.pem and NAME.key
     Client {
         /// Name under which rules know the client
         name: String,
         #[command(flatten)]
-        issuing: Issuing,
+        options: CertificateOptions,
     },
 }
 
 /// Settings of a new certificate.
 #[derive(Debug, Args)]
-pub(crate) struct Issuing {
+pub(crate) struct CertificateOptions {
     /// Directory with ca.pem and ca.key
     #[arg(long, value_name = "DIRECTORY", default_value = ".")]
     pub(crate) dir: PathBuf,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::values::duration;
-use super::{At, Look};
+use super::{At, ResourceQuery};
 
 /// A command that runs while this process holds a lock, a permit, a leadership or a membership.
 #[derive(Debug, Args)]
@@ -28,7 +28,7 @@ pub(crate) struct Job {
 
 /// How long to wait for a grant.
 #[derive(Debug, Args)]
-pub(crate) struct Patience {
+pub(crate) struct WaitLimit {
     /// Wait at most this long
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) wait: Option<Duration>,
@@ -37,7 +37,7 @@ pub(crate) struct Patience {
     pub(crate) no_wait: bool,
 }
 
-impl Patience {
+impl WaitLimit {
     /// Returns the longest wait, if there is a limit.
     pub(crate) fn limit(&self) -> Option<Duration> {
         if self.no_wait { Some(Duration::ZERO) } else { self.wait }
@@ -83,7 +83,7 @@ smaller than an earlier one.")]
         #[arg(long)]
         shared: bool,
         #[command(flatten)]
-        patience: Patience,
+        wait: WaitLimit,
         #[command(flatten)]
         job: Job,
     },
@@ -94,7 +94,7 @@ Examples:
   atomix lock status /jobs/nightly --json --cluster 127.0.0.1:8701
 
 A lock that no program uses is free. This command does not create it.")]
-    Status(Look),
+    Status(ResourceQuery),
 }
 
 #[derive(Debug, Subcommand)]
@@ -122,7 +122,7 @@ On all machines together, at most as many commands run as there are permits. All
         #[arg(long, value_name = "NUMBER", default_value = "1", value_parser = clap::value_parser!(u32).range(1..))]
         take: u32,
         #[command(flatten)]
-        patience: Patience,
+        wait: WaitLimit,
         #[command(flatten)]
         job: Job,
     },
@@ -150,7 +150,7 @@ Examples:
   atomix semaphore status /downloads --json --cluster 127.0.0.1:8701
 
 Prints `unused` (with --json: null) if no program has the semaphore open, and its number was never set. Names at most 100 holders.")]
-    Status(Look),
+    Status(ResourceQuery),
 }
 
 #[derive(Debug, Subcommand)]
@@ -184,7 +184,7 @@ Examples:
   atomix election status /services/scheduler --json --cluster 127.0.0.1:8701
 
 This command does not create the election.")]
-    Status(Look),
+    Status(ResourceQuery),
 }
 
 #[derive(Debug, Subcommand)]
@@ -223,9 +223,9 @@ id while this command runs, this command is ended.")]
         job: Job,
     },
     /// Prints the members
-    List(Look),
+    List(ResourceQuery),
     /// Prints each change of the members
-    Watch(Look),
+    Watch(ResourceQuery),
     /// Removes a member, dead or alive
     Remove {
         #[command(flatten)]
@@ -246,7 +246,7 @@ Prints the number of the round, which is the same for all parties, and marks the
 if another party leaves before all have arrived. Then all parties must arrive again.")]
     Wait {
         #[command(flatten)]
-        look: Look,
+        look: ResourceQuery,
         /// Number of parties
         #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..=1_024))]
         parties: u32,
@@ -291,5 +291,5 @@ pub(crate) enum Latch {
         wait: Option<Duration>,
     },
     /// Prints the remaining count
-    Status(Look),
+    Status(ResourceQuery),
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::values::duration;
-use super::{At, Look};
+use super::{At, ResourceQuery};
 
 /// A key of a map or multimap.
 #[derive(Debug, Args)]
@@ -93,7 +93,7 @@ Examples:
 With --json, each line is an object with key and value.")]
     List {
         #[command(flatten)]
-        look: Look,
+        look: ResourceQuery,
         /// Only keys that begin with this text
         #[arg(long, value_name = "TEXT")]
         prefix: Option<String>,
@@ -112,7 +112,7 @@ Each change is printed once, even if servers fail. SIGINT ends the watch. It exi
 changes came faster than they could be printed.")]
     Watch {
         #[command(flatten)]
-        look: Look,
+        look: ResourceQuery,
         /// Only this key
         key: Option<String>,
         /// Print the present entries first
@@ -158,11 +158,11 @@ pub(crate) enum Set {
     /// Exits with 0 if a value is present, and with 1 if not
     Contains(SetValue),
     /// Prints all values in their order, one a line
-    List(Look),
+    List(ResourceQuery),
     /// Prints every change from now on, one a line: its kind (added, removed, cleared), a tab, and the value
     Watch {
         #[command(flatten)]
-        look: Look,
+        look: ResourceQuery,
         /// Print the present values first, as lines of the kind `current`
         #[arg(long)]
         current: bool,
@@ -199,7 +199,7 @@ pub(crate) enum MultiMap {
         value: Option<String>,
     },
     /// Prints all keys with their values, one pair a line, a tab between them
-    List(Look),
+    List(ResourceQuery),
 }
 
 #[derive(Debug, Subcommand)]
@@ -210,7 +210,7 @@ Examples:
   atomix value watch /leader --cluster 127.0.0.1:8701")]
 pub(crate) enum Value {
     /// Prints the value; exits with 1 if there is none
-    Get(Look),
+    Get(ResourceQuery),
     /// Sets the value; without --ttl, prints the previous value, if any
     Set {
         #[command(flatten)]
@@ -222,7 +222,7 @@ pub(crate) enum Value {
     /// Removes the value
     Clear(At),
     /// Prints the value now and after each change, one a line: `value`, a tab, and the value; or `none`
-    Watch(Look),
+    Watch(ResourceQuery),
 }
 
 #[derive(Debug, Subcommand)]
@@ -277,15 +277,15 @@ pub(crate) enum Queue {
     /// Adds an item at the end
     Push(ValueAt),
     /// Removes the first item and prints it; exits with 1 if there is none
-    Pop(Look),
+    Pop(ResourceQuery),
     /// Prints the first item; exits with 1 if there is none
-    Peek(Look),
+    Peek(ResourceQuery),
     /// Prints the number of items
-    Status(Look),
+    Status(ResourceQuery),
     /// Removes all items, except dead tasks and those that a client has taken and not finished
-    Clear(Look),
+    Clear(ResourceQuery),
     /// Prints every change from now on, one a line: its kind (added, removed), a tab, and the item
-    Watch(Look),
+    Watch(ResourceQuery),
 }
 
 #[derive(Debug, Subcommand)]
@@ -317,5 +317,5 @@ Example:
 
 Text is printed with tabs, newlines and backslashes escaped. Messages of other types are printed as JSON. A line on standard error reports when
 the subscription has begun. If more than 5,000 messages or 8 MiB wait for this client, it loses its subscription, and exits with 1.")]
-    Follow(Look),
+    Follow(ResourceQuery),
 }

@@ -4,7 +4,7 @@ use atomix::MemberKind;
 use clap::{Args, Subcommand};
 
 use super::values::{address, kind};
-use super::{Cluster, ClusterLook};
+use super::{Cluster, ClusterQuery};
 
 /// Kinds that have the log.
 const WITH_LOG: [MemberKind; 2] = [MemberKind::Voter, MemberKind::Learner];
@@ -32,7 +32,7 @@ Examples:
   atomix member list --json --cluster 127.0.0.1:8701
 
 `behind` is the number of entries of the leader's log that are not durable on the server.")]
-    List(ClusterLook),
+    List(ClusterQuery),
     /// Prints how many failures the cluster would tolerate after a change
     Plan(MemberPlan),
     /// Adds a running server, and gives it a vote once it has caught up
@@ -49,7 +49,7 @@ it needs an empty data directory.")]
         #[arg(required = true, value_name = "ID")]
         servers: Vec<u64>,
         #[command(flatten)]
-        making: Making,
+        options: ChangeOptions,
     },
     /// Makes a learner that has caught up a voter, or a reserve member a learner
     #[command(after_help = "\
@@ -66,7 +66,7 @@ The leader refuses a learner that has not caught up with the log.")]
         #[arg(long, value_name = "KIND", default_value = "voter", value_parser = kind(&WITH_LOG))]
         to: MemberKind,
         #[command(flatten)]
-        making: Making,
+        options: ChangeOptions,
     },
     /// Removes the vote of a member, or also its log
     #[command(after_help = "\
@@ -80,7 +80,7 @@ Example:
         #[arg(long, value_name = "KIND", default_value = "learner", value_parser = kind(&WITHOUT_VOTE))]
         to: MemberKind,
         #[command(flatten)]
-        making: Making,
+        options: ChangeOptions,
     },
     /// Transfers the leadership to another voter
     #[command(after_help = "\
@@ -94,7 +94,7 @@ Without an id, the leader chooses the voter. Commands in flight wait for the new
         #[arg(value_name = "ID")]
         server: Option<u64>,
         #[command(flatten)]
-        look: ClusterLook,
+        look: ClusterQuery,
     },
 }
 
@@ -102,18 +102,18 @@ impl Member {
     pub(crate) fn cluster(&self) -> &Cluster {
         match self {
             Member::List(look) | Member::Transfer { look, .. } => &look.cluster,
-            Member::Plan(MemberPlan { making, .. })
-            | Member::Add(MemberAdd { making, .. })
-            | Member::Remove { making, .. }
-            | Member::Promote { making, .. }
-            | Member::Demote { making, .. } => &making.cluster,
+            Member::Plan(MemberPlan { options, .. })
+            | Member::Add(MemberAdd { options, .. })
+            | Member::Remove { options, .. }
+            | Member::Promote { options, .. }
+            | Member::Demote { options, .. } => &options.cluster,
         }
     }
 }
 
 /// Options of all commands that make a change.
 #[derive(Debug, Args)]
-pub(crate) struct Making {
+pub(crate) struct ChangeOptions {
     /// Make the change only if the configuration has this index [default: the index that the command reads]
     #[arg(long, value_name = "INDEX")]
     pub(crate) expected: Option<u64>,
@@ -153,7 +153,7 @@ pub(crate) struct MemberPlan {
     #[arg(long, value_name = "KIND", default_value = "learner", requires = "demote", value_parser = kind(&WITHOUT_VOTE))]
     pub(crate) to: MemberKind,
     #[command(flatten)]
-    pub(crate) making: Making,
+    pub(crate) options: ChangeOptions,
 }
 
 /// A server to add.
@@ -187,5 +187,5 @@ pub(crate) struct MemberAdd {
     #[arg(long, value_name = "ID")]
     pub(crate) replace: Option<u64>,
     #[command(flatten)]
-    pub(crate) making: Making,
+    pub(crate) options: ChangeOptions,
 }

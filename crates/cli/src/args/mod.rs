@@ -204,7 +204,7 @@ Examples:
   atomix status --json --cluster 127.0.0.1:8701
 
 Queries the servers in --cluster and all members that they know. Exits with 3 if none answers, and with 1 if they refuse this client.")]
-    Status(ClusterLook),
+    Status(ClusterQuery),
     /// Checks or prints the data directory of a stopped server
     #[command(subcommand)]
     Log(Log),
@@ -271,7 +271,7 @@ pub(crate) struct At {
 
 /// A resource to print.
 #[derive(Debug, Args)]
-pub(crate) struct Look {
+pub(crate) struct ResourceQuery {
     #[command(flatten)]
     pub(crate) at: At,
     /// Print JSON
@@ -281,7 +281,7 @@ pub(crate) struct Look {
 
 /// A cluster to print.
 #[derive(Debug, Args)]
-pub(crate) struct ClusterLook {
+pub(crate) struct ClusterQuery {
     #[command(flatten)]
     pub(crate) cluster: Cluster,
     /// Print JSON

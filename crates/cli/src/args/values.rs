@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_is_wanted() {
+    fn an_address_is_one_host_with_a_port() {
         for right in ["127.0.0.1:8701", "[::1]:8701", "server-1.example.org:8701", "127.0.0.1:0"] {
             assert_eq!(address(right), Ok(right.into()));
             assert_eq!(address(&format!(" {right} ")), Ok(right.into()));

@@ -59,11 +59,11 @@ pub(crate) async fn with_client<T>(
         connected = connect(cluster, TIMEOUT, recovers) => connected?,
         failure = &mut parent_ended => return Err(failure),
     };
-    let (result, patience) = tokio::select! {
+    let (result, limit) = tokio::select! {
         result = command(&atomix) => (explained(&atomix, result), cluster.timeout),
         failure = &mut parent_ended => (Err(failure), COURTESY),
     };
-    close(&atomix, patience).await;
+    close(&atomix, limit).await;
     result
 }
 

@@ -41,18 +41,18 @@ impl Write {
 }
 
 /// The guarded resource. It serves until this is dropped.
-pub(super) struct Guarded {
+pub(super) struct FencedStore {
     pub(super) port: u16,
     serving: Tasks<Write>,
 }
 
-impl Guarded {
+impl FencedStore {
     pub(super) async fn start() -> io::Result<Self> {
         let socket = UdpSocket::bind("127.0.0.1:0").await?;
         let port = socket.local_addr()?.port();
         let mut serving = Tasks::new();
         serving.running.spawn(serve(socket, serving.log.clone()));
-        Ok(Guarded { port, serving })
+        Ok(FencedStore { port, serving })
     }
 
     /// Takes the writes that were done since the last call.
@@ -85,7 +85,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_smaller_token_than_one_before_is_refused() {
-        let guarded = Guarded::start().await.expect("a socket");
+        let guarded = FencedStore::start().await.expect("a socket");
         for (token, number, answer) in [(7, 1, Ok(())), (7, 2, Ok(())), (12, 1, Ok(())), (7, 3, Err(12))] {
             assert_eq!(Write { token, number }.send(guarded.port).await.expect("an answer"), answer);
         }

@@ -8,7 +8,7 @@ use std::path::Path;
 use atomix::tls::{Authority, Issued, TlsError, Validity};
 use tempfile::NamedTempFile;
 
-use crate::args::{Cert, Issuing};
+use crate::args::{Cert, CertificateOptions};
 use crate::exit::{Result, bail, failure, say};
 
 /// Name of the CA's files, without the ending.
@@ -26,16 +26,16 @@ pub(crate) fn run(args: Cert) -> Result {
             }
             save(&dir.join(CA), ca.certificate_pem(), ca.key_pem(), false)
         }
-        Cert::Server { names, host, issuing } => {
+        Cert::Server { names, host, options } => {
             let file = format!("server-{}", names[0].replace(['[', ']'], "").replace(':', "-"));
-            issue(&issuing, &file, |ca, validity| ca.server_with_hosts(&names, &host, validity))
+            issue(&options, &file, |ca, validity| ca.server_with_hosts(&names, &host, validity))
         }
-        Cert::Client { name, issuing } => issue(&issuing, &name, |ca, validity| ca.client(&name, validity)),
+        Cert::Client { name, options } => issue(&options, &name, |ca, validity| ca.client(&name, validity)),
     }
 }
 
 fn issue(
-    Issuing { dir, out, days }: &Issuing,
+    CertificateOptions { dir, out, days }: &CertificateOptions,
     file: &str,
     sign: impl FnOnce(&Authority, Validity) -> Result<Issued, TlsError>,
 ) -> Result {

@@ -5,7 +5,7 @@ use atomix::resource::CallError;
 use atomix::{Atomix, DistributedPermissions, Error, ResourceError, Right, SessionEnd, new_token};
 use serde_json::{Value, json};
 
-use crate::args::{Cluster, ClusterLook, Guarded, Permit, PermitToken, Rules, rights};
+use crate::args::{Cluster, ClusterQuery, LockoutGuard, Permit, PermitToken, Rules, rights};
 use crate::client::session;
 use crate::exit::{Exit, Failure, Result, bail, ensure, note, print_report, try_write};
 use crate::output::table::Table;
@@ -25,7 +25,7 @@ pub(crate) async fn run(args: Permit) -> Result {
         Permit::Remove(rules) => {
             with(&rules.guarded.cluster, async |_, all| remove(&all, &rules).await).await
         }
-        Permit::List(ClusterLook { cluster, json }) => {
+        Permit::List(ClusterQuery { cluster, json }) => {
             // Opening would create the resource, and earlier versions can't read a log with it.
             let listing = session::with(&cluster, async |atomix| match atomix.exists(PATH).await? {
                 Some(_) => Ok(atomix.permissions().await?.list().await?),
@@ -109,7 +109,7 @@ impl Rules {
     }
 }
 
-impl Guarded {
+impl LockoutGuard {
     /// Refuses a change after which no manager could prove its name. With TLS, the CA can issue a certificate
     /// for any name.
     fn check(&self, mut listing: Listing, change: impl FnOnce(&mut Listing)) -> Result {

@@ -13,7 +13,7 @@ use atomix::{
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::args::ClusterLook;
+use crate::args::ClusterQuery;
 use crate::exit::{Exit, Result, bail, failure, print_report};
 use crate::output::table::{Table, or_dash};
 use crate::output::text::message;
@@ -31,7 +31,7 @@ pub(crate) fn answered(answers: &[Answer]) -> impl Iterator<Item = &Status> {
 }
 
 /// Runs the command.
-pub(crate) async fn run(ClusterLook { cluster, json }: &ClusterLook) -> Result {
+pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result {
     let transport = cluster.identity.transport()?;
     let answers = query_all(&transport, &cluster.cluster, cluster.timeout).await?;
     let notice = different_clusters(&cluster.cluster, &answers).map(|different| different.to_string());
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_said_that_too_few_have_a_vote() {
+    fn the_status_notes_that_too_few_voters_have_a_vote() {
         let all = [("pre-candidate", None, false), ("follower", Some(7), true), ("follower", Some(9), true)];
         let text = as_text(&servers(all));
         let words = "2 of 3 voters have no vote until they are repaired (127.0.0.1:2, 127.0.0.1:3)";

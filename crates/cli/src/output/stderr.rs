@@ -16,7 +16,7 @@ use rustix::io::Errno;
 /// Most bytes that wait for the reader.
 const QUEUE_BYTES: usize = 4 << 20;
 /// Longest wait of [`flush`].
-const PATIENCE: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 static QUEUE: Mutex<Queue> = Mutex::new(Queue::new());
 /// Signals a new text to the thread.
@@ -97,7 +97,7 @@ fn queue(text: &[u8]) {
 pub(crate) fn flush() {
     let is_writing = |queue: &mut Queue| queue.bytes > 0 && !queue.is_stalled;
     let (mut queue, _) = EMPTIED
-        .wait_timeout_while(Queue::lock(), PATIENCE, is_writing)
+        .wait_timeout_while(Queue::lock(), FLUSH_TIMEOUT, is_writing)
         .unwrap_or_else(PoisonError::into_inner);
     queue.is_stalled = queue.bytes > 0;
 }
@@ -107,8 +107,8 @@ pub(crate) fn has_room() -> bool {
     await_room(PollTimeout::ZERO)
 }
 
-fn await_room(patience: PollTimeout) -> bool {
-    poll(&mut [PollFd::new(io::stderr().as_fd(), PollFlags::POLLOUT)], patience).is_ok_and(|ready| ready > 0)
+fn await_room(limit: PollTimeout) -> bool {
+    poll(&mut [PollFd::new(io::stderr().as_fd(), PollFlags::POLLOUT)], limit).is_ok_and(|ready| ready > 0)
 }
 
 /// Keeps the message of a panic from blocking its thread. A server survives the panic of a resource.

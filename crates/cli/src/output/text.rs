@@ -170,7 +170,7 @@ mod tests {
     use crate::exit::Exit;
 
     #[test]
-    fn what_is_typed_is_stored_as_it_is() {
+    fn a_typed_value_is_stored_as_it_is() {
         for (text, is_json, expected) in [
             ("5", false, Any::Text("5".into())),
             ("5", true, Any::Unsigned(5)),
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_is_refused_with_advice() {
+    fn malformed_json_is_refused_with_advice() {
         for (text, words) in [
             ("Ada", "needs quotes"),
             ("", "needs quotes"),

@@ -23,36 +23,36 @@ pub(crate) const ENDINGS: &[Signal] = &[Signal::INT, Signal::TERM];
 /// # Errors
 /// If the signals can't be listened for.
 pub async fn interrupted() -> io::Result<()> {
-    Listening::to(INTERRUPTS)?.next().await;
+    Signals::to(INTERRUPTS)?.next().await;
     Ok(())
 }
 
 /// Runs a future until a signal arrives. The signal drops the future, and becomes a failure.
 pub(crate) async fn unless_interrupted<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
-    Listening::to(INTERRUPTS)?.interrupt(future).await
+    Signals::to(INTERRUPTS)?.interrupt(future).await
 }
 
 /// Signals that this process listens for.
 #[derive(Debug)]
-pub(crate) struct Listening {
+pub(crate) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
     /// Whether a signal has arrived.
     pub(crate) has_received: bool,
 }
 
-impl Listening {
-    /// From now on these signals have no effect except in [`Listening::next`]. If SIGHUP was ignored at the
+impl Signals {
+    /// From now on these signals have no effect except in [`Signals::next`]. If SIGHUP was ignored at the
     /// start of this process, as under `nohup`, it stays ignored, also in its child processes.
     pub(crate) fn to(signals: &[Signal]) -> io::Result<Self> {
         let heard = signals.iter().filter(|signal| **signal != Signal::HUP || !ignores_hangup());
         let streams = heard.map(|heard| Ok((*heard, signal(SignalKind::from_raw(heard.as_raw()))?)));
-        Ok(Listening { streams: streams.collect::<io::Result<_>>()?, has_received: false })
+        Ok(Signals { streams: streams.collect::<io::Result<_>>()?, has_received: false })
     }
 
     /// Listens for the signals that this process passes on to its command. With `exit_with_stdin`, the end of
     /// the parent counts as SIGTERM.
     pub(crate) fn to_pass_on(exit_with_stdin: bool) -> io::Result<Self> {
-        let signals = Listening::to(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT])?;
+        let signals = Signals::to(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT])?;
         tokio::spawn(async move {
             parent_ended(exit_with_stdin).await;
             kill_process(getpid(), Signal::TERM)

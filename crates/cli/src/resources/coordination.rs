@@ -9,12 +9,12 @@ use atomix::coordination::{Holder, ReadGuard, election};
 use atomix::{Atomix, Error, ResourceError, SessionEnd};
 use serde_json::{Value, json};
 
-use crate::args::{self, At, Barrier, Election, Latch, Lock, Look, Patience, Semaphore};
+use crate::args::{self, At, Barrier, Election, Latch, Lock, ResourceQuery, Semaphore, WaitLimit};
 use crate::client::session;
 use crate::exit::{Exit, Result, bail, ensure, failure, print, say};
 use crate::output::stderr;
 use crate::process::job;
-use crate::process::signals::{Listening, unless_interrupted};
+use crate::process::signals::{Signals, unless_interrupted};
 
 /// Time between two attempts to reach the cluster again.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -29,16 +29,16 @@ pub(crate) async fn run_lock(args: Lock) -> Result<u8> {
     let environment =
         |at: &At, token| vec![("ATOMIX_LOCK_PATH", Some(at.path.clone())), ("ATOMIX_LOCK_TOKEN", token)];
     match args {
-        Lock::Run { at, shared: true, patience, job } => {
+        Lock::Run { at, shared: true, wait, job } => {
             let request =
-                async |atomix: &Atomix| Ok((share(atomix, &at, &patience).await?, environment(&at, None)));
+                async |atomix: &Atomix| Ok((share(atomix, &at, &wait).await?, environment(&at, None)));
             job::run(&at, &job, request).await
         }
-        Lock::Run { at, shared: false, patience, job } => {
+        Lock::Run { at, shared: false, wait, job } => {
             let request = async |atomix: &Atomix| {
                 let lock = atomix.lock(&at.path).await?;
-                let guard = match patience.limit() {
-                    Some(limit) => granted(lock.try_lock_for(limit).await?, "lock", &at, &patience)?,
+                let guard = match wait.limit() {
+                    Some(limit) => granted(lock.try_lock_for(limit).await?, "lock", &at, &wait)?,
                     None => lock.lock().await?,
                 };
                 let token = guard.token().to_string();
@@ -46,7 +46,7 @@ pub(crate) async fn run_lock(args: Lock) -> Result<u8> {
             };
             job::run(&at, &job, request).await
         }
-        Lock::Status(Look { at, json }) => {
+        Lock::Status(ResourceQuery { at, json }) => {
             let found = session::with(&at.cluster, async |atomix| inspect(atomix, &at.path).await);
             print_form(json, lock_forms(found.await?));
             Ok(Exit::Ok as u8)
@@ -54,7 +54,7 @@ pub(crate) async fn run_lock(args: Lock) -> Result<u8> {
     }
 }
 
-async fn share(atomix: &Atomix, at: &At, patience: &Patience) -> Result<ReadGuard> {
+async fn share(atomix: &Atomix, at: &At, wait: &WaitLimit) -> Result<ReadGuard> {
     let lock = match atomix.read_write_lock(&at.path).await {
         Err(Error::Resource(ResourceError::WrongKind { found, .. })) if found == "lock" => {
             let advice = "delete it when no client uses it";
@@ -65,13 +65,13 @@ async fn share(atomix: &Atomix, at: &At, patience: &Patience) -> Result<ReadGuar
         }
         lock => lock?,
     };
-    let Some(limit) = patience.limit() else { return Ok(lock.read().await?) };
-    granted(lock.try_read_for(limit).await?, "lock", at, patience)
+    let Some(limit) = wait.limit() else { return Ok(lock.read().await?) };
+    granted(lock.try_read_for(limit).await?, "lock", at, wait)
 }
 
 /// Fails if a request with a time limit got no grant. `kind` is the command that shows the holders.
-fn granted<G>(grant: Option<G>, kind: &str, At { path, .. }: &At, patience: &Patience) -> Result<G> {
-    let waited = patience.wait.map_or_else(String::new, |limit| format!(" after {} ms", limit.as_millis()));
+fn granted<G>(grant: Option<G>, kind: &str, At { path, .. }: &At, wait: &WaitLimit) -> Result<G> {
+    let waited = wait.wait.map_or_else(String::new, |limit| format!(" after {} ms", limit.as_millis()));
     let advice = format!("see `atomix {kind} status {path}`, or wait longer");
     grant.ok_or_else(|| failure!("{path} is held by another client{waited}; {advice}"))
 }
@@ -105,15 +105,15 @@ fn lock_forms((holder, readers, waiting): (Option<Holder>, u32, u64)) -> (String
 /// Runs `atomix semaphore`. Returns the exit code.
 pub(crate) async fn run_semaphore(args: Semaphore) -> Result<u8> {
     match args {
-        Semaphore::Run { at, permits, take, patience, job } => {
+        Semaphore::Run { at, permits, take, wait, job } => {
             let request = async |atomix: &Atomix| {
                 let semaphore = atomix.semaphore(&at.path, permits).await?;
-                let permit = match patience.limit() {
+                let permit = match wait.limit() {
                     Some(limit) => semaphore.try_acquire_for(take, limit).await?,
                     None => Some(semaphore.acquire(take).await?),
                 };
                 let environment = vec![("ATOMIX_SEMAPHORE_PATH", Some(at.path.clone()))];
-                Ok((granted(permit, "semaphore", &at, &patience)?, environment))
+                Ok((granted(permit, "semaphore", &at, &wait)?, environment))
             };
             job::run(&at, &job, request).await
         }
@@ -125,7 +125,7 @@ pub(crate) async fn run_semaphore(args: Semaphore) -> Result<u8> {
             say!("{former}");
             Ok(Exit::Ok as u8)
         }
-        Semaphore::Status(Look { at, json }) => {
+        Semaphore::Status(ResourceQuery { at, json }) => {
             let found = at.find(async |semaphore: DistributedSemaphore| Ok(Some(semaphore.inspect().await?)));
             print_form(json, semaphore_forms(found.await?));
             Ok(Exit::Ok as u8)
@@ -148,7 +148,7 @@ fn semaphore_forms(found: Option<semaphore::Inspection>) -> (String, Value) {
 pub(crate) async fn run_election(args: Election) -> Result<u8> {
     match args {
         Election::Run { at, job } => stand(&at, &job).await,
-        Election::Status(Look { at: At { path, cluster }, json }) => {
+        Election::Status(ResourceQuery { at: At { path, cluster }, json }) => {
             let found = session::with(&cluster, async |atomix| match atomix.exists(&path).await? {
                 Some(_) => Ok(atomix.election(&path).await?.inspect().await?),
                 None => Ok(election::Inspection { leader: None, candidates: Vec::new() }),
@@ -161,7 +161,7 @@ pub(crate) async fn run_election(args: Election) -> Result<u8> {
 
 /// Runs the command while this process leads. Stands for election again after a lost leadership or session.
 async fn stand(at: &At, job: &args::Job) -> Result<u8> {
-    let mut signals = Listening::to_pass_on(at.cluster.exit_with_stdin)?;
+    let mut signals = Signals::to_pass_on(at.cluster.exit_with_stdin)?;
     let mut has_connected = false;
     loop {
         // The end of an earlier session says nothing about this attempt, which may be denied.
@@ -199,7 +199,7 @@ fn election_forms(found: &election::Inspection) -> (String, Value) {
 
 /// Runs `atomix barrier`.
 pub(crate) async fn run_barrier(args: Barrier) -> Result {
-    let Barrier::Wait { look: Look { at: At { path, cluster }, json }, parties, wait } = args;
+    let Barrier::Wait { look: ResourceQuery { at: At { path, cluster }, json }, parties, wait } = args;
     session::with(&cluster, async |atomix| {
         let barrier = atomix.barrier(&path, parties).await?;
         let arrival = async {
@@ -226,7 +226,7 @@ pub(crate) async fn run_latch(args: Latch) -> Result {
             };
             session::with(&at.cluster, count_down).await
         }
-        Latch::Status(Look { at, json }) => {
+        Latch::Status(ResourceQuery { at, json }) => {
             let found = at.find(async |latch: DistributedCountDownLatch| Ok(Some(latch.inspect().await?)));
             let forms = found.await?.map(|latch::Inspection { count, left, waiting }| {
                 let text = format!("{left} of {count} left, {waiting} waiting");

@@ -7,7 +7,7 @@ use atomix::resource::encoding::Any;
 use atomix::{Atomix, DistributedMembershipGroup, Error, GroupMember};
 use serde_json::json;
 
-use crate::args::{Group, Look};
+use crate::args::{Group, ResourceQuery};
 use crate::exit::{Exit, Result, ensure, say};
 use crate::output::table::Table;
 use crate::output::text::{escape, name, shown, typed};
@@ -56,7 +56,7 @@ pub(crate) async fn run(args: Group) -> Result<u8> {
             };
             return job::run(&at, &job, request).await;
         }
-        Group::List(Look { at, json }) => {
+        Group::List(ResourceQuery { at, json }) => {
             let members = at.find(async |group: AnyGroup| Ok(group.members().await?)).await?;
             if json {
                 let members: Vec<String> =
@@ -77,7 +77,7 @@ pub(crate) async fn run(args: Group) -> Result<u8> {
     Ok(Exit::Ok as u8)
 }
 
-async fn watch(Look { at, json }: Look) -> Result {
+async fn watch(ResourceQuery { at, json }: ResourceQuery) -> Result {
     let line = |change| {
         let (change, member, status) = match change {
             MemberChange::Joined(member) => ("joined", member, "alive"),

@@ -4,7 +4,7 @@ use atomix::collections::map::Prefix;
 use atomix::resource::encoding::Any;
 use atomix::{DistributedMap, MapChange};
 
-use crate::args::{KeyAt, Look, Map};
+use crate::args::{KeyAt, Map, ResourceQuery};
 use crate::exit::{self, Result, ensure, say};
 use crate::output::text::{excerpt, field, listed_value, name, print_values, raw, read, shown, typed};
 
@@ -37,7 +37,7 @@ pub(crate) async fn run(args: Map) -> Result {
             let remove = async |map: AnyMap| Ok(print_values(map.remove(&typed).await?.as_slice(), json));
             ensure(at.find(remove).await?, absent(&at.path, &key))
         }
-        Map::List { look: Look { at, json }, prefix } => {
+        Map::List { look: ResourceQuery { at, json }, prefix } => {
             let entries = at.find(async |map: AnyMap| match prefix {
                 Some(prefix) => Ok(map.range(Prefix(&prefix)).all().await?),
                 None => Ok(map.entries().await?),
@@ -48,7 +48,7 @@ pub(crate) async fn run(args: Map) -> Result {
             lines.iter().for_each(|(key, value)| print_pair(key, value, json));
             Ok(())
         }
-        Map::Watch { look: Look { at, json }, key, current, json_key } => {
+        Map::Watch { look: ResourceQuery { at, json }, key, current, json_key } => {
             let key = key.map(|key| typed(&key, json_key)).transpose()?;
             let open = async |map: AnyMap| {
                 let changes = match key {

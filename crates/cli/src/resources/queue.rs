@@ -4,7 +4,7 @@ use atomix::collections::DistributedQueue;
 use atomix::collections::queue::{QueueChange, QueueStream};
 use atomix::resource::encoding::Any;
 
-use crate::args::{Look, Queue, ValueAt};
+use crate::args::{Queue, ResourceQuery, ValueAt};
 use crate::exit::{Result, ensure, say};
 use crate::output::text::{field, print_values, read};
 
@@ -19,7 +19,7 @@ pub(crate) async fn run(args: Queue) -> Result {
         }
         Queue::Pop(look) => item(&look, async |queue| Ok(queue.pop().await?)).await,
         Queue::Peek(look) => item(&look, async |queue| Ok(queue.peek().await?)).await,
-        Queue::Status(Look { at, json }) => {
+        Queue::Status(ResourceQuery { at, json }) => {
             match at.find(async |queue: AnyQueue| Ok(Some(queue.inspect().await?))).await? {
                 found if json => {
                     let [ready, in_hand, dead] =
@@ -31,8 +31,10 @@ pub(crate) async fn run(args: Queue) -> Result {
             }
             Ok(())
         }
-        Queue::Clear(Look { at, .. }) => at.find(async |queue: AnyQueue| Ok(queue.clear().await?)).await,
-        Queue::Watch(Look { at, json }) => {
+        Queue::Clear(ResourceQuery { at, .. }) => {
+            at.find(async |queue: AnyQueue| Ok(queue.clear().await?)).await
+        }
+        Queue::Watch(ResourceQuery { at, json }) => {
             let line = |change| match change {
                 QueueChange::Added(item) => format!("added\t{}", field(&item, json)),
                 QueueChange::Removed(item) => format!("removed\t{}", field(&item, json)),
@@ -46,7 +48,7 @@ pub(crate) async fn run(args: Queue) -> Result {
 
 /// Prints the item that an operation returns. Fails if there is none.
 async fn item(
-    Look { at, json }: &Look,
+    ResourceQuery { at, json }: &ResourceQuery,
     operation: impl AsyncFnOnce(AnyQueue) -> Result<Option<Any>>,
 ) -> Result {
     let is_any = at.find(async |queue| Ok(print_values(operation(queue).await?.as_slice(), *json))).await?;

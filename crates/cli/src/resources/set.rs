@@ -3,7 +3,7 @@
 use atomix::collections::{DistributedMultiMap, DistributedSet, SetChange};
 use atomix::resource::encoding::Any;
 
-use crate::args::{KeyAt, Look, MultiMap, Set, SetValue};
+use crate::args::{KeyAt, MultiMap, ResourceQuery, Set, SetValue};
 use crate::exit::{Result, ensure, say};
 use crate::output::text::{field, name, print_values, shown, typed};
 use crate::resources::map;
@@ -30,7 +30,7 @@ pub(crate) async fn run(args: Set) -> Result {
             let is_there = at.find(async |set: AnySet| Ok(set.contains(&value).await?)).await?;
             ensure(is_there, format!("{} has no such value", at.path))
         }
-        Set::List(Look { at, json }) => {
+        Set::List(ResourceQuery { at, json }) => {
             at.find(async |set: AnySet| {
                 let mut values = set.range(..);
                 while let Some(value) = values.next().await {
@@ -40,7 +40,7 @@ pub(crate) async fn run(args: Set) -> Result {
             })
             .await
         }
-        Set::Watch { look: Look { at, json }, current } => {
+        Set::Watch { look: ResourceQuery { at, json }, current } => {
             let line = |change| match change {
                 SetChange::Current(value) => format!("current\t{}", field(&value, json)),
                 SetChange::Added(value) => format!("added\t{}", field(&value, json)),
@@ -76,7 +76,7 @@ pub(crate) async fn run_multimap(args: MultiMap) -> Result {
             };
             values(&key, remove).await
         }
-        MultiMap::List(Look { at, json }) => {
+        MultiMap::List(ResourceQuery { at, json }) => {
             at.find(async |map: AnyMultiMap| {
                 let mut pairs = map.pairs();
                 while let Some(pair) = pairs.next().await {

@@ -3,7 +3,7 @@
 use atomix::messaging::{Delivery, DistributedTopic, Messages};
 use atomix::resource::encoding::Any;
 
-use crate::args::{Look, Topic, ValueAt};
+use crate::args::{ResourceQuery, Topic, ValueAt};
 use crate::exit::{Result, failure, print};
 use crate::output::text::{field, read};
 
@@ -23,7 +23,7 @@ pub(crate) async fn run(args: Topic) -> Result {
             };
             at.open(publish).await
         }
-        Topic::Follow(Look { at, json }) => {
+        Topic::Follow(ResourceQuery { at, json }) => {
             let open = async |topic: AnyTopic| Ok(topic.on_message().await?);
             let line = |message| field(&message, json);
             let next = async |messages: &mut Messages<Any>| messages.next().await.map(line);

@@ -3,7 +3,7 @@
 use atomix::resource::encoding::Any;
 use atomix::{DistributedIdGenerator, DistributedLong, DistributedValue};
 
-use crate::args::{Ids, Long, Look, NumberAt, Value, ValueAt};
+use crate::args::{Ids, Long, NumberAt, ResourceQuery, Value, ValueAt};
 use crate::exit::{Result, ensure, print, say};
 use crate::output::text::{field, print_values, read};
 
@@ -15,7 +15,7 @@ const WATCH: [&str; 2] = ["watching", "watch again, which begins with the presen
 /// Runs `atomix value`.
 pub(crate) async fn run_value(args: Value) -> Result {
     match args {
-        Value::Get(Look { at, json }) => {
+        Value::Get(ResourceQuery { at, json }) => {
             let value = at.find(async |value: AnyValue| Ok(value.get().await?)).await?;
             ensure(print_values(value.as_slice(), json), format!("{} has no value", at.path))
         }
@@ -31,7 +31,7 @@ pub(crate) async fn run_value(args: Value) -> Result {
             at.open(set).await
         }
         Value::Clear(at) => at.find(async |value: AnyValue| Ok(value.clear().await?)).await,
-        Value::Watch(Look { at, json }) => {
+        Value::Watch(ResourceQuery { at, json }) => {
             let line = |value| match value {
                 None => "none".into(),
                 Some(value) => format!("value\t{}", field(&value, json)),

@@ -22,6 +22,9 @@ use tokio::time::{interval, sleep, timeout};
 
 use crate::exit::{Result, failure};
 
+/// The name of this module in the log, by which operators filter.
+const LOG_TARGET: &str = "atomix_cli::admin";
+
 /// Most connections. A further one replaces the oldest, so that silent connections can't keep a probe out.
 const CONNECTIONS: usize = 64;
 /// Longest life of a connection, which carries one request.
@@ -63,9 +66,9 @@ impl Admin {
         thread::Builder::new().name("atomix-admin".into()).spawn(|| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let Err(error) = runtime.and_then(|runtime| runtime.block_on(serving));
-            tracing::error!("the admin address does not answer: {error}; restart the server");
+            tracing::error!(target: LOG_TARGET, "the admin address does not answer: {error}; restart the server");
         })?;
-        tracing::info!(admin = %admin.address, "serving /metrics, /live and /ready");
+        tracing::info!(target: LOG_TARGET, admin = %admin.address, "serving /metrics, /live and /ready");
         Ok(admin)
     }
 

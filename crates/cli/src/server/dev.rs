@@ -6,7 +6,7 @@ use atomix::{Address, Cluster, Error};
 use crate::args::Dev;
 use crate::args::sources::from_environment;
 use crate::exit::{Result, failure, note, say};
-use crate::process::signals::{ENDINGS, Listening};
+use crate::process::signals::{ENDINGS, Signals};
 use crate::server::admin::Admin;
 use crate::server::logging::Log;
 use crate::server::reload::Hangups;
@@ -20,7 +20,7 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
         "warn",
     );
     allow_many_files();
-    let mut signals = Listening::to(ENDINGS)?;
+    let mut signals = Signals::to(ENDINGS)?;
     let admin = args.admin.as_deref().map(Admin::start).transpose()?;
     let place = args.data_dir.as_ref().map_or("memory".into(), |directory| directory.display().to_string());
     let builder = Cluster::dev(args.servers).port(args.port.unwrap_or(0)).registry(register);

@@ -9,6 +9,9 @@ use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
 use crate::output::stderr;
 
+/// The name of this module in the log, by which operators filter.
+const LOG_TARGET: &str = "atomix_cli::logging";
+
 /// The log of this process. Dropping it waits a moment for the last lines.
 #[derive(Debug)]
 pub(crate) struct Log {
@@ -29,7 +32,7 @@ impl Log {
         let log = Log { filter: handle, default };
         match log.parse(wanted) {
             Ok(filter) => log.set(filter),
-            Err(problem) => tracing::warn!("{problem}; the log uses `{default}`"),
+            Err(problem) => tracing::warn!(target: LOG_TARGET, "{problem}; the log uses `{default}`"),
         }
         log
     }

@@ -10,8 +10,11 @@ use tracing::{error, info, warn};
 
 use crate::exit::{Result, failure};
 use crate::process::signals;
-use crate::server::config::{Checked, Origin, TLS, Values};
+use crate::server::config::{Origin, TLS, ValidSettings, Values};
 use crate::server::logging::Log;
+
+/// The name of this module in the log, by which operators filter.
+const LOG_TARGET: &str = "atomix_cli::reload";
 
 /// The signals that ask a server to reload.
 #[derive(Debug)]
@@ -33,9 +36,9 @@ impl Hangups {
     }
 }
 
-/// The settings of a running server.
+/// Applies changed settings to a running server.
 #[derive(Debug)]
-pub(crate) struct Running<'a> {
+pub(crate) struct Reloader<'a> {
     pub(crate) replica: &'a Replica,
     pub(crate) log: &'a Log,
     pub(crate) origin: Origin,
@@ -45,13 +48,13 @@ pub(crate) struct Running<'a> {
     pub(crate) has_token: bool,
 }
 
-impl Running<'_> {
+impl Reloader<'_> {
     /// Reloads at each signal.
     pub(crate) async fn reload_at(&self, mut hangups: Hangups) -> Infallible {
         loop {
             hangups.next().await;
             if let Err(failure) = self.reload().await {
-                error!("SIGHUP: nothing was reloaded, and the server keeps its settings: {failure}");
+                error!(target: LOG_TARGET, "SIGHUP: nothing was reloaded, and the server keeps its settings: {failure}");
             }
         }
     }
@@ -60,7 +63,7 @@ impl Running<'_> {
         let origin = self.origin.clone();
         // A slow disk must not block consensus, which runs on this thread.
         let loaded = tokio::task::spawn_blocking(move || origin.load()).await.map_err(io::Error::other)?;
-        let Checked { tls, token, settings, values, .. } = loaded?;
+        let ValidSettings { tls, token, settings, values, .. } = loaded?;
         let filter = self.log.parse(settings.log.as_deref()).map_err(|problem| failure!("{problem}"))?;
         let names = self.values.keys().chain(values.keys()).copied();
         let mut changed: BTreeSet<&str> =
@@ -80,9 +83,9 @@ impl Running<'_> {
         self.log.set(filter);
         changed.remove("log");
         reloaded.push("the log filter");
-        info!("SIGHUP: reloaded {}", reloaded.join(", "));
+        info!(target: LOG_TARGET, "SIGHUP: reloaded {}", reloaded.join(", "));
         if !changed.is_empty() {
-            warn!("SIGHUP: these changed settings need a restart: {}", Vec::from_iter(changed).join(", "));
+            warn!(target: LOG_TARGET, "SIGHUP: these changed settings need a restart: {}", Vec::from_iter(changed).join(", "));
         }
         Ok(())
     }

@@ -11,18 +11,21 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::args::Settings;
 use crate::exit::Result;
-use crate::process::signals::{self, ENDINGS, Listening};
+use crate::process::signals::{self, ENDINGS, Signals};
 use crate::server::admin::Admin;
-use crate::server::config::Checked;
+use crate::server::config::ValidSettings;
 use crate::server::logging::Log;
-use crate::server::reload::{Hangups, Running};
+use crate::server::reload::{Hangups, Reloader};
+
+/// The name of this module in the log, by which operators filter.
+const LOG_TARGET: &str = "atomix_cli::serve";
 
 /// Longest time of a clean end, which needs the rest of the cluster.
 const SHUTDOWN: Duration = Duration::from_secs(5);
 
 /// Runs a server until a signal ends it, or until it can't continue.
 pub(crate) async fn run(
-    Checked { listen, data_dir, tls, token, settings: args, origin, values, .. }: Checked,
+    ValidSettings { listen, data_dir, tls, token, settings: args, origin, values, .. }: ValidSettings,
     register: impl FnOnce(Registry) -> Registry,
     store: impl FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>,
 ) -> Result {
@@ -34,8 +37,7 @@ pub(crate) async fn run(
     let admin = args.admin.as_deref().map(Admin::start).transpose()?;
     let advertised = args.advertise.as_ref().unwrap_or(&listen);
     if advertised.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
-        tracing::warn!(
-            "other machines can't reach this server at {advertised}: use --advertise with its address"
+        tracing::warn!(target: LOG_TARGET, "other machines can't reach this server at {advertised}: use --advertise with its address"
         );
     }
     let builder = store(Replica::builder(listen).registry(register), &data_dir)?;
@@ -49,15 +51,15 @@ pub(crate) async fn run(
     if let Some(admin) = admin {
         admin.watch([&replica]);
     }
-    let mut endings = Listening::to(ENDINGS)?;
-    tracing::info!(listen = %replica.address(), data = %data_dir.display(), "serving");
+    let mut endings = Signals::to(ENDINGS)?;
+    tracing::info!(target: LOG_TARGET, listen = %replica.address(), data = %data_dir.display(), "serving");
     let result = {
-        let running = Running { replica: &replica, log: &log, origin, values, has_tls, has_token };
+        let reloader = Reloader { replica: &replica, log: &log, origin, values, has_tls, has_token };
         let mut end = pin!(async {
             tokio::select! {
                 _ = endings.next() => {}
                 _ = signals::parent_ended(args.exit_with_stdin) => {}
-                never = running.reload_at(hangups) => match never {},
+                never = reloader.reload_at(hangups) => match never {},
             }
         });
         let result = tokio::select! {
@@ -68,16 +70,16 @@ pub(crate) async fn run(
             // The server has logged the cause, and reports it in its status until the process ends.
             Err(Error::DiskFailed(_)) => end.await,
             Err(error) => {
-                tracing::error!("{error}");
+                tracing::error!(target: LOG_TARGET, "{error}");
                 return Err(error.into());
             }
             Ok(()) => {}
         }
         result
     };
-    tracing::info!("stopping");
+    tracing::info!(target: LOG_TARGET, "stopping");
     Ok(tokio::time::timeout(SHUTDOWN, replica.shutdown()).await.unwrap_or_else(|_| {
-        tracing::warn!("the server did not stop in {} s: it ends without a hand-over", SHUTDOWN.as_secs());
+        tracing::warn!(target: LOG_TARGET, "the server did not stop in {} s: it ends without a hand-over", SHUTDOWN.as_secs());
         result
     })?)
 }

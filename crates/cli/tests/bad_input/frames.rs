@@ -23,14 +23,14 @@ use crate::support::run::{WAIT, command, run};
 const CUT_OFF: Duration = Duration::from_secs(15);
 
 /// One server that says in its log why it closes connections.
-struct Talkative {
+struct LoggingServer {
     address: String,
     log: PathBuf,
     process: Child,
     _directory: TempDir,
 }
 
-impl Talkative {
+impl LoggingServer {
     async fn start() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let address = free_addresses(1).expect("a port").remove(0);
@@ -43,7 +43,7 @@ impl Talkative {
             .spawn()
             .expect("the binary starts");
         run(&["map", "list", "/", "--cluster", &address]).await.check(1, &["not a path"]);
-        Talkative { address, log, process, _directory: directory }
+        LoggingServer { address, log, process, _directory: directory }
     }
 
     /// How many lines it has said so far.
@@ -92,7 +92,7 @@ fn frame(magic: &[u8], length: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) async fn bytes_that_are_no_frames() -> Vec<Row> {
-    let server = Talkative::start().await;
+    let server = LoggingServer::start().await;
     let mut rows = Vec::new();
     for (case, bytes) in [
         ("garbage", (0..=255).cycle().take(70_000).collect::<Vec<u8>>()),
@@ -120,7 +120,7 @@ pub(crate) async fn bytes_that_are_no_frames() -> Vec<Row> {
 }
 
 pub(crate) async fn frames_that_are_no_handshake() -> Vec<Row> {
-    let server = Talkative::start().await;
+    let server = LoggingServer::start().await;
     let hello = Hello::of_client(None, BootNonce(0));
     let said_hello = |hello: Hello| Frame::Hello(hello).encode(GroupId::DEFAULT);
     let right = said_hello(hello.clone());

@@ -7,7 +7,7 @@ use atomix_cli::cluster::until;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::jobs::{gone, lock_run, status};
-use crate::support::process::{Running, spawn, start};
+use crate::support::process::{Process, spawn, start};
 use crate::support::run::{WAIT, executable, program, run};
 use crate::support::servers::cluster;
 
@@ -20,7 +20,7 @@ fn runs(pid: &str) -> bool {
 }
 
 /// Starts `lock run` with a script whose first line on standard output is a daemon's process id.
-async fn with_daemon(all: &str, options: &[&str], then: &str) -> (Running, String) {
+async fn with_daemon(all: &str, options: &[&str], then: &str) -> (Process, String) {
     let script = format!("{DAEMON}; {then}");
     let mut holder = start(&lock_run(all, "/l", options, &["sh", "-c", &script]));
     let daemon = holder.line().await;
@@ -78,7 +78,7 @@ async fn a_command_that_kills_its_process_group_takes_daemons_with_it() {
 }
 
 #[tokio::test]
-async fn what_a_successful_command_left_is_waited_for_and_named() {
+async fn processes_that_outlive_a_successful_command_are_waited_for_and_named() {
     let (cluster, all) = cluster(1).await;
     let script = "exec 3<&0; cat <&3 & echo $!";
     let mut holder = start(&lock_run(&all, "/l", &[], &["sh", "-c", script]));

@@ -9,7 +9,7 @@ use tokio::process::Command;
 
 use crate::support::jobs::lock_run;
 use crate::support::namespace;
-use crate::support::process::{Running, spawn};
+use crate::support::process::{Process, spawn};
 use crate::support::run::{WAIT, command, executable, program, run};
 use crate::support::servers::cluster;
 use crate::support::shell::Shell;
@@ -65,7 +65,7 @@ fn with_program() -> Shell {
     shell
 }
 
-async fn begin(shell: &Shell, mut holder: Command) -> Running {
+async fn begin(shell: &Shell, mut holder: Command) -> Process {
     holder.current_dir(shell.path(""));
     let mut holder = spawn(holder);
     assert_eq!(holder.line().await, "begun");
@@ -90,7 +90,7 @@ fn holding<'a>(all: &'a str, state: &'a str) -> Vec<&'a str> {
     lock_run(all, "/l", &["--session-timeout", "3s", "--grace", "1s"], &["./job", state])
 }
 
-fn supervisor_of(holder: &Running) -> Pid {
+fn supervisor_of(holder: &Process) -> Pid {
     let found =
         std::process::Command::new("pgrep").args(["-P", &holder.pid().to_string()]).output().expect("pgrep");
     Pid::from_raw(String::from_utf8_lossy(&found.stdout).trim().parse().expect("one child")).expect("an id")

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::support::jobs::lock_run;
-use crate::support::process::{Running, spawn};
+use crate::support::process::{Process, spawn};
 use crate::support::run::{executable, program};
 use crate::support::servers::cluster;
 
@@ -12,7 +12,7 @@ const CTRL_Z: &str = "\x1a";
 
 /// Runs a script at a terminal. There `$run` is `atomix lock run` with a command, which is a script too, and
 /// `$go` a file.
-fn at_a_terminal(all: &str, script: &str, command: &str, go: &Path) -> Running {
+fn at_a_terminal(all: &str, script: &str, command: &str, go: &Path) -> Process {
     let mut terminal =
         program(Path::new("script"), &["--quiet", "--return", "--command", script, "/dev/null"]);
     let binary = executable();
@@ -22,7 +22,7 @@ fn at_a_terminal(all: &str, script: &str, command: &str, go: &Path) -> Running {
 }
 
 /// Reads lines until one holds some words: a terminal also shows what is typed, and what shells say.
-async fn shows(running: &mut Running, words: &str) {
+async fn shows(running: &mut Process, words: &str) {
     while !running.line().await.contains(words) {}
 }
 

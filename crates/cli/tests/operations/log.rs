@@ -8,17 +8,17 @@ use atomix_cli::cluster::{Cluster, until};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::data_directory::{Data, names};
-use crate::support::run::{Ended, WAIT, executable, run};
+use crate::support::data_directory::{DataDirectory, names};
+use crate::support::run::{Output, WAIT, executable, run};
 
 const OPTIONS: [&str; 4] = ["--snapshot-log-bytes", "6000", "--segment-bytes", "4096"];
 
-async fn log(command: &str, directory: &Path, options: &[&str]) -> Ended {
+async fn log(command: &str, directory: &Path, options: &[&str]) -> Output {
     let directory = directory.to_str().expect("a name");
     run(&[&["log", command, directory], options].concat()).await
 }
 
-fn json(ended: &Ended) -> Value {
+fn json(ended: &Output) -> Value {
     serde_json::from_str(&ended.out).unwrap_or_else(|error| panic!("{error}: {ended:?}"))
 }
 
@@ -58,7 +58,7 @@ async fn end(cluster: &mut Cluster, server: usize) {
     cluster.ended(server, WAIT).await.expect("ended");
 }
 
-impl Data {
+impl DataDirectory {
     /// The newest segment of the log, by what the binary says.
     async fn newest_segment(&self) -> (String, usize) {
         let inspected = json(&log("inspect", self.path(), &["--json"]).await);
@@ -140,7 +140,7 @@ async fn whole(directory: &Path) {
     assert_eq!(lines[0][8], last["file"].as_str().expect("a name"), "{one:?}");
     assert_eq!(contents(directory), before, "something was changed");
     // Without a lock, and where nothing may be written.
-    let copy = Data::copy(directory);
+    let copy = DataDirectory::copy(directory);
     copy.lose("lock");
     fs::set_permissions(copy.path(), fs::Permissions::from_mode(0o500)).expect("read-only");
     copy.check("clean", 0, &["nothing is wrong"]).await;
@@ -148,7 +148,7 @@ async fn whole(directory: &Path) {
 }
 
 async fn damaged(directory: &Path) {
-    let copy = || Data::copy(directory);
+    let copy = || DataDirectory::copy(directory);
     let (newest, end) = copy().newest_segment().await;
     let snapshots = names(directory, "snapshot-0");
 
@@ -197,7 +197,7 @@ async fn a_damaged_server_is_repaired_by_its_leader() {
     cluster.caught_up(server, WAIT).await.expect("caught up");
     end(&mut cluster, server).await;
     let directory = cluster.directory(server);
-    let (newest, end) = Data::copy(&directory).newest_segment().await;
+    let (newest, end) = DataDirectory::copy(&directory).newest_segment().await;
     let mut bytes = fs::read(directory.join(&newest)).expect("a segment");
     bytes[end - 1] ^= 1;
     fs::write(directory.join(&newest), bytes).expect("written");
@@ -226,7 +226,7 @@ async fn a_damaged_server_is_repaired_by_its_leader() {
 }
 
 #[tokio::test]
-async fn what_is_no_data_directory_exits_with_6() {
+async fn a_path_that_is_no_data_directory_exits_with_6() {
     let place = tempfile::tempdir().expect("a directory");
     let missing = place.path().join("data");
     let file = place.path().join("notes.txt");

@@ -63,7 +63,7 @@ async fn a_replacement_may_be_asked_for_again() {
 }
 
 #[tokio::test]
-async fn what_is_asked_of_a_member_is_done_or_refused() {
+async fn a_request_about_a_member_is_done_or_refused() {
     let mut cluster = cluster(3).await;
     let address = cluster.addresses()[0].clone();
     let refused = member(&cluster, &["add", &address, "--learner"]).await;
@@ -161,7 +161,7 @@ async fn a_joiner_that_was_killed_on_the_way_votes_when_it_is_started_again() {
 }
 
 #[tokio::test]
-async fn nobody_leads_who_does_not_answer() {
+async fn a_transfer_to_a_server_that_does_not_answer_is_refused() {
     let mut cluster = cluster(3).await;
     let victim = (cluster.leader(WAIT).await.expect("a leader") + 1) % 3;
     let id = id_of(&cluster, victim).await.to_string();

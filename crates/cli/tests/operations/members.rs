@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::support::members::{cluster, expected, id_of, json, kinds, member, newcomer};
-use crate::support::run::{Ended, WAIT, executable, run};
+use crate::support::run::{Output, WAIT, executable, run};
 
 type Map = DistributedMap<String, u64>;
 
@@ -91,7 +91,7 @@ async fn check_at(cluster: &Cluster, server: usize, acknowledged: &BTreeMap<Stri
 }
 
 #[tokio::test]
-async fn one_comes_and_the_leader_goes_under_writes_and_none_is_lost() {
+async fn no_write_is_lost_while_a_member_comes_and_the_leader_goes() {
     let mut cluster = cluster(3).await;
     let writers = Writers::start(&cluster).await;
     writers.go_on().await;

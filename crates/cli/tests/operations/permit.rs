@@ -3,12 +3,12 @@
 use atomix_cli::cluster::{free_addresses, until};
 use serde_json::json;
 
-use crate::support::process::Running;
+use crate::support::process::Process;
 use crate::support::run::WAIT;
 use crate::support::shell::Shell;
 
 /// Starts a server whose manager is the user of the shell. The client `app` has its token in `app`.
-async fn managed(options: &str) -> (Shell, String, Running) {
+async fn managed(options: &str) -> (Shell, String, Process) {
     let mut shell = Shell::new();
     let address = free_addresses(1).expect("a port").remove(0);
     let server =

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::support::jobs::gone;
-use crate::support::process::{Running, start};
+use crate::support::process::{Process, start};
 use crate::support::run::{WAIT, run};
 use crate::support::servers::cluster;
 
@@ -35,7 +35,7 @@ struct Race {
     all: String,
     port: String,
     writes: mpsc::UnboundedReceiver<(Leader, bool)>,
-    candidates: Vec<Running>,
+    candidates: Vec<Process>,
 }
 
 /// Who wrote last, and with which epoch.
@@ -83,7 +83,7 @@ async fn serve(
 }
 
 impl Race {
-    fn candidate(&self, number: usize) -> Running {
+    fn candidate(&self, number: usize) -> Process {
         let options = ["election", "run", "/e", "--session-timeout", "1s", "--cluster", &self.all, "--"];
         start(&[&options, &["bash", "-c", WRITES, &self.port, &number.to_string()][..]].concat())
     }

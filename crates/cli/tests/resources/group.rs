@@ -1,12 +1,12 @@
 //! `atomix group`.
 
-use crate::support::process::{Running, start};
+use crate::support::process::{Process, start};
 use crate::support::run::run;
 use crate::support::servers::cluster;
 
 const GROUP: &str = "services/web";
 
-async fn member(all: &str, data: &[&str]) -> Running {
+async fn member(all: &str, data: &[&str]) -> Process {
     let join = ["group", "join", GROUP, "--id", "web-1", "--cluster", all, "--data"];
     let command = ["--", "sh", "-c", "echo \"I am $ATOMIX_MEMBER_ID of $ATOMIX_GROUP_PATH\"; cat"];
     let mut member = start(&[&join[..], data, &command].concat());

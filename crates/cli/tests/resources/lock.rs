@@ -7,7 +7,7 @@ use atomix_cli::cluster::{Cluster, until};
 use rustix::process::Signal;
 
 use crate::support::jobs::{gone, lock_run, status};
-use crate::support::process::{Running, start};
+use crate::support::process::{Process, start};
 use crate::support::run::{WAIT, executable, run};
 use crate::support::servers::cluster;
 
@@ -46,7 +46,7 @@ async fn a_command_has_the_token_and_its_exit_code_is_passed_on() {
 }
 
 #[tokio::test]
-async fn who_does_not_get_the_lock_in_time_exits_with_1() {
+async fn a_command_that_does_not_get_the_lock_in_time_exits_with_1() {
     let (cluster, all) = cluster(1).await;
     let mut holder = start(&lock_run(&all, "/l", &[], TILL_STDIN_CLOSES));
     assert_eq!(holder.line().await, "begun");
@@ -83,7 +83,7 @@ async fn two_commands_under_one_lock_never_overlap() {
     // Long enough for another to come in between, if it could.
     let script = "i=0; while [ $i -lt 200 ]; do echo $ATOMIX_LOCK_TOKEN >> \"$0\"; i=$((i+1)); done";
     let command = ["sh", "-c", script, file.to_str().expect("a name")];
-    let contenders: Vec<Running> = (0..4).map(|_| start(&lock_run(&all, "/l", &[], &command))).collect();
+    let contenders: Vec<Process> = (0..4).map(|_| start(&lock_run(&all, "/l", &[], &command))).collect();
     for contender in contenders {
         contender.ended().await.check(0, &[]);
     }

@@ -4,14 +4,14 @@ use atomix_cli::cluster::until;
 use rustix::process::Signal;
 
 use crate::support::jobs::{lock_run, status};
-use crate::support::process::{Running, start};
+use crate::support::process::{Process, start};
 use crate::support::run::{WAIT, command, ended, run};
 use crate::support::servers::cluster;
 
 /// Says that it has begun, and ends when its standard input is closed.
 const TILL_STDIN_CLOSES: &[&str] = &["sh", "-c", "echo begun; cat"];
 
-async fn begun(arguments: &[&str]) -> Running {
+async fn begun(arguments: &[&str]) -> Process {
     let mut command = start(arguments);
     assert_eq!(command.line().await, "begun");
     command
@@ -24,7 +24,7 @@ async fn waiting(all: &str) -> u32 {
     barrier.inspect().await.expect("an answer").waiting
 }
 
-async fn end(mut command: Running) {
+async fn end(mut command: Process) {
     command.close_stdin();
     command.ended().await.check(0, &[]);
 }

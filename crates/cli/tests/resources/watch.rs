@@ -55,7 +55,7 @@ async fn every_change_is_a_line() {
 }
 
 #[tokio::test]
-async fn who_reads_too_slowly_is_told_that_changes_are_missing() {
+async fn a_slow_reader_is_told_that_changes_are_missing() {
     let (cluster, all) = cluster().await;
     let mut watch = start(&["map", "watch", "/m", "--cluster", &all]);
     watch.says("watching /m").await;

@@ -5,7 +5,7 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::json;
 
 use crate::support::jobs::{gone, listed};
-use crate::support::process::Running;
+use crate::support::process::Process;
 use crate::support::run::WAIT;
 use crate::support::servers::served;
 use crate::support::shell::Shell;
@@ -16,17 +16,17 @@ const JOB: &str =
     "trap 'exit 1' TERM; echo $ATOMIX_TASK $$ $PPID; until [ -e $ATOMIX_TASK ]; do sleep 0.02; done";
 
 /// A command that runs [`JOB`].
-struct Begun {
+struct Job {
     task: String,
     pid: String,
     supervisor: Pid,
 }
 
-async fn begun(worker: &mut Running) -> Begun {
+async fn begun(worker: &mut Process) -> Job {
     let line = worker.line().await;
     let [task, pid, supervisor] = Vec::from_iter(line.split(' '))[..] else { panic!("{line}") };
     let supervisor = Pid::from_raw(supervisor.parse().expect("a number")).expect("an id");
-    Begun { task: task.into(), pid: pid.into(), supervisor }
+    Job { task: task.into(), pid: pid.into(), supervisor }
 }
 
 /// Starts a server whose queue `/t` has a task for each word.

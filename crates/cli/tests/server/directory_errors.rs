@@ -7,12 +7,12 @@ use std::path::Path;
 use atomix_cli::cluster::Cluster;
 use rustix::process::Signal;
 
-use crate::support::data_directory::Data;
-use crate::support::run::{Ended, WAIT, executable, run};
+use crate::support::data_directory::DataDirectory;
+use crate::support::run::{Output, WAIT, executable, run};
 
 /// Starts a server with a copy of a directory to which something was done.
-async fn start(address: &str, from: &Path, harm: impl FnOnce(&Data)) -> Ended {
-    let data = Data::copy(from);
+async fn start(address: &str, from: &Path, harm: impl FnOnce(&DataDirectory)) -> Output {
+    let data = DataDirectory::copy(from);
     harm(&data);
     let directory = data.path().to_str().expect("a name");
     run(&["serve", "--listen", address, "--bootstrap", address, "--data-dir", directory]).await
@@ -27,7 +27,7 @@ async fn of_a_data_directory_say_what_helps_and_say_it_once() {
     cluster.signal(0, Signal::TERM).expect("running");
     cluster.ended(0, WAIT).await.expect("ended");
     let directory = cluster.directory(0);
-    let check = |ended: Ended, words: &[&str], wrong: &[&str]| {
+    let check = |ended: Output, words: &[&str], wrong: &[&str]| {
         ended.check(6, words);
         let last = ended.err.lines().last().unwrap_or_default();
         let misleading = wrong.iter().find(|word| last.contains(**word));

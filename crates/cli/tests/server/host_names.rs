@@ -4,26 +4,26 @@ use atomix_cli::cluster::free_addresses;
 use rustix::process::Signal;
 
 use crate::support::namespace;
-use crate::support::process::{Running, spawn};
-use crate::support::run::Ended;
+use crate::support::process::{Process, spawn};
+use crate::support::run::Output;
 use crate::support::servers::answers;
 use crate::support::shell::Shell;
 
 /// Runs commands for which the name `all.test` stands for five addresses of loopback.
-struct Named {
+struct HostsFile {
     shell: Shell,
     port: String,
     has_tls: bool,
 }
 
-impl Named {
+impl HostsFile {
     async fn new(has_tls: bool) -> Self {
         let shell = Shell::new();
         let free = free_addresses(1).expect("a port").remove(0);
         // The resolver keeps the order of these, because they are equally near to 127.0.0.1.
         shell.write("hosts", String::from_iter((8..13).map(|host| format!("127.0.0.{host} all.test\n"))));
         shell.write("host.conf", "multi on\n");
-        let named = Named { shell, port: free.rsplit_once(':').expect("a port").1.into(), has_tls };
+        let named = HostsFile { shell, port: free.rsplit_once(':').expect("a port").1.into(), has_tls };
         named.shell.out("cert init prod").await;
         named.shell.out("cert client ada").await;
         for server in 0..5 {
@@ -39,7 +39,7 @@ impl Named {
         format!("127.0.0.{}:{}", 8 + server, self.port)
     }
 
-    fn start(&self, own: &str, line: &str) -> Running {
+    fn start(&self, own: &str, line: &str) -> Process {
         let tls = if self.has_tls {
             format!("--tls-ca ca.pem --tls-cert {own}.pem --tls-key {own}.key")
         } else {
@@ -53,7 +53,7 @@ impl Named {
         spawn(command)
     }
 
-    fn serve(&self, server: u8, options: &str) -> Running {
+    fn serve(&self, server: u8, options: &str) -> Process {
         self.start(
             &format!("s{server}"),
             &format!("serve --listen {} --data-dir d{server} {options}", self.address(server)),
@@ -61,7 +61,7 @@ impl Named {
     }
 
     /// Starts a cluster of these servers.
-    async fn form(&self, servers: [u8; 3]) -> [Running; 3] {
+    async fn form(&self, servers: [u8; 3]) -> [Process; 3] {
         let all = servers.map(|server| self.address(server)).join(",");
         let running = servers.map(|server| self.serve(server, &format!("--bootstrap {all}")));
         self.start("ada", &format!("map put /m k v --cluster {all} --timeout 30s"))
@@ -71,7 +71,7 @@ impl Named {
         running
     }
 
-    async fn run(&self, line: &str) -> Ended {
+    async fn run(&self, line: &str) -> Output {
         let ended = self.start("ada", &format!("{line} --cluster NAME")).ended().await;
         assert_eq!(ended.code, Some(0), "{line}: {ended:?}");
         ended
@@ -84,7 +84,7 @@ impl Named {
         self.run("backup copy --timeout 10s").await;
     }
 
-    async fn joins(&self, server: u8) -> Running {
+    async fn joins(&self, server: u8) -> Process {
         let admin = free_addresses(1).expect("a port").remove(0);
         let running = self.serve(server, &format!("--join NAME --admin {admin}"));
         answers(&admin, "GET /ready", 200, "ready").await;
@@ -96,7 +96,7 @@ async fn the_first_server_is_frozen(has_tls: bool) {
     if !namespace::are_allowed() {
         return;
     }
-    let named = Named::new(has_tls).await;
+    let named = HostsFile::new(has_tls).await;
     let servers = named.form([0, 1, 2]).await;
     servers[0].signal(Signal::STOP);
     named.commands_work().await;
@@ -118,7 +118,7 @@ async fn a_server_without_a_cluster_and_the_joining_server_itself_are_passed_ove
     if !namespace::are_allowed() {
         return;
     }
-    let named = Named::new(false).await;
+    let named = HostsFile::new(false).await;
     let mut empty = named.serve(0, &format!("--join 127.0.0.13:{}", named.port));
     empty.says("serving").await;
     let _servers = named.form([2, 3, 4]).await;

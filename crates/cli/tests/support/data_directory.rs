@@ -15,17 +15,17 @@ pub(crate) fn names(directory: &Path, begin: &str) -> Vec<String> {
 }
 
 /// The copy. It is gone when this is dropped.
-pub(crate) struct Data {
+pub(crate) struct DataDirectory {
     place: TempDir,
 }
 
-impl Data {
-    pub(crate) fn copy(from: &Path) -> Data {
+impl DataDirectory {
+    pub(crate) fn copy(from: &Path) -> DataDirectory {
         let place = tempfile::tempdir().expect("a directory");
         for name in names(from, "") {
             fs::copy(from.join(&name), place.path().join(&name)).expect("copied");
         }
-        Data { place }
+        DataDirectory { place }
     }
 
     pub(crate) fn path(&self) -> &Path {

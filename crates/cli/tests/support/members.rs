@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use atomix_cli::cluster::{Cluster, Entry, until};
 use serde_json::Value;
 
-use crate::support::run::{Ended, WAIT, executable, run};
+use crate::support::run::{Output, WAIT, executable, run};
 
 pub(crate) async fn cluster(servers: usize) -> Cluster {
     let cluster = Cluster::start(&executable(), servers, &[]).expect("servers");
@@ -17,7 +17,7 @@ pub(crate) async fn cluster(servers: usize) -> Cluster {
 }
 
 /// Runs `atomix member` with time for a busy machine.
-pub(crate) async fn member(cluster: &Cluster, arguments: &[&str]) -> Ended {
+pub(crate) async fn member(cluster: &Cluster, arguments: &[&str]) -> Output {
     let all = cluster.addresses().join(",");
     run(&[&["member"], arguments, &["--timeout", "30s", "--cluster", &all]].concat()).await
 }

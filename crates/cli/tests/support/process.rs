@@ -6,28 +6,28 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
-use crate::support::run::{Ended, WAIT, command, ended};
+use crate::support::run::{Output, WAIT, command, ended};
 
 /// A run whose lines on standard output are read as they come. Its standard input stays open.
 #[derive(Debug)]
-pub(crate) struct Running {
+pub(crate) struct Process {
     child: Child,
     out: Lines<BufReader<ChildStdout>>,
 }
 
 /// Starts the binary.
-pub(crate) fn start(arguments: &[&str]) -> Running {
+pub(crate) fn start(arguments: &[&str]) -> Process {
     spawn(command(arguments))
 }
 
 /// Starts a command.
-pub(crate) fn spawn(mut command: Command) -> Running {
+pub(crate) fn spawn(mut command: Command) -> Process {
     let mut child = command.stdin(Stdio::piped()).spawn().expect("the program starts");
     let out = BufReader::new(child.stdout.take().expect("standard output")).lines();
-    Running { child, out }
+    Process { child, out }
 }
 
-impl Running {
+impl Process {
     /// The next line.
     pub(crate) async fn line(&mut self) -> String {
         let line = tokio::time::timeout(WAIT, self.out.next_line()).await.expect("in time");
@@ -61,8 +61,8 @@ impl Running {
     }
 
     /// Waits for its end; what it said is without the lines that were read before.
-    pub(crate) async fn ended(self) -> Ended {
-        let Running { mut child, mut out } = self;
+    pub(crate) async fn ended(self) -> Output {
+        let Process { mut child, mut out } = self;
         let stdin = child.stdin.take();
         let rest = async {
             let mut lines = String::new();
@@ -74,7 +74,7 @@ impl Running {
         let both = async { tokio::join!(rest, ended(child)) };
         let (out, ended) = tokio::time::timeout(WAIT, both).await.expect("in time");
         drop(stdin);
-        Ended { out, ..ended }
+        Output { out, ..ended }
     }
 
     /// Writes to its standard input.

@@ -16,7 +16,7 @@ pub(crate) fn executable() -> PathBuf {
 
 /// How a run ended.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) struct Output {
     pub(crate) code: Option<i32>,
     pub(crate) out: String,
     pub(crate) err: String,
@@ -36,10 +36,10 @@ pub(crate) fn program(program: &Path, arguments: &[&str]) -> Command {
 }
 
 /// Waits for a child, and takes what it said.
-pub(crate) async fn ended(child: Child) -> Ended {
+pub(crate) async fn ended(child: Child) -> Output {
     let output =
         tokio::time::timeout(WAIT, child.wait_with_output()).await.expect("in time").expect("output");
-    Ended {
+    Output {
         code: output.status.code(),
         out: String::from_utf8_lossy(&output.stdout).into_owned(),
         err: String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -47,11 +47,11 @@ pub(crate) async fn ended(child: Child) -> Ended {
 }
 
 /// Runs the binary to its end.
-pub(crate) async fn run(arguments: &[&str]) -> Ended {
+pub(crate) async fn run(arguments: &[&str]) -> Output {
     ended(command(arguments).spawn().expect("the binary starts")).await
 }
 
-impl Ended {
+impl Output {
     /// Checks the exit code, and that standard error holds some words.
     #[track_caller]
     pub(crate) fn check(&self, code: i32, words: &[&str]) {

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use tempfile::TempDir;
 
-use crate::support::process::{Running, spawn};
-use crate::support::run::{Ended, command};
+use crate::support::process::{Process, spawn};
+use crate::support::run::{Output, command};
 
 pub(crate) struct Shell {
     directory: TempDir,
@@ -37,13 +37,13 @@ impl Shell {
     }
 
     /// Starts the binary with the words of a line.
-    pub(crate) fn start(&self, line: &str) -> Running {
+    pub(crate) fn start(&self, line: &str) -> Process {
         let mut command = command(&Vec::from_iter(line.split_whitespace()));
         command.current_dir(&self.directory).envs(&self.variables);
         spawn(command)
     }
 
-    pub(crate) async fn run(&self, line: &str) -> Ended {
+    pub(crate) async fn run(&self, line: &str) -> Output {
         self.start(line).ended().await
     }
 
@@ -59,7 +59,7 @@ impl Shell {
     }
 
     /// Starts `atomix dev`, and exports what it prints.
-    pub(crate) async fn dev(&mut self, options: &str) -> Running {
+    pub(crate) async fn dev(&mut self, options: &str) -> Process {
         let mut dev = self.start(&format!("dev {options}"));
         self.export(
             "ATOMIX_CLUSTER",

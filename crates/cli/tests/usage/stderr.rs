@@ -9,7 +9,7 @@ use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::process::Signal;
 
 use crate::support::jobs::lock_run;
-use crate::support::process::{Running, spawn};
+use crate::support::process::{Process, spawn};
 use crate::support::run::{WAIT, command, run};
 use crate::support::servers::cluster;
 
@@ -23,7 +23,7 @@ enum Fault {
 const FAULTS: [Fault; 3] = [Fault::DeviceFull, Fault::ReaderGone, Fault::NeverRead];
 
 /// Starts the binary. Also returns the end of a pipe that has to stay open.
-fn start(fault: Fault, arguments: &[&str]) -> (Running, Option<PipeReader>) {
+fn start(fault: Fault, arguments: &[&str]) -> (Process, Option<PipeReader>) {
     let (reader, mut writer) = io::pipe().expect("a pipe");
     let (stderr, reader): (Stdio, _) = match fault {
         Fault::DeviceFull => {

@@ -15,7 +15,7 @@ use crate::{Source, World};
 /// Most by which a clock may run fast or slow while guards keep their promise.
 const CLOCK_DRIFT: f64 = 0.05;
 /// Longest time for which a crash waits for a write to interrupt.
-const DOOM_TIME: Time = 300 * MILLISECOND;
+const WRITE_TIMEOUT: Time = 300 * MILLISECOND;
 /// Time between two looks whether a session has expired.
 const SESSION_POLL: Time = 50 * MILLISECOND;
 /// The machine that asks leaders to hand over.
@@ -23,7 +23,7 @@ const OPERATOR: &str = "sim-operator";
 
 /// One fault of one machine.
 #[derive(Clone, Copy)]
-pub(super) struct Strike {
+pub(super) struct Injection {
     pub(super) fault: Fault,
     pub(super) machine: usize,
     pub(super) until: Time,
@@ -35,7 +35,7 @@ pub(super) struct Strike {
 
 /// A crash that waits for the next write of its machine.
 #[derive(Clone, Copy)]
-pub(crate) struct Doom {
+pub(crate) struct PendingCrash {
     loses_power: bool,
     /// Time at which the machine starts again.
     until: Time,
@@ -57,8 +57,8 @@ fn seconds(time: Time) -> String {
 }
 
 impl World {
-    pub(super) fn begin(&mut self, strike: Strike) {
-        let Strike { fault, machine, until, detail, drawn_until } = strike;
+    pub(super) fn begin(&mut self, injection: Injection) {
+        let Injection { fault, machine, until, detail, drawn_until } = injection;
         state().journal.has_faults = true;
         let needs_process = matches!(fault, Fault::Pause | Fault::PauseVm | Fault::EndSession);
         if needs_process && self.slots[machine].running.is_none() {
@@ -77,13 +77,13 @@ impl World {
                     None => Trap { machine: Some(machine), passing: 0, time, latest: NEVER },
                 });
             }
-            Fault::Crash => self.doom(machine, false, until, drawn_until.is_some() && detail & 1 == 0),
-            Fault::PowerCut => self.doom(machine, true, until, true),
+            Fault::Crash => self.crash(machine, false, until, drawn_until.is_some() && detail & 1 == 0),
+            Fault::PowerCut => self.crash(machine, true, until, true),
             Fault::Blackout => {
                 let machines: BTreeSet<usize> = state().servers.iter().copied().chain([machine]).collect();
-                machines.into_iter().for_each(|machine| self.doom(machine, true, until, true));
+                machines.into_iter().for_each(|machine| self.crash(machine, true, until, true));
             }
-            Fault::Isolate | Fault::Partition => state().cut_off(strike),
+            Fault::Isolate | Fault::Partition => state().cut_off(injection),
             Fault::ResetConnections => {
                 let mut state = state();
                 state.say(Some(machine), Source::Fault, "its connections break".into());
@@ -103,33 +103,34 @@ impl World {
     }
 
     /// Ends a process: at once, or during one of its next writes.
-    fn doom(&mut self, machine: usize, loses_power: bool, until: Time, waits_for_write: bool) {
+    fn crash(&mut self, machine: usize, loses_power: bool, until: Time, waits_for_write: bool) {
         let mut locked = state();
         if self.slots[machine].running.is_none() && locked.machines[machine].restart.is_none() {
             // The program has ended for good.
             return;
         }
         // Of two crashes, the worse and the longer one counts.
-        let doom = locked.machines[machine].doom.get_or_insert(Doom { loses_power, until });
-        doom.loses_power |= loses_power;
-        doom.until = doom.until.max(until);
+        let pending_crash =
+            locked.machines[machine].pending_crash.get_or_insert(PendingCrash { loses_power, until });
+        pending_crash.loses_power |= loses_power;
+        pending_crash.until = pending_crash.until.max(until);
         let life = locked.life(machine);
-        let strike = move |world: &mut World| {
+        let crash = move |world: &mut World| {
             if state().is_alive(life) {
-                state().strike(machine, None);
-                world.bury(machine);
+                state().carry_out_crash(machine, None);
+                world.drop_process(machine);
             }
         };
         if waits_for_write && self.slots[machine].running.is_some() && locked.servers.contains(&machine) {
-            let latest = until.min(locked.now + DOOM_TIME);
-            return locked.at(latest, strike);
+            let latest = until.min(locked.now + WRITE_TIMEOUT);
+            return locked.at(latest, crash);
         }
         drop(locked);
-        strike(self);
+        crash(self);
     }
 
     fn hand_over(&mut self, machine: usize, latest: Time) {
-        let patience = Duration::from_micros((latest - state().now).min(2 * SECOND));
+        let limit = Duration::from_micros((latest - state().now).min(2 * SECOND));
         let successor = {
             let mut state = state();
             state.say(Some(machine), Source::Fault, "an operator asks the leader to hand over".into());
@@ -138,7 +139,7 @@ impl World {
         self.visit(OPERATOR, async move |process| {
             let action = ManageAction::Transfer(successor);
             // Other faults may keep the leader away, and a single server has no successor.
-            let _ = manage_over(process.transport(), process.servers(), action, patience).await;
+            let _ = manage_over(process.transport(), process.servers(), action, limit).await;
             Ok(())
         });
     }
@@ -151,8 +152,8 @@ impl State {
 
     /// Carries out the crash that waits for this machine. `before` is the change of the disk that it
     /// prevents.
-    pub(crate) fn strike(&mut self, machine: usize, before: Option<Change>) {
-        let Some(Doom { loses_power, until }) = self.machines[machine].doom else { return };
+    pub(crate) fn carry_out_crash(&mut self, machine: usize, before: Option<Change>) {
+        let Some(PendingCrash { loses_power, until }) = self.machines[machine].pending_crash else { return };
         let what = if loses_power { "loses power" } else { "crashes" };
         let when = match before {
             Some(Change::Sync) => " between a write and its sync",
@@ -229,7 +230,7 @@ impl State {
 
     /// Isolates a machine, or cuts it off from the machines and in the directions that the fault's detail
     /// chooses.
-    fn cut_off(&mut self, Strike { fault, machine, until, detail, drawn_until }: Strike) {
+    fn cut_off(&mut self, Injection { fault, machine, until, detail, drawn_until }: Injection) {
         // Connections may time out meanwhile. Only then does a server miss entries, and need a snapshot.
         let breaks = drawn_until.is_some() && detail >> 63 == 1;
         if fault == Fault::Isolate {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
-use self::effects::Strike;
-pub(crate) use self::effects::{Doom, Trap};
+use self::effects::Injection;
+pub(crate) use self::effects::{PendingCrash, Trap};
 use crate::World;
 use crate::shared::{MILLISECOND, SECOND, micros, state};
 use crate::world::Kind;
@@ -121,21 +121,21 @@ impl World {
                 self.is_busy = false;
                 return;
             }
-            let Some(strike) = self.draw(&kinds, end) else { continue };
+            let Some(injection) = self.draw(&kinds, end) else { continue };
             let number = {
                 let drawn = &mut state().journal.drawn;
                 *drawn += 1;
                 *drawn
             };
             if self.case.keeps(number) {
-                self.begin(strike);
+                self.begin(injection);
             }
         }
     }
 
     /// Draws a fault that ends until `end`. The number of draws does not depend on the state, so shrinking
     /// keeps the later faults.
-    fn draw(&mut self, kinds: &[Fault], end: u64) -> Option<Strike> {
+    fn draw(&mut self, kinds: &[Fault], end: u64) -> Option<Injection> {
         let fault = *kinds.choose(&mut self.faults)?;
         let victims = self.victims(fault);
         let random = &mut self.faults;
@@ -150,7 +150,7 @@ impl World {
         let time = random.random_range(longest / 10..longest);
         // A session may never expire, if the cut takes the majority away.
         let until = end.min(now + if fault == Fault::EndSession { EXPIRY } else { time });
-        Some(Strike { fault, machine, until, detail: random.random(), drawn_until: Some(end) })
+        Some(Injection { fault, machine, until, detail: random.random(), drawn_until: Some(end) })
     }
 
     /// Returns the machines that a drawn fault can hit.

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use super::{Fault, Strike};
+use super::{Fault, Injection};
 use crate::World;
 use crate::shared::{micros, state};
 use crate::world::Kind;
 
 /// Longest wait for the cluster in the methods that let time pass.
-const PATIENCE: Duration = Duration::from_secs(600);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl World {
     /// Begins a fault that lasts for this time. No time passes. Faults that are over at once ignore the time.
@@ -48,7 +48,7 @@ impl World {
         assert!(has_disk || !hits_disk, "`{name}` runs no server, so {fault:?} can't hit it");
         let until = state().now + micros(time);
         let detail = self.faults.random();
-        self.begin(Strike { fault, machine, until, detail, drawn_until: None });
+        self.begin(Injection { fault, machine, until, detail, drawn_until: None });
     }
 
     /// Separates two groups of machines for this time, in both directions. No time passes.
@@ -88,7 +88,7 @@ impl World {
     /// If no server leads within ten minutes.
     #[track_caller]
     pub fn leader(&mut self) -> String {
-        self.run_while(PATIENCE, |_| state().leader.is_none());
+        self.run_while(WAIT_TIMEOUT, |_| state().leader.is_none());
         let state = state();
         let name = state.leader.map(|leader| state.machines[leader].name.clone());
         drop(state);
@@ -106,7 +106,7 @@ impl World {
         let old = self.leader();
         let machine = self.machine(&old);
         // A leader refuses until it has heard from the other servers.
-        for _ in 0..PATIENCE.as_secs() {
+        for _ in 0..WAIT_TIMEOUT.as_secs() {
             self.inject(&old, Fault::ChangeLeader, Duration::ZERO);
             self.run_while(Duration::from_secs(1), |_| state().leader == Some(machine));
             let new = self.leader();
@@ -124,14 +124,14 @@ impl World {
     #[track_caller]
     pub fn end_session(&mut self, machine: &str) {
         let number = self.machine(machine);
-        let is_connected = self.run_while(PATIENCE, |_| state().sessions_of(number).is_empty());
+        let is_connected = self.run_while(WAIT_TIMEOUT, |_| state().sessions_of(number).is_empty());
         assert!(
             is_connected,
             "`{machine}` opens no session, or a feature of `tracing` removes the level DEBUG, which reports it"
         );
         let sessions = state().sessions_of(number);
-        self.inject(machine, Fault::EndSession, PATIENCE);
-        let has_expired = self.run_while(PATIENCE, |_| !state().has_expired_one_of(&sessions));
+        self.inject(machine, Fault::EndSession, WAIT_TIMEOUT);
+        let has_expired = self.run_while(WAIT_TIMEOUT, |_| !state().has_expired_one_of(&sessions));
         assert!(has_expired, "no session of `{machine}` expires: its program must keep its client");
     }
 }

@@ -60,8 +60,8 @@ fn connection(end: End) -> Connection {
     Connection {
         peer: None,
         remote: end.remote(),
-        sender: Box::new(Sending(end.clone())),
-        receiver: Box::new(Receiving(end)),
+        sender: Box::new(SendHalf(end.clone())),
+        receiver: Box::new(ReceiveHalf(end)),
     }
 }
 
@@ -69,10 +69,10 @@ fn lost(error: io::Error) -> TransportError {
     TransportError::Lost(error.to_string())
 }
 
-struct Sending(Arc<End>);
+struct SendHalf(Arc<End>);
 
 #[async_trait]
-impl FrameSender for Sending {
+impl FrameSender for SendHalf {
     async fn send(&mut self, frames: &mut Vec<Bytes>) -> Result<(), TransportError> {
         if let Some(length) = frames.iter().map(Bytes::len).find(|length| *length > FRAME_BYTES) {
             return Err(TransportError::BadFrame(format!(
@@ -95,16 +95,16 @@ fn take_beginning_within(room: usize, frames: &mut Vec<Bytes>) -> Vec<Bytes> {
     frames.drain(..count).collect()
 }
 
-impl Drop for Sending {
+impl Drop for SendHalf {
     fn drop(&mut self) {
         self.0.shut_down();
     }
 }
 
-struct Receiving(Arc<End>);
+struct ReceiveHalf(Arc<End>);
 
 #[async_trait]
-impl FrameReceiver for Receiving {
+impl FrameReceiver for ReceiveHalf {
     async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
         let receive = poll_fn(|context| {
             self.0.poll_receive(context, |inbox| {

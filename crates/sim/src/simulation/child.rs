@@ -110,7 +110,7 @@ pub(super) struct Runner {
 }
 
 /// The result of a child, and what its program has printed.
-pub(super) struct Ended {
+pub(super) struct ChildOutput {
     pub(super) run: Run,
     pub(super) printed: String,
 }
@@ -134,7 +134,7 @@ impl Runner {
     }
 
     /// Runs a case. Fails if the child does not reach the simulation.
-    pub(super) fn run(&self, case: &Case, is_replay: bool) -> Result<Ended, String> {
+    pub(super) fn run(&self, case: &Case, is_replay: bool) -> Result<ChildOutput, String> {
         let output = self
             .output(case, is_replay)
             .map_err(|error| format!("the test can't start a process for a seed: {error}"))?;
@@ -143,7 +143,7 @@ impl Runner {
         let printed = [stdout, &output.stderr].map(String::from_utf8_lossy).concat();
         if let Some(Ok((run, _))) = result.get(RESULT.len()..).map(postcard::take_from_bytes) {
             // A child that has failed under the lock of its state can't read its seed.
-            return Ok(Ended { run: Run { seed: case.seed, ..run }, printed });
+            return Ok(ChildOutput { run: Run { seed: case.seed, ..run }, printed });
         }
         let last = &printed[printed.ceil_char_boundary(printed.len().saturating_sub(PRINTED_BYTES))..];
         if !printed.contains(ending::BEGUN) {
@@ -157,7 +157,10 @@ impl Runner {
             output.status,
             last.replace(ending::BEGUN, "")
         );
-        Ok(Ended { run: ending::without_timeline(case.seed, Failure { message, place: None }), printed })
+        Ok(ChildOutput {
+            run: ending::without_timeline(case.seed, Failure { message, place: None }),
+            printed,
+        })
     }
 
     fn output(&self, case: &Case, is_replay: bool) -> io::Result<std::process::Output> {

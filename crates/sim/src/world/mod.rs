@@ -14,7 +14,7 @@ use atomix::ReplicaBuilder;
 use rand::RngExt;
 use tracing::Dispatch;
 
-use self::scheduler::Running;
+use self::scheduler::LiveProcess;
 use crate::runtime::Main;
 use crate::shared::{Offset, Random, SECOND, Time, micros, state, stream};
 use crate::simulation::{Case, Settings};
@@ -47,7 +47,7 @@ pub struct World {
 pub(crate) struct Slot {
     pub(crate) kind: Kind,
     pub(crate) program: Option<Program>,
-    pub(crate) running: Option<Running>,
+    pub(crate) running: Option<LiveProcess>,
     has_run: bool,
 }
 
@@ -203,7 +203,7 @@ impl World {
         match known.filter(|machine| self.slots[*machine].kind == Kind::Visitor) {
             Some(machine) => {
                 state().end_life(machine, false);
-                self.bury(machine);
+                self.drop_process(machine);
                 self.slots[machine].program = Some(boxed(program));
                 self.start(machine);
                 machine

@@ -19,7 +19,7 @@ use crate::simulation::ending;
 use crate::{Process, Result, Source, heap, os};
 
 /// A process that has not ended.
-pub(crate) struct Running {
+pub(crate) struct LiveProcess {
     life: Life,
     runtime: Rc<Runtime>,
     next_tick: Time,
@@ -105,7 +105,7 @@ impl World {
         };
         let main = program(Process { life });
         let runtime = Rc::new(self.as_process(life, |shown| Runtime::new(seed, shown, main)));
-        self.slots[machine].running = Some(Running { life, runtime, next_tick });
+        self.slots[machine].running = Some(LiveProcess { life, runtime, next_tick });
     }
 
     /// Starts a machine's program again, if its time has come. A further crash may have put it off.
@@ -176,7 +176,7 @@ impl World {
         }
         drop(locked);
         // Unlike a kill, a return runs the destructors. That of a client closes its session.
-        self.bury(machine);
+        self.drop_process(machine);
         state().end_life(machine, false);
     }
 
@@ -198,7 +198,7 @@ impl World {
         let step = self.step_work(life, &mut *work);
         if !state().is_alive(life) {
             self.as_process(life, |_| drop(work));
-            return self.bury(life.machine);
+            return self.drop_process(life.machine);
         }
         if step == Step::End {
             self.as_process(life, |_| drop(work));
@@ -224,8 +224,8 @@ impl World {
     /// Does one step of blocking work. If the machine is about to crash, the crash can fall between two
     /// changes of the disk.
     fn step_work(&self, life: Life, work: &mut dyn Blocking) -> Step {
-        let is_doomed = state().machines[life.machine].doom.is_some();
-        let running = self.slots[life.machine].running.as_ref().filter(|_| is_doomed);
+        let is_crash_pending = state().machines[life.machine].pending_crash.is_some();
+        let running = self.slots[life.machine].running.as_ref().filter(|_| is_crash_pending);
         self.as_process(life, |shown| {
             let Some(runtime) = running.map(|running| running.runtime.clone()) else { return work.step() };
             let interrupt = move |change: Change| {
@@ -234,7 +234,7 @@ impl World {
                     // The tasks of a real process run beside its disk. So what the job has reported so far
                     // gets out.
                     drop(runtime.run(shown));
-                    state().strike(life.machine, Some(change));
+                    state().carry_out_crash(life.machine, Some(change));
                 }
             };
             disk::observed(interrupt, || work.step())
@@ -242,7 +242,7 @@ impl World {
     }
 
     /// Drops the tasks and the threads of a process, if one runs.
-    pub(crate) fn bury(&mut self, machine: usize) {
+    pub(crate) fn drop_process(&mut self, machine: usize) {
         let Some(running) = self.slots[machine].running.take() else { return };
         let life = running.life;
         let threads: Vec<_> = state()

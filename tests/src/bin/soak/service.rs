@@ -16,7 +16,7 @@ use crate::Result;
 
 const PAUSE: Duration = Duration::from_millis(250);
 /// Time limit of a run that is not meant to be cancelled.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone)]
 pub(crate) struct Service {
@@ -84,7 +84,7 @@ impl Service {
             for run in 0_u64.. {
                 // The cancelled runs end after 0, 1, 2 and up to 16 seventeenths of the time that the last
                 // whole run took.
-                let limit = if run % 2 == 0 { PATIENCE } else { usual.mul_f64((run / 2 % 17) as f64 / 17.0) };
+                let limit = if run % 2 == 0 { TIMEOUT } else { usual.mul_f64((run / 2 % 17) as f64 / 17.0) };
                 let begun = Instant::now();
                 let ended = timeout(limit, job(service.ada.clone(), service.bob.clone(), run)).await;
                 if let Some(counts) = service.counts().get_mut(name) {
@@ -96,7 +96,7 @@ impl Service {
                         Ok(Err(error)) => {
                             (counts.failed, counts.last_error) = (counts.failed + 1, error.to_string())
                         }
-                        Err(_) if limit == PATIENCE => {
+                        Err(_) if limit == TIMEOUT => {
                             (counts.failed, counts.last_error) = (counts.failed + 1, "it hangs".into())
                         }
                         Err(_) => counts.cancelled += 1,
@@ -156,7 +156,7 @@ async fn map(ada: Atomix, bob: Atomix, run: u64) -> Result {
     let theirs = bob.map::<u64, String>("/documents").await?;
     let mut changes = theirs.watch_key(&(run % 8)).await?;
     let view = theirs.view().await?;
-    ours.put_for(&(run % 8), &format!("{run:60000}"), PATIENCE).await?;
+    ours.put_for(&(run % 8), &format!("{run:60000}"), TIMEOUT).await?;
     changes.next().await?;
     view.refresh().await?;
     theirs.update(&99, |text| text.xor(Some(String::new()))).await?;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use atomix_protocol::peer::SnapshotMeta;
 
-use super::locked_file::Held;
+use super::locked_file::LockedFile;
 use super::{BackupError, format};
 use crate::Index;
 
@@ -61,12 +61,12 @@ pub(super) struct Target {
     /// Description of the backup that was in the file when this run began.
     before: Option<SnapshotMeta>,
     /// Longest wait for another run.
-    patience: Duration,
+    limit: Duration,
 }
 
 impl Target {
     /// Checks that a backup may replace the file, and removes what killed runs have left beside it.
-    pub(super) fn new(path: &Path, patience: Duration) -> io::Result<Target> {
+    pub(super) fn new(path: &Path, limit: Duration) -> io::Result<Target> {
         if path.as_os_str().as_bytes().ends_with(b"/") || path.is_dir() {
             return Err(io::Error::other("it is a directory, not a regular file; name a file in it"));
         }
@@ -79,22 +79,22 @@ impl Target {
                 "a server uses this name in its data directory; choose another one",
             ));
         }
-        let target = Target { before: description(&path), path, patience };
+        let target = Target { before: description(&path), path, limit };
         for item in fs::read_dir(target.directory())?.flatten() {
             if item.file_name().to_str().is_some_and(is_temporary) {
-                Held::remove_leftover(&item.path());
+                LockedFile::remove_leftover(&item.path());
             }
         }
         Ok(target)
     }
 
     /// Creates an empty draft.
-    pub(super) fn draft(&self) -> io::Result<Held> {
+    pub(super) fn draft(&self) -> io::Result<LockedFile> {
         self.hold(|| format!("{PREFIX}{:016x}.partial", RandomState::new().hash_one(std::process::id())))
     }
 
     /// Verifies a draft, and gives it the name of the file unless a later backup has that name by now.
-    pub(super) fn publish(&self, draft: &Held) -> io::Result<Saved> {
+    pub(super) fn publish(&self, draft: &LockedFile) -> io::Result<Saved> {
         draft.file.sync_all()?;
         let ours = verify(&draft.file)
             .map_err(|error| io::Error::other(format!("the disk did not keep what was written: {error}")))?;
@@ -106,7 +106,7 @@ impl Target {
         Ok(saved)
     }
 
-    fn replace(&self, draft: &Held, ours: &SnapshotMeta) -> io::Result<Saved> {
+    fn replace(&self, draft: &LockedFile, ours: &SnapshotMeta) -> io::Result<Saved> {
         let mut saved = Saved { index: ours.last.index, is_overtaken: false, set_aside: None };
         if let Some(theirs) = description(&self.path) {
             let is_new = self.before.as_ref() != Some(&theirs);
@@ -137,15 +137,15 @@ impl Target {
     }
 
     /// Creates a file beside the target. Waits while another run holds a file of that name.
-    fn hold(&self, name: impl Fn() -> String) -> io::Result<Held> {
+    fn hold(&self, name: impl Fn() -> String) -> io::Result<LockedFile> {
         let begin = Instant::now();
         loop {
             let path = self.directory().join(name());
-            Held::remove_leftover(&path);
-            if let Some(held) = Held::create(path.clone())? {
+            LockedFile::remove_leftover(&path);
+            if let Some(held) = LockedFile::create(path.clone())? {
                 return Ok(held);
             }
-            if begin.elapsed() > self.patience {
+            if begin.elapsed() > self.limit {
                 let path = path.display();
                 return Err(io::Error::other(format!(
                     "another run holds {path}; end that run, or remove the file"

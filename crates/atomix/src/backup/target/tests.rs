@@ -5,7 +5,7 @@ use super::*;
 use crate::backup::format::tests::backup;
 
 /// A run that has written its draft.
-struct Run(Target, Held);
+struct Run(Target, LockedFile);
 
 impl Run {
     fn new(path: &Path, bytes: &[u8]) -> Run {
@@ -97,7 +97,7 @@ fn only_the_leftovers_of_killed_runs_are_removed() {
 fn a_run_that_holds_the_lock_keeps_others_from_renaming() {
     let (directory, path) = place();
     let name = format!("{PREFIX}{:016x}.lock", crc32c::crc32c(b"nightly"));
-    let lock = Held::create(directory.path().join(name)).unwrap().unwrap();
+    let lock = LockedFile::create(directory.path().join(name)).unwrap().unwrap();
     assert!(Run::new(&path, &backup(7, 9)).end().unwrap_err().contains("another run holds"));
     drop(lock);
     Run::new(&path, &backup(7, 9)).end().unwrap();

@@ -9,7 +9,7 @@ use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 
 pub(crate) use self::options::*;
 use super::values::duration;
-use super::{At, Look, Patience, ValueAt};
+use super::{At, ResourceQuery, ValueAt, WaitLimit};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
@@ -52,7 +52,7 @@ All else is as with `atomix lock run`.")]
         #[command(flatten)]
         at: At,
         #[command(flatten)]
-        patience: Patience,
+        wait: WaitLimit,
         #[command(flatten)]
         handler: Handler,
         #[command(flatten)]
@@ -81,7 +81,7 @@ At SIGTERM, SIGINT, SIGHUP or SIGQUIT, the worker takes no new task, waits for i
         settings: TaskSettings,
     },
     /// Prints the numbers of tasks, the settings, and the schedules
-    Status(Look),
+    Status(ResourceQuery),
     /// Prints the tasks that are in hand, wait, or are dead
     #[command(after_help = "\
 Examples:
@@ -107,7 +107,7 @@ The list is read in pages. So a task that changes its state meanwhile may be mis
     /// return, task
     Dead {
         #[command(flatten)]
-        look: Look,
+        look: ResourceQuery,
         /// Also print age, key and last error
         #[arg(long)]
         long: bool,
@@ -127,7 +127,7 @@ and a task that waits keeps its time.")]
     #[command(mut_group("TaskSettings", |settings| settings.required(true)))]
     Configure {
         #[command(flatten)]
-        look: Look,
+        look: ResourceQuery,
         #[command(flatten)]
         settings: TaskSettings,
     },
@@ -141,7 +141,7 @@ The servers make no ticks: this command must keep running. Run it on several mac
 one task. It goes on after an outage of the cluster. With --key, a tick adds no task while the last one waits or is in hand.")]
     Schedule(TaskSchedule),
     /// Prints the schedules that have run on a queue, with their last and next ticks
-    Schedules(Look),
+    Schedules(ResourceQuery),
     /// Forgets a schedule; a process that still runs it brings it back with its next tick
     ForgetSchedule {
         #[command(flatten)]
@@ -178,7 +178,7 @@ pub(crate) struct Submit {
 #[derive(Debug, Args)]
 pub(crate) struct TaskList {
     #[command(flatten)]
-    pub(crate) look: Look,
+    pub(crate) look: ResourceQuery,
     /// Only tasks in these states; `waiting` includes `unreadable`
     #[arg(long, value_name = "STATE,...", value_delimiter = ',')]
     pub(crate) state: Vec<ListedState>,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use atomix::Atomix;
 use rustix::process::Signal;
 
-use crate::demo::fenced_store::{Guarded, Write};
+use crate::demo::fenced_store::{FencedStore, Write};
 use crate::demo::holder::{self, Event};
 use crate::demo::process::Process;
 use crate::demo::stage::{Stage, WAIT, milliseconds};
@@ -21,7 +21,7 @@ const WRITES: u64 = 10;
 /// What the holders of one lock or election share.
 struct Holders<'a> {
     stage: &'a mut Stage,
-    guarded: Guarded,
+    guarded: FencedStore,
     atomix: Atomix,
     is_election: bool,
 }
@@ -79,7 +79,12 @@ pub(super) async fn elected(stage: &mut Stage) -> Result {
 
 impl<'a> Holders<'a> {
     async fn new(stage: &'a mut Stage, is_election: bool) -> Result<Self> {
-        Ok(Holders { atomix: stage.connect().await?, guarded: Guarded::start().await?, stage, is_election })
+        Ok(Holders {
+            atomix: stage.connect().await?,
+            guarded: FencedStore::start().await?,
+            stage,
+            is_election,
+        })
     }
 
     fn start(&self) -> Result<Process<Event>> {

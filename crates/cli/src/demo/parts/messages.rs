@@ -21,7 +21,7 @@ const GREET: &str = "greet";
 const PACE: Duration = Duration::from_millis(20);
 
 /// A message or an answer that a client has received.
-struct Received {
+struct Receipt {
     client: &'static str,
     /// The client that published or answered. `None` if a request had no answer.
     from: Option<String>,
@@ -30,8 +30,8 @@ struct Received {
 }
 
 /// Waits until each client has more of the wanted messages or answers from each client.
-async fn more(clients: &mut Tasks<Received>, is_wanted: fn(&&Received) -> bool) -> Result {
-    let are_enough = |new: &[Received]| {
+async fn more(clients: &mut Tasks<Receipt>, is_wanted: fn(&&Receipt) -> bool) -> Result {
+    let are_enough = |new: &[Receipt]| {
         let wanted = |client| new.iter().filter(is_wanted).filter(move |got| got.client == client);
         let count = |client, from| wanted(client).filter(|got| got.from.as_deref() == Some(from)).count();
         IDS.into_iter().all(|client| IDS.into_iter().all(|from| count(client, from) >= ANSWERS))
@@ -72,8 +72,8 @@ fn signal_all(stage: &Stage, signal: Signal) -> Result {
 }
 
 /// Publishes, receives, answers and sends requests until a call fails.
-async fn talk(id: &'static str, atomix: Atomix, log: Log<Received>) -> Result {
-    let record = |from, message| log.send_modify(|log| log.push(Received { client: id, from, message }));
+async fn talk(id: &'static str, atomix: Atomix, log: Log<Receipt>) -> Result {
+    let record = |from, message| log.send_modify(|log| log.push(Receipt { client: id, from, message }));
     let topic: DistributedTopic<(String, u64)> = atomix.topic("/demo/news").await?;
     let bus: DistributedMessageBus = atomix.bus("/demo/bus").await?;
     bus.open("127.0.0.1:0").await?;

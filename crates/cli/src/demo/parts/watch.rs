@@ -48,8 +48,8 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     let pause = longest_pause(&times, kill.at..);
     let measured = pause.map_or("none".into(), |pause| format!("longest pause {}", milliseconds(pause)));
     stage.check("changes were seen after the kill", &measured, pause.is_some());
-    let Verdict { acknowledged, unknown, missing, repeated, disordered, strange } =
-        Verdict::of(&writes, &seen);
+    let Comparison { acknowledged, unknown, missing, repeated, disordered, strange } =
+        Comparison::of(&writes, &seen);
     let measured =
         format!("{} of {acknowledged}, {unknown} unknown, {strange} strange", acknowledged - missing);
     let held = missing == 0 && strange == 0 && acknowledged > 0;
@@ -80,7 +80,7 @@ async fn watch(mut changes: MapStream<String, u64>) -> Result<Vec<(Instant, Chan
 
 /// Comparison of the changes that a watcher saw with the writes.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Verdict {
+struct Comparison {
     acknowledged: usize,
     unknown: usize,
     /// Acknowledged, and not seen.
@@ -93,12 +93,12 @@ struct Verdict {
     strange: usize,
 }
 
-impl Verdict {
+impl Comparison {
     fn of(writes: &[Outcome<u64>], seen: &[Change]) -> Self {
         let [acknowledged, unknown] = split(writes).map(|writes| BTreeSet::from_iter(writes.copied()));
         let mut number = BEGIN;
         let mut version = None;
-        let mut verdict = Verdict::default();
+        let mut verdict = Comparison::default();
         let mut distinct = BTreeSet::new();
         for change in seen {
             let MapChange::Updated { key, old, new } = change else {
@@ -114,7 +114,7 @@ impl Verdict {
             (number, version) = (new.value, Some(new.version));
         }
         let missing = acknowledged.difference(&distinct).count();
-        Verdict { acknowledged: acknowledged.len(), unknown: unknown.len(), missing, ..verdict }
+        Comparison { acknowledged: acknowledged.len(), unknown: unknown.len(), missing, ..verdict }
     }
 }
 
@@ -143,29 +143,29 @@ mod tests {
         (1..=4).map(|write| Outcome { at, write, is_acknowledged: write != 3 }).collect()
     }
 
-    const RIGHT: Verdict =
-        Verdict { acknowledged: 3, unknown: 1, missing: 0, repeated: 0, disordered: 0, strange: 0 };
+    const RIGHT: Comparison =
+        Comparison { acknowledged: 3, unknown: 1, missing: 0, repeated: 0, disordered: 0, strange: 0 };
 
     #[test]
-    fn what_is_unknown_may_be_seen_or_not() {
-        assert_eq!(Verdict::of(&writes(), &seen(&[1, 2, 3, 4])), RIGHT);
-        assert_eq!(Verdict::of(&writes(), &seen(&[1, 2, 4])), RIGHT);
+    fn an_unknown_write_may_be_seen_or_not() {
+        assert_eq!(Comparison::of(&writes(), &seen(&[1, 2, 3, 4])), RIGHT);
+        assert_eq!(Comparison::of(&writes(), &seen(&[1, 2, 4])), RIGHT);
     }
 
     #[test]
     fn every_way_to_be_wrong_is_noticed() {
-        let check = |seen: &[Change], expected| assert_eq!(Verdict::of(&writes(), seen), expected);
-        check(&seen(&[1, 4]), Verdict { missing: 1, ..RIGHT });
-        check(&seen(&[1, 2, 2, 4]), Verdict { repeated: 1, disordered: 1, ..RIGHT });
-        check(&seen(&[2, 1, 4]), Verdict { disordered: 1, ..RIGHT });
-        check(&seen(&[1, 2, 4, 9]), Verdict { strange: 1, ..RIGHT });
+        let check = |seen: &[Change], expected| assert_eq!(Comparison::of(&writes(), seen), expected);
+        check(&seen(&[1, 4]), Comparison { missing: 1, ..RIGHT });
+        check(&seen(&[1, 2, 2, 4]), Comparison { repeated: 1, disordered: 1, ..RIGHT });
+        check(&seen(&[2, 1, 4]), Comparison { disordered: 1, ..RIGHT });
+        check(&seen(&[1, 2, 4, 9]), Comparison { strange: 1, ..RIGHT });
         let mut versions = seen(&[1, 2, 4]);
         let MapChange::Updated { new: first, .. } = versions[0].clone() else { unreachable!() };
         let MapChange::Updated { new, .. } = &mut versions[1] else { unreachable!() };
         new.version = first.version;
-        check(&versions, Verdict { disordered: 1, ..RIGHT });
+        check(&versions, Comparison { disordered: 1, ..RIGHT });
         let mut old = seen(&[1, 2, 4]);
         old.remove(1);
-        check(&old, Verdict { missing: 1, disordered: 1, ..RIGHT });
+        check(&old, Comparison { missing: 1, disordered: 1, ..RIGHT });
     }
 }

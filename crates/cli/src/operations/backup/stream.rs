@@ -25,7 +25,7 @@ pub(super) struct Stream(File);
 
 impl Stream {
     /// Opens the target if it is standard output under any name, or a named pipe. Otherwise returns `None`.
-    pub(super) async fn open(target: &Path, patience: Duration) -> Result<Option<Stream>> {
+    pub(super) async fn open(target: &Path, limit: Duration) -> Result<Option<Stream>> {
         let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         let of_output = output.metadata()?;
         let of_target = target.metadata().ok();
@@ -34,7 +34,7 @@ impl Stream {
             check_output(&output, &of_output)?;
             Ok(Some(Stream(output)))
         } else if of_target.is_some_and(|found| found.file_type().is_fifo()) {
-            Ok(Some(Stream(open_pipe(target, patience).await?)))
+            Ok(Some(Stream(open_pipe(target, limit).await?)))
         } else {
             Ok(None)
         }
@@ -86,7 +86,7 @@ fn is_same(one: &Metadata, other: &Metadata) -> bool {
 }
 
 /// Opens a named pipe as soon as it has a reader.
-async fn open_pipe(path: &Path, patience: Duration) -> Result<File> {
+async fn open_pipe(path: &Path, limit: Duration) -> Result<File> {
     let begin = Instant::now();
     loop {
         match rustix::fs::open(path, OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty()) {
@@ -94,7 +94,7 @@ async fn open_pipe(path: &Path, patience: Duration) -> Result<File> {
                 rustix::fs::fcntl_setfl(&pipe, OFlags::empty()).map_err(io::Error::from)?;
                 return Ok(pipe.into());
             }
-            Err(Errno::NXIO) if begin.elapsed() < patience => sleep(POLL).await,
+            Err(Errno::NXIO) if begin.elapsed() < limit => sleep(POLL).await,
             Err(Errno::NXIO) => {
                 bail!(Usage, "{} is a pipe without a reader: start one, or name a file", path.display())
             }
@@ -106,12 +106,12 @@ async fn open_pipe(path: &Path, patience: Duration) -> Result<File> {
 /// Waits until the reader has emptied the pipe. A small backup fits into the pipe, so no write fails if the
 /// reader ends early.
 ///
-/// A reader that keeps the pipe open for longer than `patience` can still read the rest later.
-async fn await_reader(pipe: File, patience: Duration) -> io::Result<()> {
+/// A reader that keeps the pipe open for longer than `limit` can still read the rest later.
+async fn await_reader(pipe: File, limit: Duration) -> io::Result<()> {
     // The pipe stays blocking, because other processes may share it.
     let pipe = Sender::from_file_unchecked(pipe)?;
     let begin = Instant::now();
-    while ioctl_fionread(&pipe)? > 0 && begin.elapsed() < patience {
+    while ioctl_fionread(&pipe)? > 0 && begin.elapsed() < limit {
         let is_closed = timeout(POLL, pipe.ready(Interest::ERROR)).await.is_ok();
         if is_closed && ioctl_fionread(&pipe)? > 0 {
             return Err(io::Error::other("the reader has closed the pipe before its end"));

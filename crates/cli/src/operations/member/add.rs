@@ -33,7 +33,7 @@ pub(super) async fn run(mut operator: Operator, args: &MemberAdd) -> Result<Conf
     if let Some(other) = goal.replaces {
         replaceable(&operator, &args.server, known, other, &configuration).await?;
     }
-    let expected = args.making.change(&configuration).expected;
+    let expected = args.options.change(&configuration).expected;
     let is_outdated = known.is_some() && expected != configuration.index;
     if known.is_none() {
         let change = goal.first(expected, &configuration.members, &new);

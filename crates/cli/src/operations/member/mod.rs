@@ -11,7 +11,7 @@ use atomix::{Index, MemberKind, ServerId};
 use serde_json::json;
 
 use self::operator::{Operator, refusal};
-use crate::args::{Making, Member};
+use crate::args::{ChangeOptions, Member};
 use crate::exit::{Result, ensure, print_report};
 use crate::operations::status::{kind_in_words, member_as_json};
 use crate::output::table::Table;
@@ -32,20 +32,20 @@ async fn execute(args: &Member, mut operator: Operator) -> Result {
             print_report(look.json, list::as_json(&view), list::as_text(&view));
         }
         Member::Plan(args) => plan::run(operator, args).await?,
-        Member::Add(args) => print_members(&add::run(operator, args).await?, args.making.json),
-        Member::Remove { servers, making } => {
-            let mut change = making.change(&operator.view().await?.configuration);
+        Member::Add(args) => print_members(&add::run(operator, args).await?, args.options.json),
+        Member::Remove { servers, options } => {
+            let mut change = options.change(&operator.view().await?.configuration);
             change.remove.extend(servers.iter().copied().map(ServerId));
-            print_members(&operator.make(&change).await?.map_err(refusal)?, making.json);
+            print_members(&operator.make(&change).await?.map_err(refusal)?, options.json);
         }
-        Member::Promote { server, to, making } | Member::Demote { server, to, making } => {
+        Member::Promote { server, to, options } | Member::Demote { server, to, options } => {
             let id = ServerId(*server);
             let configuration = operator.view().await?.configuration;
             let member = configuration.member(id).filter(|member| member.kind != MemberKind::Leaving);
             let is_promotion = matches!(args, Member::Promote { .. });
             member.map_or(Ok(()), |member| check_direction(member, *to, is_promotion))?;
-            let change = Change { set_kind: vec![(id, *to)], ..making.change(&configuration) };
-            print_members(&operator.make(&change).await?.map_err(refusal)?, making.json);
+            let change = Change { set_kind: vec![(id, *to)], ..options.change(&configuration) };
+            print_members(&operator.make(&change).await?.map_err(refusal)?, options.json);
         }
         Member::Transfer { server, look } => {
             let leader = operator.transfer(server.map(ServerId)).await?;
@@ -55,7 +55,7 @@ async fn execute(args: &Member, mut operator: Operator) -> Result {
     Ok(())
 }
 
-impl Making {
+impl ChangeOptions {
     /// Returns an empty change of the configuration that `--expected` names, or else of this one.
     fn change(&self, configuration: &Configuration) -> Change {
         Change { expected: self.expected.map_or(configuration.index, Index), ..Change::default() }

@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn it_must_be_as_the_change_would_have_it() {
+    fn a_configuration_shows_a_change_only_with_all_its_parts() {
         check(&leader(), &Change { remove: vec![ServerId(1)], ..removal(7) }, false);
         let kinds = |kind| Change { set_kind: vec![(ServerId(4), kind)], ..removal(7) };
         check(&leader(), &kinds(MemberKind::Learner), true);

@@ -18,7 +18,7 @@ pub(super) async fn run(mut operator: Operator, args: &MemberPlan) -> Result {
         bail!(Usage, "the plan has no change: use --add, --remove, --promote or --demote");
     }
     let view = operator.view().await?;
-    let mut change = args.making.change(&view.configuration);
+    let mut change = args.options.change(&view.configuration);
     let kind = if args.reserve { MemberKind::Reserve } else { MemberKind::Learner };
     for address in &args.add {
         let new = newcomer(address, &operator).await?;
@@ -30,7 +30,7 @@ pub(super) async fn run(mut operator: Operator, args: &MemberPlan) -> Result {
     let promoted = args.promote.iter().map(|id| (ServerId(*id), MemberKind::Voter));
     change.set_kind = promoted.chain(args.demote.iter().map(|id| (ServerId(*id), args.to))).collect();
     let plan = operator.plan(change).await?;
-    print_report(args.making.json, as_json(&plan), as_text(&plan));
+    print_report(args.options.json, as_json(&plan), as_text(&plan));
     Ok(())
 }
 

@@ -12,8 +12,8 @@ use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 use super::deadline::{Deadline, now};
-use super::descendants::Started;
-use super::killer::Killing;
+use super::descendants::Descendants;
+use super::killer::Killer;
 use super::link::{Link, Order, Report};
 use super::siblings::Sibling;
 use crate::args;
@@ -60,21 +60,21 @@ impl<'a> Job<'a> {
 /// A running command. When this is dropped, the supervisor kills the command and all processes that it
 /// started.
 #[derive(Debug)]
-pub(super) struct Supervised {
+pub(super) struct SupervisedCommand {
     supervisor: Child,
     /// The supervisor, which leads the command's process group.
     pub(super) pid: Pid,
     pub(super) link: Link,
     /// All processes that the command started.
-    pub(super) started: Started,
+    pub(super) descendants: Descendants,
     /// Whether the supervisor has reported that nothing is left to kill.
     is_done: bool,
     /// Set when the supervisor has exited without that report.
-    killing: Option<Killing>,
+    killer: Option<Killer>,
     _sibling: Sibling,
 }
 
-impl Supervised {
+impl SupervisedCommand {
     /// Starts a command that may run until the deadline.
     pub(super) fn start(job: &Job<'_>, deadline: Deadline) -> io::Result<Self> {
         let (mut link, stdin) = Link::new(job.is_alone && !job.at.cluster.exit_with_stdin)?;
@@ -95,16 +95,16 @@ impl Supervised {
         if let Some(stderr) = &job.stderr {
             supervisor.stderr(stderr.try_clone()?);
         }
-        let strangers = Started::strangers();
+        let strangers = Descendants::strangers();
         let supervisor = supervisor.stdin(stdin).process_group(0).spawn()?;
         let pid = signals::pid(&supervisor)?;
-        Ok(Supervised {
+        Ok(SupervisedCommand {
             supervisor,
             pid,
             link,
-            started: Started::by(pid, strangers),
+            descendants: Descendants::by(pid, strangers),
             is_done: false,
-            killing: None,
+            killer: None,
             _sibling: Sibling::register(pid),
         })
     }
@@ -118,9 +118,9 @@ impl Supervised {
         let status = self.supervisor.wait().await?;
         if !self.is_done {
             // The supervisor was killed, or has failed. Its processes may still run.
-            self.started.adopt();
-            let killing = self.killing.get_or_insert_with(|| Killing::begin(&self.started, None));
-            while let Some(pause) = killing.round() {
+            self.descendants.adopt();
+            let killer = self.killer.get_or_insert_with(|| Killer::begin(&self.descendants, None));
+            while let Some(pause) = killer.round() {
                 // A timer would take a millisecond for each slice of ids.
                 if pause.is_zero() { yield_now().await } else { sleep(pause).await }
             }
@@ -142,14 +142,14 @@ impl Supervised {
     /// supervisor sends both, so they also come if this process is stopped meanwhile.
     pub(super) async fn end(&mut self, kill: Duration) -> io::Result<()> {
         self.link.send(Order::Until(Deadline { term: Some(Duration::ZERO), kill }));
-        for patience in [kill.saturating_sub(now())].into_iter().chain(FINISH) {
+        for limit in [kill.saturating_sub(now())].into_iter().chain(FINISH) {
             self.signal_supervisor(Signal::CONT);
-            if let Ok(ended) = timeout(patience, self.ended()).await {
+            if let Ok(ended) = timeout(limit, self.ended()).await {
                 return ended;
             }
-            self.started.signal_listed(Signal::KILL);
+            self.descendants.signal_listed(Signal::KILL);
         }
-        if let Some(names) = self.started.names().filter(|names| !names.is_empty()) {
+        if let Some(names) = self.descendants.names().filter(|names| !names.is_empty()) {
             stderr::tell(format_args!(
                 "SIGKILL does not end {names}: processes of another user have to be ended by hand"
             ));

@@ -19,7 +19,7 @@ const POLITE_IDS: i32 = 8_192;
 
 /// The descendants of a supervisor.
 #[derive(Clone, Debug)]
-pub(super) struct Started {
+pub(super) struct Descendants {
     /// The supervisor, whose id is also that of the command's process group.
     pub(super) supervisor: Pid,
     /// Their ancestor: the supervisor, or this process after the supervisor was killed.
@@ -28,7 +28,7 @@ pub(super) struct Started {
     pub(super) strangers: Vec<Pid>,
 }
 
-impl Started {
+impl Descendants {
     /// Returns the children that this process has before it starts a supervisor, except other supervisors.
     /// Waits for those that have ended: the processes that `--command-only` has released would otherwise stay
     /// as zombies.
@@ -50,7 +50,7 @@ impl Started {
     /// adopts orphans.
     pub(super) fn by(supervisor: Pid, strangers: Vec<Pid>) -> Self {
         let _ = set_child_subreaper(Some(getpid()));
-        Started { supervisor, ancestor: supervisor, strangers }
+        Descendants { supervisor, ancestor: supervisor, strangers }
     }
 
     /// Follows the processes to this process, which adopted them when the supervisor was killed.

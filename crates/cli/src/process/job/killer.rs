@@ -13,7 +13,7 @@ use rustix::process::{
 };
 
 use super::children::{self, ID_LIMIT};
-use super::descendants::{Started, own_group};
+use super::descendants::{Descendants, own_group};
 use super::siblings;
 
 /// Number of ids that one round searches. All ids together take seconds.
@@ -29,10 +29,10 @@ const REAPED: usize = 1_024;
 /// Time between two rounds when all ids were searched. It doubles, up to the second value.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(250));
 
-/// The progress of killing.
+/// Kills the processes of a command, round by round.
 #[derive(Debug)]
-pub(super) struct Killing {
-    started: Started,
+pub(super) struct Killer {
+    descendants: Descendants,
     rounds: usize,
     /// All ids, in the order of the search.
     slices: VecDeque<Range<i32>>,
@@ -41,18 +41,18 @@ pub(super) struct Killing {
     pause: Duration,
 }
 
-impl Killing {
+impl Killer {
     /// Kills the command's process group. `refuge` is another group of this session.
-    pub(super) fn begin(started: &Started, refuge: Option<Pid>) -> Self {
-        kill_group(started.supervisor, refuge);
-        let oldest = started.supervisor.as_raw_pid();
+    pub(super) fn begin(descendants: &Descendants, refuge: Option<Pid>) -> Self {
+        kill_group(descendants.supervisor, refuge);
+        let oldest = descendants.supervisor.as_raw_pid();
         let newest = children::newest_id().map_or(oldest, Pid::as_raw_pid);
         let mut slices =
             Vec::from_iter((0..ID_LIMIT / SLICE).map(|slice| slice * SLICE..(slice + 1) * SLICE));
         let distance = |slice: &Range<i32>, id: i32| id.abs_diff(slice.start + SLICE / 2);
         slices.sort_by_key(|slice| distance(slice, oldest).min(distance(slice, newest)));
-        Killing {
-            started: started.clone(),
+        Killer {
+            descendants: descendants.clone(),
             rounds: 0,
             slices: slices.into(),
             met: HashSet::new(),
@@ -71,7 +71,7 @@ impl Killing {
         let is_thorough = self.rounds.is_power_of_two() || has_searched_all;
         // A traced process may stand still on its way out, and keep its children meanwhile.
         if is_thorough {
-            self.started.signal_listed(Signal::KILL);
+            self.descendants.signal_listed(Signal::KILL);
         }
         let mut found = self.search_slice();
         if has_reaped || is_thorough {
@@ -85,7 +85,7 @@ impl Killing {
             return Some(Duration::ZERO);
         }
         // With other children, the kernel never reports that none is left.
-        if found == 0 && !has_reaped && self.started.has_foreign_children() {
+        if found == 0 && !has_reaped && self.descendants.has_foreign_children() {
             return None;
         }
         self.pause = if has_reaped { PAUSE.0 } else { (self.pause * 2).min(PAUSE.1) };
@@ -106,7 +106,7 @@ impl Killing {
     fn reap(&mut self) -> bool {
         for reaped in 0..REAPED {
             // The runtime waits for the supervisors of other commands, and needs their exit codes.
-            let next = match siblings::exist_beside(self.started.supervisor) {
+            let next = match siblings::exist_beside(self.descendants.supervisor) {
                 true => match children::first_ended().filter(|ended| !siblings::contain(*ended)) {
                     Some(ended) => waitpid(Some(ended), WaitOptions::NOHANG),
                     None => Ok(None),
@@ -114,7 +114,7 @@ impl Killing {
                 false => wait(WaitOptions::NOHANG),
             };
             let Ok(Some((ended, _))) = next else { return reaped > 0 };
-            self.started.strangers.retain(|stranger| *stranger != ended);
+            self.descendants.strangers.retain(|stranger| *stranger != ended);
             self.kill_children(children::ids(ended.as_raw_pid()..ended.as_raw_pid() + OFFSPRING));
         }
         true
@@ -123,7 +123,7 @@ impl Killing {
     /// Kills the children among some ids, with their groups. Returns their number.
     fn kill_children(&self, ids: impl Iterator<Item = Pid>) -> usize {
         let mut found = 0;
-        for child in ids.filter(|pid| self.started.is_child(*pid)) {
+        for child in ids.filter(|pid| self.descendants.is_child(*pid)) {
             // Both fail for a process of another user.
             let _ = own_group(child).map(|group| kill_process_group(group, Signal::KILL));
             let _ = kill_process(child, Signal::KILL);

@@ -34,12 +34,12 @@ use atomix::Atomix;
 pub(crate) use self::command::{Environment, Job};
 pub(crate) use self::grant::Grant;
 pub(crate) use self::table::own_status;
-pub(crate) use self::watch::{Ended, Interrupt, Status, run as watch};
+pub(crate) use self::watch::{Ending, Interrupt, Status, run as watch};
 use crate::args::{self, At};
 use crate::client::session;
 use crate::exit::{Exit, Failure, Result, bail, failure};
 use crate::output::stderr;
-use crate::process::signals::Listening;
+use crate::process::signals::Signals;
 
 /// Default grace period, or this part of the session timeout if that is less.
 const GRACE: Duration = Duration::from_secs(1);
@@ -55,12 +55,12 @@ pub(crate) async fn run<G: Grant>(
     args: &args::Job,
     request: impl AsyncFnOnce(&Atomix) -> Result<(G, Environment)>,
 ) -> Result<u8> {
-    run_with(&mut Listening::to_pass_on(at.cluster.exit_with_stdin)?, at, args, request).await
+    run_with(&mut Signals::to_pass_on(at.cluster.exit_with_stdin)?, at, args, request).await
 }
 
 /// As [`run`], with signals that the caller listens for already.
 pub(crate) async fn run_with<G: Grant>(
-    signals: &mut Listening,
+    signals: &mut Signals,
     at: &At,
     args: &args::Job,
     request: impl AsyncFnOnce(&Atomix) -> Result<(G, Environment)>,
@@ -85,7 +85,7 @@ pub(crate) async fn close(atomix: &Atomix, at: &At, result: Result<u8>) -> Resul
 /// Runs the command until it has ended with all processes that it started. With `--command-only`, those may
 /// continue. Then gives the grant back. A lost grant is only dropped: the cluster may be out of reach, and an
 /// answer could take long.
-pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Listening) -> Result<u8> {
+pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Signals) -> Result<u8> {
     let path = &job.at.path;
     let lost = |when: &str| Err(failure!(LockLost, "{path} was lost {when}"));
     // The grant may have expired unnoticed while this process was paused.
@@ -95,12 +95,12 @@ pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Listen
     let interrupt = async || Interrupt::PassOn(signals.next().await);
     let result = match watch(job, || grant.valid_for(), grant.lost(), interrupt).await {
         Err(error) => return Err(unsupervised(&error)),
-        Ok(Ended::Lost) => return lost(&format!("and the command ended: {}", G::LOSS)),
+        Ok(Ending::Lost) => return lost(&format!("and the command ended: {}", G::LOSS)),
         Ok(_) if grant.valid_for().is_zero() => {
             return lost("before the command ended by itself: check what it has done");
         }
-        Ok(Ended::Interrupted) => Err(failure!(Interrupted, "interrupted")),
-        Ok(Ended::Exited(status)) => Ok(status.code),
+        Ok(Ending::Interrupted) => Err(failure!(Interrupted, "interrupted")),
+        Ok(Ending::Exited(status)) => Ok(status.code),
     };
     if let Err(error) = grant.give_back(result == Ok(0)).await {
         // The exit code of the command stays.

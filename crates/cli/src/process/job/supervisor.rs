@@ -20,12 +20,12 @@ use tokio::time::{sleep, timeout};
 use super::children::group_of;
 use super::command::exit_code;
 use super::deadline::{Alarm, Deadline, now};
-use super::descendants::Started;
-use super::killer::Killing;
+use super::descendants::Descendants;
+use super::killer::Killer;
 use super::link::{Link, Order, Report};
 use super::terminal;
 use crate::exit::{Result, bail, failure};
-use crate::process::signals::Listening;
+use crate::process::signals::Signals;
 
 /// Most ended children between two looks at the link and the deadline. A command may leave orphans faster
 /// than this process waits.
@@ -40,7 +40,7 @@ const NOTICE: Duration = Duration::from_millis(1);
 struct Supervisor {
     link: Link,
     children: unix::Signal,
-    started: Started,
+    descendants: Descendants,
     command: Pid,
     /// The process group of the parent. `None` if it began in another namespace.
     parent_group: Option<Pid>,
@@ -70,14 +70,14 @@ pub(crate) async fn run(command: &[OsString]) -> Result<u8> {
     // the command would continue.
     let _ = fs::write("/proc/self/comm", "supervise");
     // Signals to the process group are for the command. By default they would end or stop this process.
-    let mut endings = Listening::to(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT])?;
+    let mut endings = Signals::to(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT])?;
     // The kernel does not repeat an alarm whose signal is ignored.
     let stopping = [Signal::TSTP, Signal::TTIN, Signal::TTOU, Signal::CONT];
-    let _caught = (Listening::to(&[Signal::USR1, Signal::USR2])?, Listening::to(&stopping)?);
+    let _caught = (Signals::to(&[Signal::USR1, Signal::USR2])?, Signals::to(&stopping)?);
     let _ = set_parent_process_death_signal(Some(Signal::CONT));
     // Both come before the start of the command, to notice its end and to adopt all orphans.
     let children = unix::signal(unix::SignalKind::child())?;
-    let started = Started::by(getpid(), Vec::new());
+    let descendants = Descendants::by(getpid(), Vec::new());
     let parent_group = getppid().and_then(group_of);
     let Some(Order::Until(deadline)) = link.receive().await else { return Err(misused()) };
     if deadline.kill <= now() {
@@ -95,7 +95,7 @@ pub(crate) async fn run(command: &[OsString]) -> Result<u8> {
     let command = Pid::from_child(&child);
     link.send(Report::Started);
     let mut supervisor =
-        Supervisor { link, children, started, command, parent_group, deadline, alarm, code: None };
+        Supervisor { link, children, descendants, command, parent_group, deadline, alarm, code: None };
     let end = supervisor.supervise().await;
     if !matches!(end, Ok(End::Done)) {
         supervisor.kill();
@@ -133,7 +133,7 @@ impl Supervisor {
                     Some(Order::Until(deadline)) => self.set(deadline),
                     Some(Order::Release) => return Ok(End::Done),
                     Some(Order::Terminate) => self.terminate(),
-                    Some(Order::TerminateLeavers) => self.started.signal_leavers(Signal::TERM),
+                    Some(Order::TerminateLeavers) => self.descendants.signal_leavers(Signal::TERM),
                     None => return Ok(End::ParentEnded),
                 },
                 _ = self.children.recv() => {}
@@ -190,16 +190,16 @@ impl Supervisor {
     }
 
     fn terminate(&self) {
-        self.started.signal(Signal::TERM);
+        self.descendants.signal(Signal::TERM);
         // A stopped process handles SIGTERM only when it continues.
-        self.started.signal(Signal::CONT);
+        self.descendants.signal(Signal::CONT);
     }
 
     /// Kills all remaining processes, and waits for their end.
     fn kill(&self) {
-        let mut killing = Killing::begin(&self.started, self.parent_group);
+        let mut killer = Killer::begin(&self.descendants, self.parent_group);
         self.give_back_terminal();
-        while let Some(pause) = killing.round() {
+        while let Some(pause) = killer.round() {
             thread::sleep(pause);
         }
     }

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use rustix::process::{Signal, kill_current_process_group};
 use tokio::time::{sleep, timeout};
 
-use super::command::{Job, Supervised};
+use super::command::{Job, SupervisedCommand};
 use super::deadline::{Deadline, now};
 use super::link::{Order, Report};
 use super::terminal;
 use crate::output::stderr;
-use crate::process::signals::Listening;
+use crate::process::signals::Signals;
 
 /// Shortest and longest time between two checks of the grant. Timers stop while the machine is suspended, but
 /// the clock of sessions does not.
@@ -24,7 +24,7 @@ const NAME_AFTER: Duration = Duration::from_millis(500);
 const STOP: Duration = Duration::from_millis(100);
 
 /// How a command ended.
-pub(crate) enum Ended {
+pub(crate) enum Ending {
     /// Without an [`Interrupt`].
     Exited(Status),
     /// After an [`Interrupt`].
@@ -57,7 +57,7 @@ pub(crate) enum Interrupt {
 /// A running command, and the signals that it got.
 struct Watch<'a> {
     job: &'a Job<'a>,
-    supervised: Supervised,
+    supervised: SupervisedCommand,
     /// The command got a signal that ends it.
     is_interrupted: bool,
     /// The command itself has ended, but other processes that it started run.
@@ -76,17 +76,17 @@ pub(crate) async fn run(
     valid_for: impl Fn() -> Duration,
     lost: impl Future<Output = ()>,
     mut interrupt: impl AsyncFnMut() -> Interrupt,
-) -> io::Result<Ended> {
+) -> io::Result<Ending> {
     let asides: &[Signal] = if job.is_alone {
         &[Signal::TSTP, Signal::USR1, Signal::USR2]
     } else {
         &[Signal::USR1, Signal::USR2]
     };
-    let mut asides = Listening::to(asides)?;
+    let mut asides = Signals::to(asides)?;
     // No other client can have the grant before. If it is revoked, the servers wait until this process has
     // released it.
     let mut sure_until = now() + valid_for();
-    let supervised = Supervised::start(job, Deadline::new(sure_until, job.grace))?;
+    let supervised = SupervisedCommand::start(job, Deadline::new(sure_until, job.grace))?;
     let mut watch =
         Watch { job, supervised, is_interrupted: false, is_left: false, name_at: None, is_suspended: false };
     let mut status = Status::default();
@@ -97,26 +97,26 @@ pub(crate) async fn run(
             sure_until = now() + left;
         }
         if left <= job.grace {
-            break Ended::Lost;
+            break Ending::Lost;
         }
         watch.supervised.link.send(Order::Until(Deadline::new(sure_until, job.grace)));
         watch.go_on();
         tokio::select! {
             biased;
-            () = &mut lost => break Ended::Lost,
+            () = &mut lost => break Ending::Lost,
             report = watch.supervised.next() => match report? {
-                Report::Ended(_) if watch.is_interrupted => return Ok(Ended::Interrupted),
-                Report::Ended(code) => return Ok(Ended::Exited(Status { code, ..status })),
+                Report::Ended(_) if watch.is_interrupted => return Ok(Ending::Interrupted),
+                Report::Ended(code) => return Ok(Ending::Exited(Status { code, ..status })),
                 Report::Started => status.is_started = true,
                 Report::Signalled(signal) => status.group_signal = Signal::from_named_raw(signal),
                 Report::Done => {}
                 Report::Left => watch.left(),
-                Report::Expired => break Ended::Lost,
+                Report::Expired => break Ending::Lost,
                 Report::Stopped(signal) => watch.stopped(signal).await,
             },
             interrupt = interrupt(), if status.is_started => match interrupt {
                 Interrupt::PassOn(signal) => watch.interrupt(signal),
-                Interrupt::End => break Ended::Interrupted,
+                Interrupt::End => break Ending::Interrupted,
             },
             signal = asides.next(), if status.is_started => match signal {
                 Signal::TSTP => _ = watch.suspend().await,
@@ -134,10 +134,11 @@ impl Watch<'_> {
     /// Does what had to wait until the grant was checked.
     fn go_on(&mut self) {
         if std::mem::take(&mut self.is_suspended) {
-            self.supervised.started.signal(Signal::CONT);
+            self.supervised.descendants.signal(Signal::CONT);
         }
         if self.name_at.take_if(|at| Instant::now() >= *at).is_some() {
-            let names = self.supervised.started.names().unwrap_or_else(|| "/proc does not list them".into());
+            let names =
+                self.supervised.descendants.names().unwrap_or_else(|| "/proc does not list them".into());
             if !names.is_empty() {
                 let held = &self.job.at.path;
                 let signal = if self.job.finishes_at_sigterm { "A second SIGTERM" } else { "SIGTERM" };
@@ -200,9 +201,9 @@ impl Watch<'_> {
     /// the shell gets its terminal back. Returns when the shell continues this process. Returns false if no
     /// shell could.
     async fn suspend(&mut self) -> bool {
-        self.supervised.started.stop();
+        self.supervised.descendants.stop();
         self.is_suspended = true;
-        let Ok(mut continued) = Listening::to(&[Signal::CONT]) else { return false };
+        let Ok(mut continued) = Signals::to(&[Signal::CONT]) else { return false };
         // SIGSTOP would also stop a process that no shell can continue, and SIGTSTP has a handler.
         let _ = kill_current_process_group(Signal::TTIN);
         timeout(STOP, continued.next()).await.is_ok()

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::forms::{self, HEADS, Task};
 use super::{AnyTasks, manage, schedule, settings};
-use crate::args::{ChosenTask, ListedState, Look, TaskList};
+use crate::args::{ChosenTask, ListedState, ResourceQuery, TaskList};
 use crate::exit::{Result, note, say};
 use crate::output::table::Table;
 use crate::output::text::{field, name};
@@ -17,7 +17,7 @@ const TABLE_ROWS: usize = 1_000;
 
 /// Runs `atomix tasks list`.
 pub(super) async fn run(args: &TaskList) -> Result {
-    let Look { at, json } = &args.look;
+    let ResourceQuery { at, json } = &args.look;
     let limit = args.limit.unwrap_or(if args.all || *json { u64::MAX } else { LIMIT });
     let wants = |state| args.state.is_empty() || args.state.contains(&state);
     let wants_waiting = wants(ListedState::Waiting);
@@ -101,7 +101,7 @@ pub(super) async fn show(chosen: &ChosenTask, json: bool) -> Result {
 }
 
 /// Runs `atomix tasks dead`.
-pub(super) async fn dead(Look { at, json }: &Look, long: bool) -> Result {
+pub(super) async fn dead(ResourceQuery { at, json }: &ResourceQuery, long: bool) -> Result {
     if long {
         let print = |task: &Task| {
             say!("{}", if *json { forms::as_json(task) } else { forms::dead_line(task) });
@@ -124,7 +124,7 @@ pub(super) async fn dead(Look { at, json }: &Look, long: bool) -> Result {
 }
 
 /// Runs `atomix tasks status`.
-pub(super) async fn status(Look { at, json }: &Look) -> Result {
+pub(super) async fn status(ResourceQuery { at, json }: &ResourceQuery) -> Result {
     let found = at.find(async |tasks: AnyTasks| {
         let (counts, inspection, schedules) =
             tokio::try_join!(tasks.counts(), tasks.inspect(), tasks.schedules())?;

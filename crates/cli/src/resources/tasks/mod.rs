@@ -29,8 +29,8 @@ type AnyTasks = DistributedTaskQueue<Any>;
 /// Runs `atomix tasks`. Returns the exit code.
 pub(crate) async fn run(args: Tasks) -> Result<u8> {
     match args {
-        Tasks::Run { at, patience, handler, settings } => {
-            return worker::run_one(&at, &patience, &handler, &settings).await;
+        Tasks::Run { at, wait, handler, settings } => {
+            return worker::run_one(&at, &wait, &handler, &settings).await;
         }
         Tasks::Work { at, concurrency, handler, settings } => {
             worker::work(&at, concurrency.into(), &handler, &settings).await?;

@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 
 use super::AnyTasks;
 use super::forms::{rough, utc};
-use crate::args::{At, Look, MissedTicks, TaskSchedule};
+use crate::args::{At, MissedTicks, ResourceQuery, TaskSchedule};
 use crate::client::session;
 use crate::exit::{Result, ensure, failure, say};
 use crate::output::stderr;
 use crate::output::table::{Table, or_dash};
 use crate::output::text::{excerpt, name, read};
-use crate::process::signals::{INTERRUPTS, Listening};
+use crate::process::signals::{INTERRUPTS, Signals};
 
 /// Runs `atomix tasks schedule`.
 pub(super) async fn run(args: &TaskSchedule) -> Result {
@@ -23,7 +23,7 @@ pub(super) async fn run(args: &TaskSchedule) -> Result {
     // The library logs when a tick waits for room in the queue.
     session::print_warnings(&format!("{},atomix_collections=warn", session::TLS_WARNINGS));
     session::with_client(cluster, true, async |atomix| {
-        let mut signals = Listening::to(INTERRUPTS)?;
+        let mut signals = Signals::to(INTERRUPTS)?;
         let ticking = async {
             let tasks: AnyTasks = atomix.get(path).await?;
             let name_shown = excerpt(name);
@@ -71,7 +71,7 @@ fn schedule(args: &TaskSchedule) -> Result<Schedule> {
 }
 
 /// Runs `atomix tasks schedules`.
-pub(super) async fn list(Look { at, json }: &Look) -> Result {
+pub(super) async fn list(ResourceQuery { at, json }: &ResourceQuery) -> Result {
     let schedules = at.find(async |tasks: AnyTasks| Ok(tasks.schedules().await?)).await?;
     match json {
         true => schedules.iter().for_each(|schedule| say!("{}", name(&as_json(schedule).to_string()))),

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::AnyTasks;
 use super::forms::{exact, milliseconds};
-use crate::args::{Look, TaskSettings};
+use crate::args::{ResourceQuery, TaskSettings};
 use crate::exit::{Result, bail, note, say};
 
 /// Pauses before further tries to replace the settings of an empty queue. Another command may have it open to
@@ -55,7 +55,7 @@ pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> R
 }
 
 /// Runs `atomix tasks configure`.
-pub(super) async fn configure(Look { at, json }: &Look, given: &TaskSettings) -> Result {
+pub(super) async fn configure(ResourceQuery { at, json }: &ResourceQuery, given: &TaskSettings) -> Result {
     let settings = at.open(async |tasks: AnyTasks| {
         let settings = changed(tasks.inspect().await?.settings, given);
         tasks.configure(settings).await?;

@@ -23,7 +23,7 @@ const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 
 /// Settings with which a server can start.
 #[derive(Debug)]
-pub(crate) struct Checked {
+pub(crate) struct ValidSettings {
     pub(crate) listen: String,
     pub(crate) data_dir: PathBuf,
     pub(crate) tls: Option<TlsFiles>,
@@ -36,7 +36,7 @@ pub(crate) struct Checked {
 }
 
 impl Layers {
-    pub(super) fn check(&self) -> Result<Checked> {
+    pub(super) fn check(&self) -> Result<ValidSettings> {
         let settings = self.parse()?;
         let listen = settings.listen.clone().ok_or_else(|| self.missing("listen", &[]))?;
         let data_dir = settings.data_dir.clone().ok_or_else(|| self.missing("data-dir", &[]))?;
@@ -59,7 +59,16 @@ impl Layers {
         let token = credentials::token(settings.token_file.as_deref())
             .map_err(|failure| self.refuse(&["token-file"], &failure.message))?;
         let values = self.given.iter().map(|(name, given)| (*name, given.texts.clone())).collect();
-        Ok(Checked { is_open, listen, data_dir, tls, token, settings, origin: self.origin.clone(), values })
+        Ok(ValidSettings {
+            is_open,
+            listen,
+            data_dir,
+            tls,
+            token,
+            settings,
+            origin: self.origin.clone(),
+            values,
+        })
     }
 
     fn missing(&self, name: &str, needed_by: &[&str]) -> Failure {

@@ -5,12 +5,12 @@ use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
 
-use super::{Given, Setting};
+use super::{LayerValue, Setting};
 use crate::args::sources::read_text;
 use crate::exit::{Result, bail, failure};
 
 /// Returns the settings in a file, in the order of its lines.
-pub(super) fn read(path: &Path) -> Result<Vec<Given>> {
+pub(super) fn read(path: &Path) -> Result<Vec<LayerValue>> {
     let text = read_text(path).map_err(|problem| failure!(Usage, "{}: {problem}", path.display()))?;
     let place = |offset| {
         format!("{}:{}", path.display(), 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count())
@@ -22,7 +22,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<Given>> {
     })?;
     let mut entries = Vec::from_iter(table.get_ref());
     entries.sort_by_key(|(key, _)| key.span().start);
-    let mut layer = Vec::<Given>::new();
+    let mut layer = Vec::<LayerValue>::new();
     for (key, value) in entries {
         let source = place(key.span().start);
         let key = key.get_ref();
@@ -41,7 +41,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<Given>> {
         };
         let texts: Result<_, _> = values.into_iter().map(|value| as_text(setting, value, path)).collect();
         let texts = texts.map_err(|problem| failure!(Usage, "{source}: `{key}` {problem}"))?;
-        layer.push(Given { setting, texts, source });
+        layer.push(LayerValue { setting, texts, source });
     }
     layer.retain(|given| !given.texts.is_empty());
     Ok(layer)

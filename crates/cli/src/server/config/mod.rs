@@ -19,7 +19,7 @@ use atomix::Limit;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
-pub(crate) use self::check::{Checked, TLS};
+pub(crate) use self::check::{TLS, ValidSettings};
 use crate::args::sources::{from_environment, variable};
 use crate::args::{Config, Serve, Settings};
 use crate::exit::{Failure, Result, failure, note, print};
@@ -66,14 +66,14 @@ impl Setting {
 
 /// The value of a setting in one layer.
 #[derive(Debug)]
-struct Given {
+struct LayerValue {
     setting: Setting,
     texts: Vec<OsString>,
     /// File and line, variable, or flag.
     source: String,
 }
 
-impl Given {
+impl LayerValue {
     fn as_flags(&self) -> impl Iterator<Item = OsString> {
         let flag = OsString::from(format!("--{}", self.setting.name()));
         let has_value = self.setting.0.get_action().takes_values();
@@ -108,7 +108,7 @@ pub(crate) struct Origin {
 
 impl Origin {
     /// Reads and checks the settings again.
-    pub(crate) fn load(&self) -> Result<Checked> {
+    pub(crate) fn load(&self) -> Result<ValidSettings> {
         Layers::read(self.file.as_deref(), &self.line)?.check()
     }
 }
@@ -117,7 +117,7 @@ impl Origin {
 #[derive(Debug, Default)]
 struct Layers {
     origin: Origin,
-    given: BTreeMap<&'static str, Given>,
+    given: BTreeMap<&'static str, LayerValue>,
 }
 
 impl Layers {
@@ -133,21 +133,21 @@ impl Layers {
         }
         let in_environment = |setting: Setting| {
             let texts = vec![from_environment(setting.name())?];
-            Some(Given { setting, texts, source: variable(setting.name()) })
+            Some(LayerValue { setting, texts, source: variable(setting.name()) })
         };
         layers.add(Setting::all().filter_map(in_environment).collect())?;
         let in_flags = |setting: Setting| {
             let id = setting.0.get_id().as_str();
             let is_typed = flags.value_source(id) == Some(ValueSource::CommandLine);
             let texts = flags.get_raw(id).filter(|_| is_typed)?.map(Into::into).collect();
-            Some(Given { setting, texts, source: format!("--{}", setting.name()) })
+            Some(LayerValue { setting, texts, source: format!("--{}", setting.name()) })
         };
         layers.add(FLAGS.get_arguments().map(Setting).filter_map(in_flags).collect())?;
         Ok(layers)
     }
 
     /// Lays settings over the earlier ones. A way into the cluster replaces the other way.
-    fn add(&mut self, layer: Vec<Given>) -> Result {
+    fn add(&mut self, layer: Vec<LayerValue>) -> Result {
         for given in &layer {
             given.check()?;
             match given.setting.name() {
@@ -162,7 +162,7 @@ impl Layers {
 
     fn parse(&self) -> Result<Settings> {
         let usage = |error| failure!(Usage, "{error}");
-        let flags = self.given.values().flat_map(Given::as_flags);
+        let flags = self.given.values().flat_map(LayerValue::as_flags);
         let matches = FLAGS.clone().try_get_matches_from(flags).map_err(usage)?;
         let limits = Limit::ALL.iter().filter_map(|limit| Some((*limit, *matches.get_one(limit.name())?)));
         Ok(Settings { limits: limits.collect(), ..Settings::from_arg_matches(&matches).map_err(usage)? })
@@ -181,7 +181,7 @@ impl Layers {
 }
 
 /// Reads and checks the settings of `atomix serve`.
-pub(crate) fn load(args: &Serve, line: &ArgMatches) -> Result<Checked> {
+pub(crate) fn load(args: &Serve, line: &ArgMatches) -> Result<ValidSettings> {
     Layers::read(args.config.as_deref(), line)?.check()
 }
 
@@ -199,7 +199,7 @@ pub(crate) fn run(Config::Check { file, serve }: &Config, line: &ArgMatches) -> 
     }
     let mut table = Table::new(["setting", "source", "value"]);
     for setting in Setting::all() {
-        let value = |given: &Given| given.texts.join(OsStr::new(",")).to_string_lossy().into_owned();
+        let value = |given: &LayerValue| given.texts.join(OsStr::new(",")).to_string_lossy().into_owned();
         match layers.given.get(setting.name()) {
             Some(given) => table.row([setting.name(), &given.source, &value(given)]),
             None => table.row([setting.name(), "default", &setting.help().1]),

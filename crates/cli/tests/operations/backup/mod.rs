@@ -112,7 +112,7 @@ async fn others_join_what_was_restored_from_a_survivor() {
 }
 
 #[tokio::test]
-async fn what_is_no_whole_backup_is_refused_by_name() {
+async fn an_incomplete_or_foreign_backup_is_refused_by_name() {
     let place = tempfile::tempdir().expect("a directory");
     let file = place.path().join("backup");
     let address = free_addresses(1).expect("a port").remove(0);

@@ -6,12 +6,12 @@ use std::time::Duration;
 use atomix_cli::cluster::free_addresses;
 use serde_json::Value;
 
-use super::support::Place;
+use super::support::Workspace;
 use crate::support::run::{WAIT, ended};
 
 #[tokio::test]
 async fn an_empty_directory_takes_a_restore() {
-    let place = Place::new().await;
+    let place = Workspace::new().await;
     place.out("mkdir -p volume/lost+found empty here; ln -s empty link").await;
     // Only root can give a directory to another user.
     let _ = chown(place.path("volume"), Some(4321), Some(4321));
@@ -27,7 +27,7 @@ async fn an_empty_directory_takes_a_restore() {
 
 #[tokio::test]
 async fn a_directory_that_is_refused_stays_as_it_was() {
-    let place = Place::new().await;
+    let place = Workspace::new().await;
     place.out("mkdir -p used volume/lost+found; echo text > used/notes; head -c -1 good > cut").await;
     let list = "find used volume good -printf '%p %s\\n' | sort";
     let before = place.out(list).await;
@@ -41,7 +41,7 @@ async fn a_directory_that_is_refused_stays_as_it_was() {
 
 #[tokio::test]
 async fn no_server_starts_after_an_interrupted_restore() {
-    let place = Place::new().await;
+    let place = Workspace::new().await;
     let address = free_addresses(1).expect("a port").remove(0);
     let serve = |name| format!("atomix serve --listen {address} --bootstrap {address} --data-dir {name}");
     let mut reading = place.start("restore - --data-dir reading");
@@ -66,7 +66,7 @@ async fn no_server_starts_after_an_interrupted_restore() {
 
 #[tokio::test]
 async fn no_empty_cluster_forms_around_a_restored_directory() {
-    let place = Place::new().await;
+    let place = Workspace::new().await;
     place.out("atomix restore good --data-dir volume/restored").await;
     let address = free_addresses(1).expect("a port").remove(0);
     let serve = format!("serve --listen {address} --bootstrap {address} --data-dir volume");
@@ -79,7 +79,7 @@ async fn no_empty_cluster_forms_around_a_restored_directory() {
 
 #[tokio::test]
 async fn the_source_is_only_read() {
-    let mut place = Place::new().await;
+    let mut place = Workspace::new().await;
     place.run("rm data/lock; atomix restore data --data-dir new").await.check(6, &["in use"]);
     place.server.kill().await.expect("killed");
     let report: Value =
@@ -106,7 +106,7 @@ async fn the_source_is_only_read() {
 
 #[tokio::test]
 async fn servers_that_were_restored_separately_wait_until_one_is_left() {
-    let place = Place::new().await;
+    let place = Workspace::new().await;
     let at = free_addresses(2).expect("ports");
     let all = at.join(",");
     let serve = |server: usize, list: &str| {

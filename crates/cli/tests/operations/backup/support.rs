@@ -7,21 +7,21 @@ use atomix_cli::cluster::free_addresses;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
-use crate::support::run::{Ended, ended, executable, program};
+use crate::support::run::{Output, ended, executable, program};
 
-pub(super) struct Place {
+pub(super) struct Workspace {
     pub(super) server: Child,
     pub(super) address: String,
     directory: TempDir,
 }
 
-impl Place {
+impl Workspace {
     /// Starts a server in `data`, and writes its backup to `good`.
-    pub(super) async fn new() -> Place {
+    pub(super) async fn new() -> Workspace {
         let directory = tempfile::tempdir().expect("a directory");
         let address = free_addresses(1).expect("a port").remove(0);
         let place =
-            Place { server: super::serve(&address, &directory.path().join("data")), address, directory };
+            Workspace { server: super::serve(&address, &directory.path().join("data")), address, directory };
         place.out("atomix map put /m key value --timeout 50s && atomix backup good").await;
         place
     }
@@ -39,7 +39,7 @@ impl Place {
         shell
     }
 
-    pub(super) async fn run(&self, script: &str) -> Ended {
+    pub(super) async fn run(&self, script: &str) -> Output {
         ended(self.shell(script).spawn().expect("a shell")).await
     }
 

@@ -3,11 +3,11 @@
 use tokio::io::{AsyncReadExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::support::Place;
+use super::support::Workspace;
 
 #[tokio::test]
 async fn a_backup_passes_through_pipes() {
-    let place = Place::new().await;
+    let place = Workspace::new().await;
     for script in [
         "atomix backup - | gzip | gzip -dc | atomix backup verify -",
         "atomix backup /dev/stdout | atomix backup verify /dev/stdin",
@@ -23,7 +23,7 @@ async fn a_backup_passes_through_pipes() {
 
 #[tokio::test]
 async fn a_stream_that_loses_the_backup_is_no_success() {
-    let place = Place::new().await;
+    let place = Workspace::new().await;
     for (script, code, words) in [
         ("atomix backup - | true", 1, "the output is no backup"),
         ("atomix backup - | dd bs=1 count=10 > /dev/null", 1, "the output is no backup"),
@@ -39,7 +39,7 @@ async fn a_stream_that_loses_the_backup_is_no_success() {
 /// The secret of a token, like a backup, exists only where the output goes.
 #[tokio::test]
 async fn a_token_that_no_reader_takes_is_no_success() {
-    let place = Place::new().await;
+    let place = Workspace::new().await;
     let closed = "exec 3> >(true); wait $!; atomix permit token add app >&3";
     place.run(closed).await.check(4, &["was added, but standard output is closed"]);
 }
@@ -47,7 +47,7 @@ async fn a_token_that_no_reader_takes_is_no_success() {
 /// `script` (util-linux) makes a terminal.
 #[tokio::test]
 async fn a_terminal_neither_takes_nor_gives_a_backup() {
-    let place = Place::new().await;
+    let place = Workspace::new().await;
     for command in ["backup -", "backup verify -", "restore - --data-dir new"] {
         let ended =
             place.run(&format!("script --quiet --return --command 'atomix {command}' /dev/null")).await;
@@ -57,7 +57,7 @@ async fn a_terminal_neither_takes_nor_gives_a_backup() {
 
 #[tokio::test]
 async fn a_run_that_fails_or_is_killed_leaves_the_earlier_backup() {
-    let place = Place::new().await;
+    let place = Workspace::new().await;
     place
         .out("head -c 50000 /dev/zero | tr '\\0' x | atomix map put /m large --file -; cp good before")
         .await;
@@ -73,7 +73,7 @@ async fn a_run_that_fails_or_is_killed_leaves_the_earlier_backup() {
 
 #[tokio::test]
 async fn the_next_server_takes_over_from_one_that_fails_midway() {
-    let place = Place::new().await;
+    let place = Workspace::new().await;
     place.out("head -c 300000 /dev/zero | tr '\\0' x | atomix map put /m large --file -").await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let failing = listener.local_addr().expect("an address");
@@ -98,7 +98,7 @@ async fn the_next_server_takes_over_from_one_that_fails_midway() {
 
 #[tokio::test]
 async fn runs_at_once_all_succeed() {
-    let place = Place::new().await;
+    let place = Workspace::new().await;
     let out = place.out("seq 6 | xargs -P 6 -I N atomix backup good && atomix backup verify good").await;
     let index = |line: &str| -> u64 {
         let after = line.split_once("through entry ").expect("an index").1;
@@ -110,7 +110,7 @@ async fn runs_at_once_all_succeed() {
 
 #[tokio::test]
 async fn a_backup_replaces_no_file_of_a_server() {
-    let place = Place::new().await;
+    let place = Workspace::new().await;
     for target in ["data/manifest-0", "data/lock", "data/nightly.snap", "link"] {
         let script = format!("ln -sf data/manifest-1 link; atomix backup {target}");
         place.run(&script).await.check(2, &["a server uses this name"]);
@@ -121,7 +121,7 @@ async fn a_backup_replaces_no_file_of_a_server() {
 
 #[tokio::test]
 async fn verify_needs_no_cluster_and_is_still_a_name_for_a_file() {
-    let place = Place::new().await;
+    let place = Workspace::new().await;
     place.run("atomix backup verify").await.check(0, &["wrote a backup named `verify`"]);
     place.out("unset ATOMIX_CLUSTER; atomix backup verify verify").await;
     place.run("unset ATOMIX_CLUSTER; atomix backup file").await.check(2, &["--cluster"]);
@@ -132,7 +132,7 @@ async fn verify_needs_no_cluster_and_is_still_a_name_for_a_file() {
 
 #[tokio::test]
 async fn verify_and_restore_speak_of_the_backup() {
-    let place = Place::new().await;
+    let place = Workspace::new().await;
     for (bytes, words) in [
         ("head -c -20 good", "lacks its last 20 bytes"),
         ("cat good good", "other bytes follow"),

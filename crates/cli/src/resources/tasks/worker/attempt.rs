@@ -17,7 +17,7 @@ use crate::args::{At, Handler};
 use crate::exit::{Exit, Failure, Result, bail, failure};
 use crate::output::stderr;
 use crate::output::text::shown;
-use crate::process::job::{self, Ended, Environment, Job, Status};
+use crate::process::job::{self, Ending, Environment, Job, Status};
 use crate::resources::tasks::forms::{exact, utc};
 
 /// Longest task that a command can get. Linux limits a variable and its name to 128 KiB.
@@ -99,7 +99,7 @@ impl<'a> Attempts<'a> {
                 self.report(task.give_back()).await;
                 return Err(failure);
             }
-            Ok((Ended::Lost, _)) => {
+            Ok((Ending::Lost, _)) => {
                 // The cluster may be out of reach, and an answer could take long.
                 drop(task.fail("the worker has ended the command, because the cluster was out of reach"));
                 return Ok(lost(&format!("and the command ended: {LOSS}")));
@@ -107,11 +107,11 @@ impl<'a> Attempts<'a> {
             Ok(_) if task.valid_for().is_zero() => {
                 return Ok(lost("before the command ended by itself: check what it has done"));
             }
-            Ok((Ended::Interrupted, _)) => {
+            Ok((Ending::Interrupted, _)) => {
                 self.report(task.give_back()).await;
                 return Ok(End::GivenBack(None));
             }
-            Ok((Ended::Exited(status), last_words)) => (status, last_words),
+            Ok((Ending::Exited(status), last_words)) => (status, last_words),
         };
         Ok(self.conclude(task, status, &last_words, &shutdown).await)
     }
@@ -122,7 +122,7 @@ impl<'a> Attempts<'a> {
         task: &TakenTask<Any>,
         text: String,
         shutdown: &mut Shutdown,
-    ) -> Result<(Ended, String)> {
+    ) -> Result<(Ending, String)> {
         let attempt = task.attempt();
         let progress = self.handler.extend.map(Progress::new).transpose();
         let progress = progress

@@ -5,11 +5,11 @@ use atomix::collections::DistributedQueue;
 use atomix::resource::encoding::Any;
 
 use super::attempt::{Attempts, misfit, variables};
-use crate::args::{Handler, Patience};
+use crate::args::{Handler, WaitLimit};
 use crate::exit::{Result, bail};
 use crate::output::text::shown;
 use crate::process::job::{self, Job};
-use crate::process::signals::Listening;
+use crate::process::signals::Signals;
 
 /// Returns whether the command line has no flag that needs later servers.
 pub(super) fn suffices(handler: &Handler) -> bool {
@@ -22,13 +22,13 @@ pub(super) fn suffices(handler: &Handler) -> bool {
 pub(super) async fn run(
     atomix: &Atomix,
     attempts: &Attempts<'_>,
-    patience: &Patience,
-    signals: &mut Listening,
+    wait: &WaitLimit,
+    signals: &mut Signals,
 ) -> Result<u8> {
     let path = &attempts.at.path;
     let take = async {
         let queue: DistributedQueue<Any> = atomix.get(path).await?;
-        Ok(match patience.limit() {
+        Ok(match wait.limit() {
             Some(limit) => queue.take_for(limit).await?,
             None => Some(queue.take().await?),
         })

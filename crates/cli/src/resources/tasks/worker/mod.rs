@@ -19,12 +19,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 use self::attempt::{Attempts, End};
 use self::shutdown::Shutdown;
 use super::{AnyTasks, settings};
-use crate::args::{At, Handler, Patience, TaskSettings};
+use crate::args::{At, Handler, TaskSettings, WaitLimit};
 use crate::client::session;
 use crate::exit::{Exit, Failure, Result, bail};
 use crate::output::stderr;
 use crate::process::job;
-use crate::process::signals::Listening;
+use crate::process::signals::Signals;
 
 /// Time before a worker asks again after an error.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -34,23 +34,23 @@ const QUARANTINE: Duration = Duration::from_secs(30);
 /// Runs `atomix tasks run`. Returns the exit code.
 pub(super) async fn run_one(
     at: &At,
-    patience: &Patience,
+    wait: &WaitLimit,
     handler: &Handler,
     given: &TaskSettings,
 ) -> Result<u8> {
     let attempts = Attempts::new(at, handler, true)?;
-    let mut signals = Listening::to_pass_on(at.cluster.exit_with_stdin)?;
+    let mut signals = Signals::to_pass_on(at.cluster.exit_with_stdin)?;
     let atomix = signals.interrupt(session::connect(&at.cluster, handler.job.session_timeout, false)).await?;
     let result = async {
         let tasks = signals.interrupt(settings::open(&atomix, &at.path, given)).await?;
         let taken = tokio::select! {
             biased;
             _ = signals.next() => bail!(Interrupted, "interrupted"),
-            taken = take(&tasks, patience) => taken,
+            taken = take(&tasks, wait) => taken,
         };
         let task = match taken {
             Err(QueueError::Resource(ResourceError::NotUnderstood { .. })) if legacy::suffices(handler) => {
-                return legacy::run(&atomix, &attempts, patience, &mut signals).await;
+                return legacy::run(&atomix, &attempts, wait, &mut signals).await;
             }
             taken => taken?,
         };
@@ -70,8 +70,8 @@ pub(super) async fn run_one(
     job::close(&atomix, at, result.await).await
 }
 
-async fn take(tasks: &AnyTasks, patience: &Patience) -> Result<Option<TakenTask<Any>>, QueueError> {
-    match patience.limit() {
+async fn take(tasks: &AnyTasks, wait: &WaitLimit) -> Result<Option<TakenTask<Any>>, QueueError> {
+    match wait.limit() {
         Some(limit) => tasks.take_for(limit).await,
         None => tasks.take().await.map(Some),
     }
@@ -81,9 +81,8 @@ async fn take(tasks: &AnyTasks, patience: &Patience) -> Result<Option<TakenTask<
 pub(super) async fn work(at: &At, concurrency: usize, handler: &Handler, given: &TaskSettings) -> Result {
     let attempts = Attempts::new(at, handler, false)?;
     // These signals are for the commands. They must not end an idle worker.
-    let _caught = Listening::to(&[Signal::USR1, Signal::USR2])?;
-    let shutdown =
-        Shutdown::of_work(Listening::to_pass_on(at.cluster.exit_with_stdin)?, handler.stop_timeout);
+    let _caught = Signals::to(&[Signal::USR1, Signal::USR2])?;
+    let shutdown = Shutdown::of_work(Signals::to_pass_on(at.cluster.exit_with_stdin)?, handler.stop_timeout);
     let mut worker = Worker { attempts, concurrency, shutdown, given: Some(given) };
     loop {
         let connect = session::connect(&at.cluster, handler.job.session_timeout, false);

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::output::stderr;
 use crate::process::job::Interrupt;
-use crate::process::signals::Listening;
+use crate::process::signals::Signals;
 
 /// Signals within this time count as one. `timeout` and `sudo` deliver a signal twice: to the process, and to
 /// its group.
@@ -30,16 +30,16 @@ pub(super) struct Shutdown(watch::Receiver<Phase>);
 impl Shutdown {
     /// Follows the signals to `tasks run`. Only SIGTERM lets its command finish: the command gets the other
     /// signals.
-    pub(super) fn of_run(signals: Listening, limit: Option<Duration>) -> Self {
+    pub(super) fn of_run(signals: Signals, limit: Option<Duration>) -> Self {
         Shutdown::follow(signals, limit, |signal| signal == Signal::TERM)
     }
 
     /// Follows the signals to `tasks work`. Each lets its commands finish.
-    pub(super) fn of_work(signals: Listening, limit: Option<Duration>) -> Self {
+    pub(super) fn of_work(signals: Signals, limit: Option<Duration>) -> Self {
         Shutdown::follow(signals, limit, |_| true)
     }
 
-    fn follow(mut signals: Listening, limit: Option<Duration>, is_graceful: fn(Signal) -> bool) -> Self {
+    fn follow(mut signals: Signals, limit: Option<Duration>, is_graceful: fn(Signal) -> bool) -> Self {
         let (phase, receiver) = watch::channel(Phase::Working);
         tokio::spawn(async move {
             let mut signal = signals.next().await;
@@ -88,7 +88,7 @@ impl Shutdown {
     }
 }
 
-async fn second_signal(signals: &mut Listening) {
+async fn second_signal(signals: &mut Signals) {
     let mut echo = std::pin::pin!(sleep(ECHO));
     loop {
         tokio::select! {
