@@ -187,7 +187,9 @@ impl Cluster {
     pub async fn stop(&mut self, server: usize) {
         let replica = self.replicas[server].take().expect("the server runs");
         within(replica.shutdown()).await.expect("the server had not failed");
-        self.runtimes[server].take().into_iter().for_each(Runtime::shutdown_background);
+        if let Some(runtime) = self.runtimes[server].take() {
+            runtime.shutdown_background();
+        }
     }
 
     /// Kills a server: from one moment to the next, it does nothing more.

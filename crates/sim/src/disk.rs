@@ -117,7 +117,9 @@ impl SimDisk {
         let image = &mut *self.0.lock();
         // Some power cuts come before all write-backs, and some after them.
         let keep = [0.0, 0.0, 0.5, 1.0][random.random_range(0..4)];
-        image.files.values_mut().for_each(|file| file.lose_power(keep, random));
+        for file in image.files.values_mut() {
+            file.lose_power(keep, random);
+        }
         if let Some(names) = image.earlier_names.get(random.random_range(0..=image.earlier_names.len())) {
             image.names.clone_from(names);
         }

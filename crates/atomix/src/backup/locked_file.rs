@@ -23,7 +23,10 @@ impl LockedFile {
         // Another process may take the file for a leftover until it is locked. If the file system has no
         // locks, no process removes leftovers.
         let is_taken = matches!(file.try_lock(), Err(TryLockError::WouldBlock)) || !is_at(&file, &path);
-        Ok((!is_taken).then(|| LockedFile { file, path }))
+        if is_taken {
+            return Ok(None);
+        }
+        Ok(Some(LockedFile { file, path }))
     }
 
     /// Removes a file unless a process holds it. A leftover that this user can't open stays.

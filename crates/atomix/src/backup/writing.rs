@@ -55,6 +55,7 @@ impl Drop for Discard {
     }
 }
 
+/// # Backups
 impl Atomix {
     /// Writes the cluster's state to a file while the cluster works. The file contains every write that was
     /// acknowledged before the call. Returns the index of the last log entry in it.

@@ -14,8 +14,9 @@ use atomix_transport_tls::{TlsFiles, TlsTransport};
 pub(crate) use self::renewal::Renewal;
 use crate::Error;
 
-/// Certificates and a token. The builders of clients and replicas take both directly. This type is for
-/// functions that take a transport.
+/// Certificates and a token, for functions that take a transport.
+///
+/// The builders of clients and replicas take both directly.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -32,14 +33,14 @@ pub struct Credentials {
     #[cfg(feature = "tls")]
     tls: Option<TlsFiles>,
     token: Option<AccessToken>,
-    inner: Option<Inner>,
+    inner: Option<OwnTransport>,
 }
 
 /// A program's own transport.
 #[derive(Clone)]
-struct Inner(Arc<dyn Transport>);
+struct OwnTransport(Arc<dyn Transport>);
 
-impl std::fmt::Debug for Inner {
+impl std::fmt::Debug for OwnTransport {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Transport")
     }
@@ -66,7 +67,7 @@ impl Credentials {
 
     /// Uses another transport than TCP.
     pub fn over(mut self, transport: Arc<dyn Transport>) -> Self {
-        self.inner = Some(Inner(transport));
+        self.inner = Some(OwnTransport(transport));
         self
     }
 
@@ -84,11 +85,14 @@ impl Credentials {
         let inner = self.inner;
         // TLS sends short frames. So a stranger's handshake can't take the memory of a long one.
         #[cfg(all(feature = "tls", feature = "tcp"))]
-        let inner = inner.or_else(|| {
-            let mut options = atomix_transport_tcp::TcpOptions::default();
-            options.frame_bytes = 128 << 10;
-            self.tls.is_some().then(|| Inner(Arc::new(atomix_transport_tcp::TcpTransport::new(options))))
-        });
+        let inner = match inner {
+            None if self.tls.is_some() => {
+                let mut options = atomix_transport_tcp::TcpOptions::default();
+                options.frame_bytes = 128 << 10;
+                Some(OwnTransport(Arc::new(atomix_transport_tcp::TcpTransport::new(options))))
+            }
+            inner => inner,
+        };
         let mut transport = inner.map_or_else(default_transport, |inner| Ok(inner.0))?;
         #[cfg(feature = "tls")]
         if let Some(files) = self.tls {

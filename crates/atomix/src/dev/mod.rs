@@ -129,8 +129,8 @@ impl Cluster {
             let leads = |leader: &Status| {
                 let follows = |other: &&Status| (other.term, other.leader) == (leader.term, leader.server);
                 let voters = leader.members.iter().filter(|member| member.kind == crate::MemberKind::Voter);
-                leader.role == "leader"
-                    && statuses.iter().flatten().filter(follows).count() > voters.count() / 2
+                let has_majority = statuses.iter().flatten().filter(follows).count() > voters.count() / 2;
+                leader.role == "leader" && has_majority
             };
             if let Some(leader) = statuses.iter().position(|status| status.as_ref().is_some_and(leads)) {
                 return Ok(leader);

@@ -183,10 +183,13 @@ impl fmt::Debug for Replica {
 /// Describes what the server waits for.
 fn what_is_missing(status: &Status) -> &str {
     // A warning alone keeps no server from being ready.
-    match if status.notice.starts_with("warning: ") { "" } else { &status.notice[..] } {
-        "" if status.leader.is_none() => "no leader is known",
-        "" => "the cluster has not opened a session yet",
-        notice => notice,
+    let names_cause = !status.notice.is_empty() && !status.notice.starts_with("warning: ");
+    if names_cause {
+        &status.notice
+    } else if status.leader.is_none() {
+        "no leader is known"
+    } else {
+        "the cluster has not opened a session yet"
     }
 }
 

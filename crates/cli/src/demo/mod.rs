@@ -62,6 +62,8 @@ fn show_logs(cluster: &Cluster) {
         let log = std::fs::read_to_string(cluster.log(server)).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         stderr::line(format_args!("-- the last lines of server {}:", server + 1));
-        lines[lines.len().saturating_sub(LOG_LINES)..].iter().for_each(stderr::line);
+        for line in &lines[lines.len().saturating_sub(LOG_LINES)..] {
+            stderr::line(line);
+        }
     }
 }

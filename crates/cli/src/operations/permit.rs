@@ -146,7 +146,9 @@ fn as_text(listing: &Listing) -> String {
         let rights = Vec::from_iter(same.iter().map(|rule| rule.right.name())).join(",");
         rules.row([&same[0].client, &rights, &same[0].prefix]);
     }
-    listing.tokens.iter().for_each(|token| tokens.mixed_row(&[&token.id, &token.client]));
+    for token in listing.tokens.iter() {
+        tokens.mixed_row(&[&token.id, &token.client]);
+    }
     let none = "no rules: every client may do everything\n";
     let rules = if listing.rules.is_empty() { none.into() } else { rules.to_string() };
     if listing.tokens.is_empty() { rules } else { format!("{rules}\n{tokens}") }

@@ -35,14 +35,20 @@ pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result
     let transport = cluster.identity.transport()?;
     let answers = query_all(&transport, &cluster.cluster, cluster.timeout).await?;
     let notice = different_clusters(&cluster.cluster, &answers).map(|different| different.to_string());
-    let mut text =
-        notice.as_ref().map_or_else(String::new, |notice| format!("{notice}\n\n")) + &as_text(&answers);
+    let mut text = as_text(&answers);
+    if let Some(notice) = &notice {
+        text = format!("{notice}\n\n{text}");
+    }
     let mut servers: Vec<Value> = answers.iter().map(as_json).collect();
     for (answer, server) in answers.iter().zip(&mut servers).filter(|(answer, _)| answer.status.is_ok()) {
         let counters = cluster_counters_over(transport.clone(), own_address(answer, &answers));
         // Null if the server has gone meanwhile.
         let counters = tokio::time::timeout(cluster.timeout, counters).await.ok().and_then(Result::ok);
-        text.extend(counters.as_deref().and_then(|counters| refusals(&answer.address, counters)));
+        if let Some(counters) = &counters
+            && let Some(line) = refusals(&answer.address, counters)
+        {
+            text += &line;
+        }
         server["named_counters"] = json!(counters.map(BTreeMap::from_iter));
     }
     print_report(*json, json!({ "servers": servers, "notice": notice.unwrap_or_default() }), text);
@@ -250,7 +256,9 @@ fn as_text(answers: &[Answer]) -> String {
         let found = if is_repaired(status) { "found damaged at its start, and repaired" } else { "damaged" };
         notes.extend(status.damage.iter().map(|damage| format!("{address}: {found}: {damage}\n")));
     }
-    notes.extend(too_few_votes(answers));
+    if let Some(note) = too_few_votes(answers) {
+        notes += &note;
+    }
     let cluster = answered(answers).find_map(|status| status.cluster);
     let cluster = cluster.map_or_else(|| "not formed yet".to_owned(), |cluster| cluster.to_string());
     format!("cluster {cluster}\n\n{servers}\n{counters}\n{notes}")
@@ -279,7 +287,11 @@ fn too_few_votes(answers: &[Answer]) -> Option<String> {
     let needed = voters / 2 + 1;
     let is_led = answered(answers).any(|status| status.role == "leader");
     // A server of a cluster that is not formed yet knows no voters.
-    (damaged > 0 && !is_led && voters - damaged < needed).then_some(format!(
+    let lacks_majority = damaged > 0 && voters - damaged < needed;
+    if is_led || !lacks_majority {
+        return None;
+    }
+    Some(format!(
         "{damaged} of {voters} voters have no vote until they are repaired ({addresses}). \
          Only a leader can repair them, but its election needs {needed} votes: see `atomix log verify`"
     ))

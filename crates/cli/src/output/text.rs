@@ -19,8 +19,10 @@ const STANDARD_INPUT: &str = "-";
 /// Most bytes of JSON that are read. Indented JSON is much longer than its encoded value.
 const JSON_BYTES: usize = 16 * limits::COMMAND_BYTES;
 
-/// Characters that a long message keeps of its beginning, and of its end with the remedy.
-const MESSAGE: (usize, usize) = (1_500, 500);
+/// Characters that a long message keeps of its beginning.
+const MESSAGE_HEAD: usize = 1_500;
+/// Characters that a long message keeps of its end, which has the remedy.
+const MESSAGE_TAIL: usize = 500;
 
 /// Characters of a key or value that a message shows.
 const SHOWN: usize = 100;
@@ -78,7 +80,7 @@ pub(crate) fn excerpt(text: &str) -> String {
 
 /// Formats a message: one line of bounded length, without control characters.
 pub(crate) fn message(words: impl Display) -> String {
-    shortened(words, MESSAGE.0, MESSAGE.1)
+    shortened(words, MESSAGE_HEAD, MESSAGE_TAIL)
 }
 
 /// Returns whether the argument parser may print its own message. It repeats a wrong argument, however long
@@ -86,7 +88,7 @@ pub(crate) fn message(words: impl Display) -> String {
 pub(crate) fn is_plain(error: &clap::Error) -> bool {
     let text = error.to_string();
     let is_help = !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
-    is_help || text.len() <= MESSAGE.0 && listed_value(&text) == text
+    is_help || text.len() <= MESSAGE_HEAD && listed_value(&text) == text
 }
 
 /// Formats a path, key or name for a list. It stays in its line and its column, and can't control a terminal.
@@ -110,7 +112,9 @@ pub(crate) fn shown(value: &Any, is_json: bool) -> String {
 
 /// Prints values, one a line. Returns whether there were any.
 pub(crate) fn print_values(values: &[Any], is_json: bool) -> bool {
-    values.iter().for_each(|value| print(shown(value, is_json)));
+    for value in values.iter() {
+        print(shown(value, is_json));
+    }
     !values.is_empty()
 }
 

@@ -71,7 +71,10 @@ async fn share(atomix: &Atomix, at: &At, wait: &WaitLimit) -> Result<ReadGuard> 
 
 /// Fails if a request with a time limit got no grant. `kind` is the command that shows the holders.
 fn granted<G>(grant: Option<G>, kind: &str, At { path, .. }: &At, wait: &WaitLimit) -> Result<G> {
-    let waited = wait.wait.map_or_else(String::new, |limit| format!(" after {} ms", limit.as_millis()));
+    let waited = match wait {
+        WaitLimit { wait: Some(limit), .. } => format!(" after {} ms", limit.as_millis()),
+        _ => String::new(),
+    };
     let advice = format!("see `atomix {kind} status {path}`, or wait longer");
     grant.ok_or_else(|| failure!("{path} is held by another client{waited}; {advice}"))
 }
@@ -138,7 +141,9 @@ fn semaphore_forms(found: Option<semaphore::Inspection>) -> (String, Value) {
         return ("unused".into(), Value::Null);
     };
     let mut text = format!("{available} of {permits} permits free, {waiting} waiting");
-    holders.iter().for_each(|(session, held)| text += &format!("\nsession {} holds {held}", session.0));
+    for (session, held) in holders.iter() {
+        text += &format!("\nsession {} holds {held}", session.0);
+    }
     let holders: Vec<Value> =
         holders.iter().map(|(session, held)| json!({ "session": session.0, "permits": held })).collect();
     (text, json!({ "permits": permits, "available": available, "waiting": waiting, "holders": holders }))

@@ -64,7 +64,9 @@ pub(crate) async fn run(args: Group) -> Result<u8> {
                 say!("[{}]", members.join(","));
             } else {
                 let mut table = Table::new(["member", "status", "data"]);
-                members.iter().for_each(|member| table.row(fields(member, status(member))));
+                for member in members.iter() {
+                    table.row(fields(member, status(member)));
+                }
                 say!("{}", table.to_string().trim_end());
             }
         }
@@ -85,9 +87,10 @@ async fn watch(ResourceQuery { at, json }: ResourceQuery) -> Result {
             MemberChange::Changed { now, .. } => ("changed", now.clone(), status(&now)),
             _ => return String::new(),
         };
-        match json {
-            true => as_json(&member, status, Some(change)),
-            false => format!("{change}\t{}", fields(&member, status).join("\t")),
+        if json {
+            as_json(&member, status, Some(change))
+        } else {
+            format!("{change}\t{}", fields(&member, status).join("\t"))
         }
     };
     let open = async |group: AnyGroup| Ok(group.on_change().await?);

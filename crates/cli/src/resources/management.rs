@@ -53,7 +53,9 @@ pub(crate) async fn exists(At { path, cluster }: &At) -> Result {
 /// Runs `atomix list`.
 pub(crate) async fn list(under: &str, cluster: &Cluster) -> Result {
     let found = session::with(cluster, async |atomix| Ok(atomix.keys(under).await?)).await?;
-    found.iter().for_each(|found| say!("{}\t{}", name(&found.path), name(&found.kind)));
+    for found in found.iter() {
+        say!("{}\t{}", name(&found.path), name(&found.kind));
+    }
     Ok(())
 }
 

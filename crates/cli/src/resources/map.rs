@@ -45,7 +45,9 @@ pub(crate) async fn run(args: Map) -> Result {
             let shown = |(key, value): &(Any, Any)| (shown(key, json), shown(value, json));
             let mut lines: Vec<_> = entries.await?.iter().map(shown).collect();
             lines.sort();
-            lines.iter().for_each(|(key, value)| print_pair(key, value, json));
+            for (key, value) in lines.iter() {
+                print_pair(key, value, json);
+            }
             Ok(())
         }
         Map::Watch { look: ResourceQuery { at, json }, key, current, json_key } => {

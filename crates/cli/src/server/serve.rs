@@ -103,7 +103,10 @@ fn configure(builder: ReplicaBuilder, args: &Settings) -> ReplicaBuilder {
 
 /// Applies a setting if it is given.
 pub(crate) fn set<B, T>(builder: B, value: Option<T>, apply: impl Fn(B, T) -> B) -> B {
-    value.into_iter().fold(builder, apply)
+    match value {
+        Some(value) => apply(builder, value),
+        None => builder,
+    }
 }
 
 /// Raises the limit of open files, since each client takes one. The default limit suits programs that use

@@ -81,7 +81,9 @@ impl World {
             Fault::PowerCut => self.crash(machine, true, until, true),
             Fault::Blackout => {
                 let machines: BTreeSet<usize> = state().servers.iter().copied().chain([machine]).collect();
-                machines.into_iter().for_each(|machine| self.crash(machine, true, until, true));
+                for machine in machines {
+                    self.crash(machine, true, until, true);
+                }
             }
             Fault::Isolate | Fault::Partition => state().cut_off(injection),
             Fault::ResetConnections => {

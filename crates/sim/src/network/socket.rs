@@ -78,7 +78,9 @@ impl Socket {
     }
 
     fn wake(&mut self) {
-        [self.reader.take(), self.writer.take()].into_iter().flatten().for_each(Waker::wake);
+        for waker in [self.reader.take(), self.writer.take()].into_iter().flatten() {
+            waker.wake();
+        }
     }
 }
 
@@ -103,7 +105,9 @@ impl State {
     pub(crate) fn arrive(&mut self, socket: usize, segment: Segment) {
         self.note(socket as u64, &[]);
         if let Segment::Data(pieces) = &segment {
-            pieces.iter().for_each(|piece| self.note(1, piece));
+            for piece in pieces.iter() {
+                self.note(1, piece);
+            }
         }
         let end = &mut self.network.sockets[socket];
         match (segment, end.phase) {
@@ -125,7 +129,9 @@ impl State {
         };
         *end = Socket::new(backlog.life, Phase::Open);
         backlog.sockets.push_back(socket);
-        backlog.acceptor.take().into_iter().for_each(Waker::wake);
+        if let Some(acceptor) = backlog.acceptor.take() {
+            acceptor.wake();
+        }
         self.send(socket, Segment::Accept);
     }
 
@@ -353,7 +359,11 @@ impl Drop for Port {
         let mut state = state();
         if state.is_alive(self.life) {
             let backlog = state.network.listeners.remove(&(self.life.machine, self.number));
-            backlog.into_iter().flat_map(|backlog| backlog.sockets).for_each(|socket| state.close(socket));
+            if let Some(backlog) = backlog {
+                for socket in backlog.sockets {
+                    state.close(socket);
+                }
+            }
         }
     }
 }

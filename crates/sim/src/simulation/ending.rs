@@ -220,7 +220,9 @@ fn stop(failure: Option<Failure>) -> ! {
 }
 
 fn stop_thread() -> ! {
-    WATCHER.get().into_iter().for_each(thread::Thread::unpark);
+    if let Some(watcher) = WATCHER.get() {
+        watcher.unpark();
+    }
     loop {
         thread::park();
     }

@@ -32,7 +32,11 @@ fn first_of<T: Send>(count: usize, job: impl Fn(usize) -> Option<T> + Sync) -> O
         }
     };
     let workers = thread::available_parallelism().map_or(1, usize::from).min(count);
-    thread::scope(|scope| (0..workers).for_each(|_| _ = scope.spawn(work)));
+    thread::scope(|scope| {
+        for _ in 0..workers {
+            scope.spawn(work);
+        }
+    });
     found.into_inner().into_iter().min_by_key(|(number, _)| *number).map(|(_, result)| result)
 }
 
@@ -119,7 +123,9 @@ fn shrink(runner: &Runner, failed: Run) -> (Case, Run) {
 /// Runs one case, and prints its whole timeline.
 pub(super) fn replay(runner: &Runner, case: &Case) -> Result<Summary, String> {
     let ended = runner.run(case, true)?;
-    ended.run.timeline.iter().for_each(|line| println!("{line}"));
+    for line in ended.run.timeline.iter() {
+        println!("{line}");
+    }
     println!("seed {case} has the digest {:016x}", ended.run.digest);
     // The test harness of the child prints its first line too.
     let printed = ended.printed.replace(ending::BEGUN, "").replacen("running 1 test", "", 1);

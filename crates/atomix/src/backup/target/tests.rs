@@ -87,7 +87,9 @@ fn only_the_leftovers_of_killed_runs_are_removed() {
     let names =
         [".atomix-backup-00000000000000ab.partial", ".atomix-backup-notes.partial", "nightly.partial"];
     let paths = names.map(|name| directory.path().join(name));
-    paths.iter().for_each(|path| fs::write(path, "x").unwrap());
+    for path in paths.iter() {
+        fs::write(path, "x").unwrap();
+    }
     Run::new(&directory.path().join("other"), &backup(7, 6)).end().unwrap();
     assert_eq!(paths.map(|path| path.exists()), [false, true, true]);
     running.end().unwrap();

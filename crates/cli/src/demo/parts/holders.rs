@@ -91,7 +91,9 @@ impl<'a> Holders<'a> {
         let timeout = format!("{}ms", SESSION.as_millis());
         let port = self.guarded.port.to_string();
         let mut arguments = vec!["demo-holder", "--session-timeout", &timeout, "--guarded", &port];
-        arguments.extend(self.is_election.then_some("--election"));
+        if self.is_election {
+            arguments.push("--election");
+        }
         Process::start(self.stage, "a holder", &arguments)
     }
 

@@ -98,23 +98,30 @@ impl Comparison {
         let [acknowledged, unknown] = split(writes).map(|writes| BTreeSet::from_iter(writes.copied()));
         let mut number = BEGIN;
         let mut version = None;
-        let mut verdict = Comparison::default();
+        let mut counts = Comparison::default();
         let mut distinct = BTreeSet::new();
         for change in seen {
             let MapChange::Updated { key, old, new } = change else {
-                verdict.strange += 1;
+                counts.strange += 1;
                 continue;
             };
             let follows =
                 old.value == number && new.value > number && Some(new.version) > version && key == KEY;
-            verdict.disordered += usize::from(!follows);
-            verdict.repeated += usize::from(!distinct.insert(new.value));
+            if !follows {
+                counts.disordered += 1;
+            }
+            if !distinct.insert(new.value) {
+                counts.repeated += 1;
+            }
             let is_written = acknowledged.contains(&new.value) || unknown.contains(&new.value);
-            verdict.strange += usize::from(!is_written);
-            (number, version) = (new.value, Some(new.version));
+            if !is_written {
+                counts.strange += 1;
+            }
+            number = new.value;
+            version = Some(new.version);
         }
         let missing = acknowledged.difference(&distinct).count();
-        Comparison { acknowledged: acknowledged.len(), unknown: unknown.len(), missing, ..verdict }
+        Comparison { acknowledged: acknowledged.len(), unknown: unknown.len(), missing, ..counts }
     }
 }
 

@@ -63,14 +63,20 @@ fn print_findings(report: &Report, is_json: bool) {
         let mut found = json!({ "sound": is_sound });
         let keys =
             ["row", "verdict", "next_start", "abstains", "abstains_until", "torn", "findings", "notes"];
-        keys.iter().for_each(|key| found[key] = all[key].take());
+        for key in keys.iter() {
+            found[key] = all[key].take();
+        }
         return say!("{}", listed_value(&format!("{found:#}")));
     }
-    report.findings.iter().for_each(|finding| say!("{}", message(finding)));
+    for finding in report.findings.iter() {
+        say!("{}", message(finding));
+    }
     if is_sound {
         say!("nothing is wrong: {}", summary(report));
     }
-    report.notes.iter().for_each(|note| say!("not wrong: {}", message(note)));
+    for note in report.notes.iter() {
+        say!("not wrong: {}", message(note));
+    }
 }
 
 fn summary(report: &Report) -> String {

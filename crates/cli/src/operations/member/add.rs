@@ -37,7 +37,9 @@ pub(super) async fn run(mut operator: Operator, args: &MemberAdd) -> Result<Conf
     let is_outdated = known.is_some() && expected != configuration.index;
     if known.is_none() {
         let change = goal.first(expected, &configuration.members, &new);
-        change.remove.iter().for_each(|id| note(&format!("server {id} leaves for {}", args.server)));
+        for id in change.remove.iter() {
+            note(&format!("server {id} leaves for {}", args.server));
+        }
         configuration = enter(&mut operator, &change, &new).await?;
     }
     let member = configuration.member_by_incarnation(new.incarnation).ok_or_else(|| removed(&new.address))?;
@@ -146,7 +148,8 @@ async fn complete(
             Err(refused @ ChangeRefused::NotCaughtUp { behind, .. }) => {
                 let advice = format!("use `atomix member promote {id}` when it has, or a longer --timeout");
                 ensure(operator.may_retry().await, format!("{refused}; server {id} stays {kind}: {advice}"))?;
-                if !std::mem::replace(&mut is_reported, true) {
+                if !is_reported {
+                    is_reported = true;
                     note(&format!("server {id} is {behind} entries behind: waiting until it has caught up"));
                 }
             }
@@ -161,9 +164,15 @@ async fn complete(
 }
 
 fn report(Change { remove, set_kind, set_priority, .. }: &Change) {
-    remove.iter().for_each(|id| note(&format!("server {id} has left for it")));
-    set_kind.iter().for_each(|(id, kind)| note(&format!("server {id} is {}", named(*kind))));
-    set_priority.iter().for_each(|(id, priority)| note(&format!("server {id} has priority {priority}")));
+    for id in remove.iter() {
+        note(&format!("server {id} has left for it"));
+    }
+    for (id, kind) in set_kind.iter() {
+        note(&format!("server {id} is {}", named(*kind)));
+    }
+    for (id, priority) in set_priority.iter() {
+        note(&format!("server {id} has priority {priority}"));
+    }
 }
 
 fn removed(server: &impl std::fmt::Display) -> Failure {
@@ -177,7 +186,12 @@ impl Goal {
         let kind = if self.kind == MemberKind::Reserve { MemberKind::Reserve } else { MemberKind::Learner };
         let mut remove = predecessors(members, new);
         // A member that a voter replaces leaves later, when the voter gets its vote.
-        remove.extend(self.replaces.filter(|id| self.kind != MemberKind::Voter && !remove.contains(id)));
+        if let Some(replaced) = self.replaces
+            && self.kind != MemberKind::Voter
+            && !remove.contains(&replaced)
+        {
+            remove.push(replaced);
+        }
         let add = vec![new_member(new, kind, self.priority.unwrap_or_default())];
         Change { expected, add, remove, ..Change::default() }
     }
@@ -194,10 +208,16 @@ impl Goal {
             let is_predecessor = member.id < own.id && member.peer_address == own.peer_address;
             member.kind != MemberKind::Leaving && (Some(member.id) == self.replaces || is_predecessor)
         };
-        let leavers = configuration.members.iter().filter(|_| is_last).filter(leaves);
-        let remove: Vec<ServerId> = leavers.map(|member| member.id).collect();
+        let remove: Vec<ServerId> = if is_last {
+            configuration.members.iter().filter(leaves).map(|member| member.id).collect()
+        } else {
+            Vec::new()
+        };
         let is_done = kind.is_none() && priority.is_none() && remove.is_empty();
-        Ok((!is_done).then(|| Change {
+        if is_done {
+            return Ok(None);
+        }
+        Ok(Some(Change {
             expected: configuration.index,
             set_kind: kind.map(|kind| (id, kind)).into_iter().collect(),
             set_priority: priority.map(|priority| (id, priority)).into_iter().collect(),

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use atomix::admin::{
-    Change, ChangeRefused, Configuration, ManageAction, ManageOutcome, Plan, TransferRefused, manage_over,
+    Change, ChangeRefused, Configuration, ManageAction, ManageOutcome, NewMember, Plan, TransferRefused,
+    manage_over,
 };
 use atomix::{Error, Index, ServerId, Status, Term, Transport};
 use tokio::time::sleep;
@@ -20,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Shortest wait for the answer to a request, even if the time of the command is up.
 const LEAST: Duration = Duration::from_millis(200);
 /// Longest wait for the status of a server.
-const LOOK: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends the requests of one command.
 pub(super) struct Operator {
@@ -45,10 +46,10 @@ impl Operator {
     /// Returns the status of a server that may not be a member. Such a server knows no tokens, and refuses
     /// each of them.
     pub(super) async fn status_of_newcomer(&self, address: &str) -> Result<Status> {
-        let with_token = status::query_one(&self.transport, address, LOOK).await;
+        let with_token = status::query_one(&self.transport, address, STATUS_TIMEOUT).await;
         let Err(failure) = with_token else { return with_token };
         let without_token = credentials::transport(self.cluster.identity.tls()?, None)?;
-        status::query_one(&without_token, address, LOOK).await.or(Err(failure))
+        status::query_one(&without_token, address, STATUS_TIMEOUT).await.or(Err(failure))
     }
 
     /// Returns whether there is time for another attempt.
@@ -72,7 +73,8 @@ impl Operator {
             let view = self.look().await;
             let leader = view.as_ref().ok().and_then(View::leader);
             let is_denied = view.as_ref().is_err_and(|failure| failure.exit == Exit::Refused);
-            if is_denied || leader.is_some_and(|leader| !leader.joint) || !self.may_retry().await {
+            let is_settled = leader.is_some_and(|leader| !leader.joint);
+            if is_denied || is_settled || !self.may_retry().await {
                 self.term = leader.map_or(self.term, |leader| leader.term.max(self.term));
                 return view;
             }
@@ -92,7 +94,7 @@ impl Operator {
     /// Returns the members as the servers know them now. Adds the members to the known addresses.
     /// Fails if the servers in `--cluster` belong to different clusters.
     pub(super) async fn look(&mut self) -> Result<View> {
-        let within = self.cluster.timeout.min(LOOK);
+        let within = self.cluster.timeout.min(STATUS_TIMEOUT);
         let answers = status::query_all(&self.transport, &self.addresses, within).await?;
         if let Some(different) = status::different_clusters(&self.cluster.cluster, &answers) {
             return Err(Error::from(different).into());
@@ -162,7 +164,7 @@ impl Operator {
         loop {
             match self.look().await.ok().and_then(|view| view.leader()?.server) {
                 Some(leader) if to.map_or(Some(leader) != before, |to| leader == to) => return Ok(leader),
-                _ if begin.elapsed() <= LOOK && self.may_retry().await => {}
+                _ if begin.elapsed() <= STATUS_TIMEOUT && self.may_retry().await => {}
                 _ => return Err(unknown("the transfer", "atomix status")),
             }
         }
@@ -198,13 +200,19 @@ impl Operator {
 /// Returns whether a leader has committed a later configuration that contains the change.
 fn shows(leader: &Status, change: &Change) -> bool {
     let member = |id: &ServerId| leader.members.iter().find(|member| member.id == *id);
-    leader.configuration_index > change.expected
-        && leader.commit_index >= leader.configuration_index
-        && !leader.joint
+    let is_later = leader.configuration_index > change.expected;
+    let is_committed = leader.commit_index >= leader.configuration_index && !leader.joint;
+    let has_kind = |(id, kind): &(ServerId, _)| member(id).is_some_and(|member| member.kind == *kind);
+    let has_priority =
+        |(id, priority): &(ServerId, u8)| member(id).is_some_and(|member| member.priority == *priority);
+    let is_member =
+        |new: &NewMember| leader.members.iter().any(|member| member.incarnation == new.incarnation);
+    is_later
+        && is_committed
         && change.remove.iter().all(|id| member(id).is_none())
-        && change.set_kind.iter().all(|(id, kind)| member(id).is_some_and(|member| member.kind == *kind))
-        && change.set_priority.iter().all(|(id, wanted)| member(id).is_some_and(|m| m.priority == *wanted))
-        && change.add.iter().all(|new| leader.members.iter().any(|m| m.incarnation == new.incarnation))
+        && change.set_kind.iter().all(has_kind)
+        && change.set_priority.iter().all(has_priority)
+        && change.add.iter().all(is_member)
 }
 
 /// Returns whether a change can't happen any more.
@@ -213,14 +221,13 @@ fn shows(leader: &Status, change: &Change) -> bool {
 /// has the configuration from before the change. `seen` is the term of such a leader, and the end of its log
 /// when it was first seen. Its first entry is at that end or before it.
 fn is_lost(leader: &Status, change: &Change, requested_in: Term, seen: &mut Option<(Term, Index)>) -> bool {
-    if seen.is_none_or(|(term, _)| term < leader.term) {
+    let is_new_leader = seen.is_none_or(|(term, _)| term < leader.term);
+    if is_new_leader {
         *seen = Some((leader.term, leader.last_index));
     }
     let is_established = seen.is_some_and(|(term, last)| term == leader.term && leader.commit_index >= last);
-    leader.term > requested_in
-        && is_established
-        && leader.configuration_index == change.expected
-        && !leader.joint
+    let is_unchanged = leader.configuration_index == change.expected && !leader.joint;
+    leader.term > requested_in && is_established && is_unchanged
 }
 
 /// Checks that the wanted server leads after a transfer.

@@ -67,7 +67,9 @@ impl Descendants {
 
     /// Sends a signal to each process that `/proc` lists.
     pub(super) fn signal_listed(&self, signal: Signal) {
-        self.list().iter().flatten().for_each(|process| process.signal(signal));
+        for process in self.list().unwrap_or_default() {
+            process.signal(signal);
+        }
     }
 
     /// Sends a signal to each process. The supervisor gets it too, so it must be one that the supervisor
@@ -86,7 +88,9 @@ impl Descendants {
             if others.is_empty() {
                 return;
             }
-            others.iter().for_each(|process| process.signal(Signal::STOP));
+            for process in others.iter() {
+                process.signal(Signal::STOP);
+            }
         }
     }
 
@@ -94,7 +98,9 @@ impl Descendants {
     pub(super) fn signal_leavers(&self, signal: Signal) {
         let Some(listed) = self.list() else { return self.signal_adopted_leavers(signal) };
         let leavers = listed.iter().filter(|process| process.group != self.supervisor.as_raw_pid());
-        leavers.for_each(|process| process.signal(signal));
+        for process in leavers {
+            process.signal(signal);
+        }
     }
 
     /// Sends a signal to the children of this process that left the process group, and to their groups.
@@ -122,7 +128,8 @@ impl Descendants {
 
     /// Returns whether a process is a stranger, or the supervisor of another command.
     fn is_foreign(&self, pid: Pid) -> bool {
-        self.strangers.contains(&pid) || pid != self.supervisor && siblings::contain(pid)
+        let is_other_supervisor = pid != self.supervisor && siblings::contain(pid);
+        self.strangers.contains(&pid) || is_other_supervisor
     }
 
     /// Returns whether this process has children that do not belong to the command.

@@ -26,8 +26,10 @@ const RECENT_EVERY: usize = 8;
 const OFFSPRING: i32 = 16;
 /// Most ended children that one round waits for.
 const REAPED: usize = 1_024;
-/// Time between two rounds when all ids were searched. It doubles, up to the second value.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(250));
+/// Shortest time between two rounds when all ids were searched. It doubles while no child ends.
+const MIN_PAUSE: Duration = Duration::from_millis(1);
+/// Longest such time.
+const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// Kills the processes of a command, round by round.
 #[derive(Debug)]
@@ -56,7 +58,7 @@ impl Killer {
             rounds: 0,
             slices: slices.into(),
             met: HashSet::new(),
-            pause: PAUSE.0,
+            pause: MIN_PAUSE,
         }
     }
 
@@ -68,6 +70,7 @@ impl Killer {
         }
         self.rounds += 1;
         let has_searched_all = self.rounds > self.slices.len();
+        // A search of `/proc` is slow, so the early rounds do it less and less often.
         let is_thorough = self.rounds.is_power_of_two() || has_searched_all;
         // A traced process may stand still on its way out, and keep its children meanwhile.
         if is_thorough {
@@ -88,7 +91,7 @@ impl Killer {
         if found == 0 && !has_reaped && self.descendants.has_foreign_children() {
             return None;
         }
-        self.pause = if has_reaped { PAUSE.0 } else { (self.pause * 2).min(PAUSE.1) };
+        self.pause = if has_reaped { MIN_PAUSE } else { (self.pause * 2).min(MAX_PAUSE) };
         Some(self.pause)
     }
 
@@ -106,12 +109,13 @@ impl Killer {
     fn reap(&mut self) -> bool {
         for reaped in 0..REAPED {
             // The runtime waits for the supervisors of other commands, and needs their exit codes.
-            let next = match siblings::exist_beside(self.descendants.supervisor) {
-                true => match children::first_ended().filter(|ended| !siblings::contain(*ended)) {
+            let next = if siblings::exist_beside(self.descendants.supervisor) {
+                match children::first_ended().filter(|ended| !siblings::contain(*ended)) {
                     Some(ended) => waitpid(Some(ended), WaitOptions::NOHANG),
                     None => Ok(None),
-                },
-                false => wait(WaitOptions::NOHANG),
+                }
+            } else {
+                wait(WaitOptions::NOHANG)
             };
             let Ok(Some((ended, _))) = next else { return reaped > 0 };
             self.descendants.strangers.retain(|stranger| *stranger != ended);
@@ -125,7 +129,9 @@ impl Killer {
         let mut found = 0;
         for child in ids.filter(|pid| self.descendants.is_child(*pid)) {
             // Both fail for a process of another user.
-            let _ = own_group(child).map(|group| kill_process_group(group, Signal::KILL));
+            if let Some(group) = own_group(child) {
+                let _ = kill_process_group(group, Signal::KILL);
+            }
             let _ = kill_process(child, Signal::KILL);
             found += 1;
         }
@@ -141,7 +147,9 @@ fn kill_group(group: Pid, refuge: Option<Pid>) {
         return;
     }
     let refuges = refuge.into_iter().chain(children::session_of(group));
-    if refuges.filter(|refuge| *refuge != group).any(|refuge| setpgid(None, Some(refuge)).is_ok()) {
+    let mut refuges = refuges.filter(|refuge| *refuge != group);
+    let has_stepped_out = refuges.any(|refuge| setpgid(None, Some(refuge)).is_ok());
+    if has_stepped_out {
         let _ = kill_process_group(group, Signal::KILL);
         let _ = setpgid(None, None);
     }

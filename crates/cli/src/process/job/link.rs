@@ -128,7 +128,9 @@ mod tests {
         let deadline = until(Some(Duration::from_nanos(7)), Duration::new(1 << 30, 9));
         let later = until(None, Duration::from_secs(3));
         let orders = [Order::Until(deadline), Order::Until(later), Order::Release];
-        orders.into_iter().for_each(|order| ours.send(order));
+        for order in orders {
+            ours.send(order);
+        }
         drop(ours);
         for order in orders {
             assert_eq!(theirs.receive().await, Some(order));

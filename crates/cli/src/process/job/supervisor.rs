@@ -32,7 +32,7 @@ use crate::process::signals::Signals;
 const REAPED: usize = 64;
 /// Longest time between two checks of the deadline. Timers stop while the machine is suspended, but the clock
 /// of the deadline does not.
-const LOOK: Duration = Duration::from_secs(1);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for the runtime to notice a signal that has arrived.
 const NOTICE: Duration = Duration::from_millis(1);
 
@@ -86,7 +86,9 @@ pub(crate) async fn run(command: &[OsString]) -> Result<u8> {
         return Ok(u8::MAX);
     }
     let mut alarm = Alarm::new().ok();
-    alarm.iter_mut().for_each(|alarm| alarm.set(deadline));
+    if let Some(alarm) = &mut alarm {
+        alarm.set(deadline);
+    }
     let (program, arguments) = command.split_first().expect("required by the command line");
     let child = Command::new(program).args(arguments).stdin(stdin).spawn().map_err(|error| {
         link.send(Report::Done);
@@ -138,7 +140,7 @@ impl Supervisor {
                 },
                 _ = self.children.recv() => {}
                 () = yield_now(), if is_busy => {}
-                () = sleep(self.deadline.next().min(LOOK)) => {}
+                () = sleep(self.deadline.next().min(MAX_CHECK_INTERVAL)) => {}
             }
             // A later deadline may have arrived while this process was stopped.
             if self.deadline.next().is_zero() && !self.link.has_news() && self.is_expired() {
@@ -178,12 +180,17 @@ impl Supervisor {
 
     fn set(&mut self, deadline: Deadline) {
         self.deadline = deadline;
-        self.alarm.iter_mut().for_each(|alarm| alarm.set(deadline));
+        if let Some(alarm) = &mut self.alarm {
+            alarm.set(deadline);
+        }
     }
 
     /// Returns whether the deadline has passed. Sends SIGTERM when that is due.
     fn is_expired(&mut self) -> bool {
-        if self.deadline.kill > now() && self.deadline.term.take_if(|term| *term <= now()).is_some() {
+        let is_before_kill = self.deadline.kill > now();
+        if is_before_kill && self.deadline.term.is_some_and(|term| term <= now()) {
+            // SIGTERM is sent once for each deadline.
+            self.deadline.term = None;
             self.terminate();
         }
         self.deadline.kill <= now()

@@ -14,9 +14,10 @@ use super::terminal;
 use crate::output::stderr;
 use crate::process::signals::Signals;
 
-/// Shortest and longest time between two checks of the grant. Timers stop while the machine is suspended, but
-/// the clock of sessions does not.
-const LOOK: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
+/// Shortest time between two checks of the grant.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// Longest such time. Timers stop while the machine is suspended, but the clock of sessions does not.
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Processes that outlive the command are named after this time. Most of them end at once.
 const NAME_AFTER: Duration = Duration::from_millis(500);
 /// Longest time until a signal stops this process. The kernel ignores that signal if no shell could continue
@@ -123,7 +124,7 @@ pub(crate) async fn run(
                 signal => watch.supervised.signal_group(signal),
             },
             // The supervisor has to get a later deadline before the present one.
-            () = sleep(((left - job.grace) / 2).clamp(LOOK.0, LOOK.1)) => {}
+            () = sleep(((left - job.grace) / 2).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL)) => {}
         }
     };
     watch.supervised.end(Deadline::new(sure_until.min(now() + job.grace), job.grace).kill).await?;
@@ -165,12 +166,12 @@ impl Watch<'_> {
     fn left(&mut self) {
         self.is_left = true;
         self.name_at = Some(Instant::now() + NAME_AFTER);
-        match self.is_interrupted {
+        if self.is_interrupted {
             // The processes of the group got the signal, and may be cleaning up. Another signal ends those
             // that continue.
-            true => self.supervised.link.send(Order::TerminateLeavers),
-            false if self.job.args.command_only => self.supervised.link.send(Order::Release),
-            false => {}
+            self.supervised.link.send(Order::TerminateLeavers);
+        } else if self.job.args.command_only {
+            self.supervised.link.send(Order::Release);
         }
     }
 

@@ -14,9 +14,10 @@ const FILE_BYTES: u64 = 256 << 20;
 pub(super) fn read(file: &Path) -> Result<String> {
     let mut bytes = Vec::new();
     let mut read_all = |source: &mut dyn Read| source.take(FILE_BYTES + 1).read_to_end(&mut bytes);
-    let (length, source) = match file == Path::new("-") {
-        true => (read_all(&mut io::stdin()), "standard input".into()),
-        false => (File::open(file).and_then(|mut file| read_all(&mut file)), file.to_string_lossy()),
+    let (length, source) = if file == Path::new("-") {
+        (read_all(&mut io::stdin()), "standard input".into())
+    } else {
+        (File::open(file).and_then(|mut file| read_all(&mut file)), file.to_string_lossy())
     };
     if length.map_err(|error| failure!("can't read {source}: {error}"))? as u64 > FILE_BYTES {
         bail!("not done: {source} has more than {} MiB: split it", FILE_BYTES >> 20);

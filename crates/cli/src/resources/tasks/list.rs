@@ -36,10 +36,12 @@ pub(super) async fn run(args: &TaskList) -> Result {
                     return true;
                 }
                 count += 1;
-                match json {
-                    _ if count > limit => cut.push(words),
-                    true => say!("{}", forms::as_json(task)),
-                    false => rows.push(task),
+                if count > limit {
+                    cut.push(words);
+                } else if json {
+                    say!("{}", forms::as_json(task));
+                } else {
+                    rows.push(task);
                 }
                 count <= limit
             };
@@ -74,7 +76,9 @@ impl Rows {
 
     fn print(&mut self) {
         let mut table = Table::new(HEADS);
-        self.waiting.drain(..).for_each(|row| table.row(row));
+        for row in self.waiting.drain(..) {
+            table.row(row);
+        }
         say!("{}", table.to_string().trim_end());
         self.has_printed = true;
     }

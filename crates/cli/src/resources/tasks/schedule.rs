@@ -73,9 +73,12 @@ fn schedule(args: &TaskSchedule) -> Result<Schedule> {
 /// Runs `atomix tasks schedules`.
 pub(super) async fn list(ResourceQuery { at, json }: &ResourceQuery) -> Result {
     let schedules = at.find(async |tasks: AnyTasks| Ok(tasks.schedules().await?)).await?;
-    match json {
-        true => schedules.iter().for_each(|schedule| say!("{}", name(&as_json(schedule).to_string()))),
-        false => say!("{}", as_text(&schedules)),
+    if json {
+        for schedule in &schedules {
+            say!("{}", name(&as_json(schedule).to_string()));
+        }
+    } else {
+        say!("{}", as_text(&schedules));
     }
     Ok(())
 }

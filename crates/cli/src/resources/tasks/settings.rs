@@ -62,9 +62,10 @@ pub(super) async fn configure(ResourceQuery { at, json }: &ResourceQuery, given:
         Ok(settings)
     });
     let settings = settings.await?;
-    match json {
-        true => say!("{}", as_json(&settings)),
-        false => say!("{}", as_text(&settings)),
+    if json {
+        say!("{}", as_json(&settings));
+    } else {
+        say!("{}", as_text(&settings));
     }
     Ok(())
 }

@@ -141,9 +141,12 @@ fn print_ids(args: &Submit, submitted: &[Submitted]) -> Result {
     if !args.long {
         return Ok(());
     }
-    let line = |Submitted { id, is_new, .. }: &Submitted| match args.value.json {
-        true => format!("{{\"id\":{id},\"added\":{is_new}}}\n"),
-        false => format!("{id}\t{}\n", if *is_new { "added" } else { "exists" }),
+    let line = |Submitted { id, is_new, .. }: &Submitted| {
+        if args.value.json {
+            format!("{{\"id\":{id},\"added\":{is_new}}}\n")
+        } else {
+            format!("{id}\t{}\n", if *is_new { "added" } else { "exists" })
+        }
     };
     try_write(String::from_iter(submitted.iter().map(line)).as_bytes()).map(drop)
 }

@@ -245,7 +245,10 @@ pub(super) fn misfit(text: &str, key: Option<&str>) -> Option<String> {
             "does not fit into ATOMIX_TASK: it has more than {TASK_BYTES} bytes, or a zero byte"
         ));
     }
-    key.is_some_and(|key| key.contains('\0')).then(|| "has a zero byte in its key".into())
+    if key.is_some_and(|key| key.contains('\0')) {
+        return Some("has a zero byte in its key".into());
+    }
+    None
 }
 
 /// Returns the variables of a command. Those without a value are removed, since this process may be the

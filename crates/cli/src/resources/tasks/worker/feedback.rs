@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::output::stderr;
 
 /// Time between two looks at the file of a [`Progress`].
-const LOOK: Duration = Duration::from_millis(100);
+const POLL: Duration = Duration::from_millis(100);
 /// Most bytes that are kept of standard error. With the exit code, they fit into the error of a task.
 const TAIL_BYTES: usize = 900;
 /// Pause while the reader of standard error is behind.
@@ -42,7 +42,7 @@ impl Progress {
     pub(super) async fn follow(&self, attempt: &Attempt) -> Infallible {
         let mut extended_for = SystemTime::UNIX_EPOCH;
         loop {
-            sleep(LOOK).await;
+            sleep(POLL).await;
             let Ok(touched) = fs::metadata(&self.file).and_then(|file| file.modified()) else { continue };
             // After an error, the next look tries again.
             if touched != extended_for && attempt.extend(self.extension).await.is_ok() {

@@ -148,6 +148,7 @@ impl Worker<'_> {
         running: &mut FuturesUnordered<F>,
         attempt: impl Fn(TakenTask<Any>) -> F,
     ) -> Result {
+        // After a suspect task, no other is taken until this time, or until no command runs.
         let mut quarantine = None;
         loop {
             let has_room = running.len() < self.concurrency && quarantine.is_none();
@@ -159,7 +160,9 @@ impl Worker<'_> {
                     () = self.shutdown.begun() => return Ok(()),
                     Some(ended) = running.next() => {
                         ended?;
-                        quarantine.take_if(|_| running.is_empty());
+                        if running.is_empty() {
+                            quarantine = None;
+                        }
                         if !has_room {
                             break;
                         }

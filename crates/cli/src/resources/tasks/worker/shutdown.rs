@@ -43,7 +43,7 @@ impl Shutdown {
         let (phase, receiver) = watch::channel(Phase::Working);
         tokio::spawn(async move {
             let mut signal = signals.next().await;
-            let patience = async {
+            let pass_on_signals = async {
                 if is_graceful(signal) {
                     phase.send_replace(Phase::Finishing);
                     return second_signal(&mut signals).await;
@@ -53,7 +53,7 @@ impl Shutdown {
                     signal = signals.next().await;
                 }
             };
-            let _ = timeout(limit.unwrap_or(Duration::MAX), patience).await;
+            let _ = timeout(limit.unwrap_or(Duration::MAX), pass_on_signals).await;
             phase.send_replace(Phase::Interrupting(Interrupt::End));
         });
         Shutdown(receiver)
