@@ -1,4 +1,5 @@
-//! The binary, as its users meet it: processes, exit codes, messages. One executable: each more would be linked anew.
+//! The binary, as its users meet it: processes, exit codes, messages. One executable: each more would be
+//! linked anew.
 
 mod bad_input;
 mod demo;

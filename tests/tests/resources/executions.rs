@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::env;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
-use std::thread;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use atomix::coordination::group::{Task, Tasks};
-use atomix::{Atomix, DistributedMembershipGroup, GroupError, Transport};
+use atomix::{Atomix, DistributedMembershipGroup, GroupError};
 use atomix_tests::Cluster;
 use serde::{Deserialize, Serialize};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
 
 use crate::support::{kill, start};

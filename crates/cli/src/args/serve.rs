@@ -157,7 +157,8 @@ fn limit_flag(each: &Limit) -> Arg {
     };
     let is_size = each.name().contains("bytes");
     let most = each.default_value();
-    let (default, unit) = if is_size && most % (1 << 20) == 0 { (most >> 20, "MiB") } else { (most, "") };
+    let (default, unit) =
+        if is_size && most.is_multiple_of(1 << 20) { (most >> 20, "MiB") } else { (most, "") };
     let condition = if *each == Limit::AllConnections { "" } else { " with TLS or rules" };
     Arg::new(each.name())
         .long(each.name())

@@ -146,7 +146,7 @@ fn as_text(listing: &Listing) -> String {
         let rights = Vec::from_iter(same.iter().map(|rule| rule.right.name())).join(",");
         rules.row([&same[0].client, &rights, &same[0].prefix]);
     }
-    for token in listing.tokens.iter() {
+    for token in &listing.tokens {
         tokens.mixed_row(&[&token.id, &token.client]);
     }
     let none = "no rules: every client may do everything\n";

@@ -112,7 +112,7 @@ pub(crate) fn shown(value: &Any, is_json: bool) -> String {
 
 /// Prints values, one a line. Returns whether there were any.
 pub(crate) fn print_values(values: &[Any], is_json: bool) -> bool {
-    for value in values.iter() {
+    for value in values {
         print(shown(value, is_json));
     }
     !values.is_empty()

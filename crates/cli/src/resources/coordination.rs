@@ -141,7 +141,7 @@ fn semaphore_forms(found: Option<semaphore::Inspection>) -> (String, Value) {
         return ("unused".into(), Value::Null);
     };
     let mut text = format!("{available} of {permits} permits free, {waiting} waiting");
-    for (session, held) in holders.iter() {
+    for (session, held) in &holders {
         text += &format!("\nsession {} holds {held}", session.0);
     }
     let holders: Vec<Value> =

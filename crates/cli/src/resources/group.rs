@@ -64,7 +64,7 @@ pub(crate) async fn run(args: Group) -> Result<u8> {
                 say!("[{}]", members.join(","));
             } else {
                 let mut table = Table::new(["member", "status", "data"]);
-                for member in members.iter() {
+                for member in &members {
                     table.row(fields(member, status(member)));
                 }
                 say!("{}", table.to_string().trim_end());

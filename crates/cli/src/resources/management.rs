@@ -53,7 +53,7 @@ pub(crate) async fn exists(At { path, cluster }: &At) -> Result {
 /// Runs `atomix list`.
 pub(crate) async fn list(under: &str, cluster: &Cluster) -> Result {
     let found = session::with(cluster, async |atomix| Ok(atomix.keys(under).await?)).await?;
-    for found in found.iter() {
+    for found in &found {
         say!("{}\t{}", name(&found.path), name(&found.kind));
     }
     Ok(())

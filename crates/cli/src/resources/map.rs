@@ -45,7 +45,7 @@ pub(crate) async fn run(args: Map) -> Result {
             let shown = |(key, value): &(Any, Any)| (shown(key, json), shown(value, json));
             let mut lines: Vec<_> = entries.await?.iter().map(shown).collect();
             lines.sort();
-            for (key, value) in lines.iter() {
+            for (key, value) in &lines {
                 print_pair(key, value, json);
             }
             Ok(())

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::support::members::{cluster, expected, id_of, json, kinds, member, newcomer};
-use crate::support::run::{Output, WAIT, executable, run};
+use crate::support::run::{WAIT, run};
 
 type Map = DistributedMap<String, u64>;
 

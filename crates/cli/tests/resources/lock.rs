@@ -3,12 +3,12 @@
 use std::fs;
 use std::path::Path;
 
-use atomix_cli::cluster::{Cluster, until};
+use atomix_cli::cluster::until;
 use rustix::process::Signal;
 
 use crate::support::jobs::{gone, lock_run, status};
 use crate::support::process::{Process, start};
-use crate::support::run::{WAIT, executable, run};
+use crate::support::run::{WAIT, run};
 use crate::support::servers::cluster;
 
 /// Says that it has begun, and ends when it is told to.

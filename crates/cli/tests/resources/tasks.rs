@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use atomix::Atomix;
 use atomix::collections::DistributedTaskQueue;
-use atomix_cli::cluster::Cluster;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::jobs::listed;
-use crate::support::servers::{cluster, served};
-use crate::support::shell::Shell;
+use crate::support::servers::served;
 
 #[tokio::test]
 async fn only_the_given_settings_are_compared_or_changed() {

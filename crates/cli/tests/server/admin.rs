@@ -1,10 +1,8 @@
 //! The admin address.
 
-use atomix_cli::cluster::{free_addresses, until};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use atomix_cli::cluster::free_addresses;
 use tokio::net::TcpStream;
 
-use crate::support::run::WAIT;
 use crate::support::servers::answers;
 use crate::support::shell::Shell;
 

@@ -105,7 +105,7 @@ impl State {
     pub(crate) fn arrive(&mut self, socket: usize, segment: Segment) {
         self.note(socket as u64, &[]);
         if let Segment::Data(pieces) = &segment {
-            for piece in pieces.iter() {
+            for piece in pieces {
                 self.note(1, piece);
             }
         }

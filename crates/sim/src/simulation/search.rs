@@ -123,7 +123,7 @@ fn shrink(runner: &Runner, failed: Run) -> (Case, Run) {
 /// Runs one case, and prints its whole timeline.
 pub(super) fn replay(runner: &Runner, case: &Case) -> Result<Summary, String> {
     let ended = runner.run(case, true)?;
-    for line in ended.run.timeline.iter() {
+    for line in &ended.run.timeline {
         println!("{line}");
     }
     println!("seed {case} has the digest {:016x}", ended.run.digest);

@@ -87,7 +87,7 @@ fn only_the_leftovers_of_killed_runs_are_removed() {
     let names =
         [".atomix-backup-00000000000000ab.partial", ".atomix-backup-notes.partial", "nightly.partial"];
     let paths = names.map(|name| directory.path().join(name));
-    for path in paths.iter() {
+    for path in &paths {
         fs::write(path, "x").unwrap();
     }
     Run::new(&directory.path().join("other"), &backup(7, 6)).end().unwrap();

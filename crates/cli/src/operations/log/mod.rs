@@ -63,18 +63,18 @@ fn print_findings(report: &Report, is_json: bool) {
         let mut found = json!({ "sound": is_sound });
         let keys =
             ["row", "verdict", "next_start", "abstains", "abstains_until", "torn", "findings", "notes"];
-        for key in keys.iter() {
+        for key in keys {
             found[key] = all[key].take();
         }
         return say!("{}", listed_value(&format!("{found:#}")));
     }
-    for finding in report.findings.iter() {
+    for finding in &report.findings {
         say!("{}", message(finding));
     }
     if is_sound {
         say!("nothing is wrong: {}", summary(report));
     }
-    for note in report.notes.iter() {
+    for note in &report.notes {
         say!("not wrong: {}", message(note));
     }
 }

@@ -37,7 +37,7 @@ pub(super) async fn run(mut operator: Operator, args: &MemberAdd) -> Result<Conf
     let is_outdated = known.is_some() && expected != configuration.index;
     if known.is_none() {
         let change = goal.first(expected, &configuration.members, &new);
-        for id in change.remove.iter() {
+        for id in &change.remove {
             note(&format!("server {id} leaves for {}", args.server));
         }
         configuration = enter(&mut operator, &change, &new).await?;
@@ -164,13 +164,13 @@ async fn complete(
 }
 
 fn report(Change { remove, set_kind, set_priority, .. }: &Change) {
-    for id in remove.iter() {
+    for id in remove {
         note(&format!("server {id} has left for it"));
     }
-    for (id, kind) in set_kind.iter() {
+    for (id, kind) in set_kind {
         note(&format!("server {id} is {}", named(*kind)));
     }
-    for (id, priority) in set_priority.iter() {
+    for (id, priority) in set_priority {
         note(&format!("server {id} has priority {priority}"));
     }
 }

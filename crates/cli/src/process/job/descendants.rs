@@ -88,7 +88,7 @@ impl Descendants {
             if others.is_empty() {
                 return;
             }
-            for process in others.iter() {
+            for process in &others {
                 process.signal(Signal::STOP);
             }
         }

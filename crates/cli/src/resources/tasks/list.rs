@@ -38,7 +38,7 @@ pub(super) async fn run(args: &TaskList) -> Result {
                 count += 1;
                 if count > limit {
                     cut.push(words);
-                } else if json {
+                } else if *json {
                     say!("{}", forms::as_json(task));
                 } else {
                     rows.push(task);

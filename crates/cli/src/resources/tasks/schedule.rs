@@ -73,7 +73,7 @@ fn schedule(args: &TaskSchedule) -> Result<Schedule> {
 /// Runs `atomix tasks schedules`.
 pub(super) async fn list(ResourceQuery { at, json }: &ResourceQuery) -> Result {
     let schedules = at.find(async |tasks: AnyTasks| Ok(tasks.schedules().await?)).await?;
-    if json {
+    if *json {
         for schedule in &schedules {
             say!("{}", name(&as_json(schedule).to_string()));
         }

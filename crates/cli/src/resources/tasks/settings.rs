@@ -62,7 +62,7 @@ pub(super) async fn configure(ResourceQuery { at, json }: &ResourceQuery, given:
         Ok(settings)
     });
     let settings = settings.await?;
-    if json {
+    if *json {
         say!("{}", as_json(&settings));
     } else {
         say!("{}", as_text(&settings));
