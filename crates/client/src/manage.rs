@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::ClientError;
 use crate::dialogue::{Dialogue, Failure};
-use crate::listed::read_addresses;
+use crate::server_list::read_addresses;
 
 /// Pause between two rounds through all servers while no leader was found.
 const PAUSE: Duration = Duration::from_millis(50);

@@ -17,13 +17,13 @@ use thiserror::Error;
 use crate::access::AccessToken;
 use crate::bootstrap::BootstrapMessage;
 use crate::client::{ClientRequest, ClientResponse};
+use crate::digest::TraceReport;
 use crate::entry::{Entry, EntryId, EntryKind};
 use crate::handshake::{Hello, Refusal};
 use crate::ids::{GroupId, Index, Round, Term};
 use crate::kinds::*;
 use crate::peer::{AppendEntries, InstallSnapshot, PeerMessage, SnapshotMeta};
 use crate::time::ClusterTime;
-use crate::trace::TraceReport;
 
 pub use crate::parts::{put_part, take_part};
 

@@ -24,7 +24,7 @@
 //! | [`stop`] | replies of a resource that has stopped after a panic |
 //! | [`oversize`] | what replaces a reply that fits no frame |
 //! | [`text`] | text from outside in errors, logs and lists |
-//! | [`trace`] | hashes by which servers compare their copies of a resource |
+//! | [`digest`] | hashes by which servers compare their copies of a resource |
 //! | [`codec`] | frame layout and encoding |
 //! | [`limits`] | default values of all limits |
 //!
@@ -41,6 +41,7 @@ pub mod bootstrap;
 pub mod change;
 pub mod client;
 pub mod codec;
+pub mod digest;
 pub mod durable;
 mod effect;
 pub mod entry;
@@ -59,7 +60,7 @@ pub mod status;
 pub mod stop;
 pub mod text;
 pub mod time;
-pub mod trace;
+pub use digest as trace;
 
 pub use codec::DecodeError;
 pub use durable::{HardState, Identity, WriteBatch};

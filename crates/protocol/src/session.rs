@@ -10,8 +10,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, DecodeError};
+use crate::digest::Stop;
 use crate::ids::{ClientId, Index, Sequence, SessionId, SessionKey, Term};
-use crate::trace::Stop;
 
 /// A log entry that the session table applies.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use atomix_raft::Role;
 use bytes::Bytes;
 
 use super::Engine;
-use crate::agreement::EVERY;
 use crate::connections::{handshake, identity, probing};
+use crate::digests::EVERY;
 use crate::forming::{bootstrap, joining};
 use crate::members::joins;
 use crate::node::Node;

@@ -9,8 +9,8 @@ mod turn;
 use atomix_protocol::{Index, LinkId, LocalTime};
 use atomix_session::{RestoreError, StateMachine};
 
-use crate::agreement::Agreement;
 use crate::connections::{Connections, probing};
+use crate::digests::Agreement;
 use crate::forming::Forming;
 use crate::input::Input;
 use crate::leader::Leader;

@@ -3,14 +3,14 @@
 
 mod attaching;
 mod commands;
-mod comparing;
-mod copies;
+mod divergence;
 mod duties;
 mod events;
 mod held;
 mod levels;
 mod pace;
 mod readers;
+mod remedies;
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,7 +25,7 @@ use atomix_session::deliveries::Deliveries;
 use atomix_session::liveness::Liveness;
 use atomix_session::table::Backlog;
 
-use self::copies::Copies;
+use self::divergence::Copies;
 use self::held::HeldReplies;
 use self::readers::Awaited;
 use crate::node::Node;

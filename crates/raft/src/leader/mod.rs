@@ -4,11 +4,11 @@
 //! Methods that return `bool` report whether the leader must step down; the caller then drops it.
 
 mod changes;
-mod hand_over;
 mod members;
 mod read_index;
 mod replication;
 mod snapshots;
+mod transfer;
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -18,8 +18,8 @@ use crate::lease::Lease;
 use crate::progress::Progress;
 use crate::server::Server;
 use crate::{Output, quorum};
-use hand_over::HandOver;
 use read_index::Reads;
+use transfer::HandOver;
 
 /// Volatile state of a leader (Figure 3.1).
 #[derive(Debug)]

@@ -1,0 +1,153 @@
+//! What a leader does when copies of a program's own resource differ, or when its code has panicked.
+
+use atomix_protocol::codec::Frame;
+use atomix_protocol::session::SessionEntry;
+use atomix_protocol::trace::{AGREEMENT, Part, Stop, TraceKey, TraceReport};
+use atomix_protocol::{Index, LinkId, ServerId};
+use atomix_raft::{Raft, Refused};
+
+use super::Leader;
+use super::divergence::{Diverged, Remedy, Verdict};
+use crate::digests::{Agreement, EVERY};
+use crate::node::Node;
+use crate::output::Notice;
+
+impl Leader {
+    /// Takes the hashes of a follower.
+    pub(crate) fn on_traces(&mut self, id: LinkId, from: ServerId, report: TraceReport) {
+        self.copies.hear(from, id, report);
+    }
+
+    /// Compares the hashes of the followers with the own ones, and acts on a difference.
+    pub(crate) fn compare_copies(&mut self, node: &mut Node, agreement: &mut Agreement, can_snapshot: bool) {
+        let later = Some(node.now + EVERY);
+        if agreement.wrong {
+            agreement.next = later;
+            return self.leave_to_right_state(node);
+        }
+        let verdict = node.raft.as_ref().filter(|_| node.options.program != 0).and_then(|raft| {
+            let voters: Vec<ServerId> = raft.configuration().voters().collect();
+            let program = node.options.program;
+            let applied = raft.applied_index();
+            self.copies.judge(&agreement.own, node.now, program, applied, raft.server(), &voters)
+        });
+        if self.copies.is_undecided() || self.copies.diverged().next().is_some() {
+            agreement.next = later;
+        }
+        if !matches!(&verdict, Some(Verdict { remedy: Remedy::HandOver(_), .. })) {
+            self.replace_diverged(node, can_snapshot);
+        }
+        if let Some(verdict) = verdict {
+            agreement.next = if self.carry_out_verdict(node, verdict) { Some(node.now) } else { later };
+        }
+    }
+
+    /// Transfers leadership to a server with a right state, because this leader's state is wrong. There may
+    /// be none, as in a cluster of one server.
+    fn leave_to_right_state(&mut self, node: &mut Node) {
+        let Some(raft) = node.raft.as_mut().filter(|raft| raft.is_established()) else { return };
+        let voters: Vec<ServerId> = raft.configuration().voters().collect();
+        let mut others = voters.into_iter().filter(|voter| !self.copies.has_diverged(*voter));
+        let handed_over = others.any(|voter| raft.transfer(node.now, Some(voter)).is_ok());
+        node.stats.odd_leaders += u64::from(handed_over);
+    }
+
+    /// Returns false if the remedy is not possible now.
+    fn carry_out_verdict(&mut self, node: &mut Node, Verdict { key, remedy }: Verdict) -> bool {
+        let path = node.machine.traced().and_then(|traced| traced.path_of(key.resource)).unwrap_or_default();
+        let (TraceKey { index, resource, .. }, mut stopped) = (key, false);
+        let servers = match remedy {
+            Remedy::Replace(diverged) => diverged,
+            Remedy::HandOver(majority) => {
+                let Some(raft) = &mut node.raft else { return false };
+                if !majority.into_iter().any(|server| raft.transfer(node.now, Some(server)).is_ok()) {
+                    // None of them can take over now.
+                    return false;
+                }
+                node.stats.odd_leaders += 1;
+                vec![raft.server()]
+            }
+            Remedy::Stop(diverged) => {
+                let stop = Stop { resource, since: None, reason: reason(key), decided_in: self.term };
+                // If the entry can't be logged now, the leader acts on the next difference.
+                stopped =
+                    may_log_stops(node) && self.propose_in_term(node, &SessionEntry::Stop(stop)).is_ok();
+                node.stats.stopped_for_differences += u64::from(stopped);
+                diverged
+            }
+        };
+        node.notice(Notice::Differs { path, index, servers, stopped });
+        true
+    }
+
+    /// Has the state of a follower replaced. One at a time, because a follower that waits for a state commits
+    /// nothing.
+    fn replace_diverged(&self, node: &mut Node, can_snapshot: bool) {
+        let reached = |Diverged { server, .. }: &Diverged| {
+            node.peers.reaches(*server) && node.levels.knows(*server, AGREEMENT)
+        };
+        let Some(diverged) = self.copies.diverged().find(reached) else { return };
+        // The follower commits nothing from then on, and its memory may fill up. So the leader must be able
+        // to take a snapshot first. It must also have committed the entries of earlier terms, since that may
+        // need this follower.
+        let is_able = |raft: &Raft| raft.may_take_snapshot() && raft.is_established();
+        let begins = can_snapshot && node.raft.as_ref().is_some_and(is_able);
+        if let Some(link) =
+            node.peers.outgoing.get(&diverged.server).copied().filter(|_| begins || diverged.behind.is_some())
+        {
+            node.send(link, &Frame::Replace);
+        }
+        let (Some(raft), Some(behind)) = (&mut node.raft, diverged.behind) else { return };
+        if raft.snapshot_index() > behind {
+            node.stats.states_replaced += u64::from(raft.replace_state(node.now, diverged.server));
+        } else if raft.last().index <= behind {
+            // The follower needs the state after a later entry. If the leader can't log one now, it tries
+            // again.
+            let _ = self.propose_in_term(node, &SessionEntry::Time);
+        }
+    }
+
+    /// Returns whether a snapshot is due because a follower needs this leader's state.
+    pub(crate) fn needs_snapshot_to_replace(&self, newest: Index, applied: Index) -> bool {
+        let mut behind = self.copies.diverged().filter_map(|diverged| diverged.behind);
+        behind.any(|behind| newest <= behind && behind < applied)
+    }
+
+    /// Logs that resources have stopped, because their code has panicked.
+    pub(super) fn log_stops(&mut self, node: &mut Node) -> Result<(), Refused> {
+        if !may_log_stops(node) {
+            return Ok(());
+        }
+        let stops = node.machine.traced().map(|traced| traced.unlogged_stops()).unwrap_or_default();
+        for stop in stops {
+            let resource = stop.resource;
+            let since = stop.since;
+            if self.duties.stops.contains(&(resource, since)) {
+                continue;
+            }
+            let path = node.machine.traced().and_then(|traced| traced.path_of(resource)).unwrap_or_default();
+            let reason = stop.reason.clone();
+            self.propose_in_term(node, &SessionEntry::Stop(Stop { decided_in: self.term, ..stop }))?;
+            self.duties.stops.insert((resource, since));
+            node.notice(Notice::Stopped { path, reason });
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether all connected servers know the entry that stops a resource.
+fn may_log_stops(node: &Node) -> bool {
+    node.table.levels().of(AGREEMENT) != 0 && !node.levels.is_missing(AGREEMENT)
+}
+
+/// Returns the text that clients of a stopped resource receive.
+fn reason(TraceKey { index, part, .. }: TraceKey) -> String {
+    let what = match part {
+        Part::Effects => "replies, events or timers",
+        Part::State => "state",
+    };
+    format!(
+        "the resource has stopped: servers have different copies of it: its {what} differed at entry {index}. Its code must depend on nothing but its state and its \
+         arguments, not on the order of a HashMap, a clock or a random number"
+    )
+}

@@ -1,0 +1,95 @@
+//! The future of a command or query.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use tokio::sync::oneshot;
+
+use crate::client::outcome::{NotDone, Outcome, SessionError};
+use crate::client::recovery::{PatientCall, Sessions};
+use crate::client::session::Subscription;
+
+/// Future of the result of a command or query. Dropping it does not cancel the command.
+#[derive(Debug)]
+pub struct Completion {
+    source: Source,
+    /// The client, if it can open further sessions.
+    client: Option<Arc<Sessions>>,
+    /// Withdraws a query that still waits for its turn.
+    _queued: Option<Subscription>,
+}
+
+#[derive(Debug)]
+enum Source {
+    /// A call in one session.
+    Session(oneshot::Receiver<Result<Outcome, SessionError>>),
+    /// A call that may wait for the next session.
+    Patient(PatientCall),
+}
+
+impl Completion {
+    /// Creates a completion and the sender of its result.
+    #[must_use]
+    pub fn new() -> (oneshot::Sender<Result<Outcome, SessionError>>, Self) {
+        let (sender, receiver) = oneshot::channel();
+        (sender, Completion { source: Source::Session(receiver), client: None, _queued: None })
+    }
+
+    /// Creates a completion that already has its result.
+    #[must_use]
+    pub fn ready(result: Result<Outcome, SessionError>) -> Self {
+        let (sender, completion) = Self::new();
+        let _ = sender.send(result);
+        completion
+    }
+
+    /// Adds the client that submitted the command. If the session has ended, the error then shows whether a
+    /// retry may succeed.
+    #[must_use]
+    pub fn of(self, client: Option<Arc<Sessions>>) -> Self {
+        Completion { client, ..self }
+    }
+
+    pub(crate) fn patient(call: PatientCall) -> Self {
+        Completion { source: Source::Patient(call), client: None, _queued: None }
+    }
+
+    pub(crate) fn withdrawn_by(self, queued: Subscription) -> Self {
+        Completion { _queued: Some(queued), ..self }
+    }
+
+    /// Takes the result of a call in one session, if it is there. The waker of an earlier poll stays
+    /// registered.
+    pub(crate) fn try_take(&mut self) -> Option<Result<Outcome, SessionError>> {
+        let Source::Session(receiver) = &mut self.source else { return None };
+        match receiver.try_recv() {
+            Ok(result) => Some(result),
+            Err(oneshot::error::TryRecvError::Empty) => None,
+            Err(oneshot::error::TryRecvError::Closed) => Some(Err(driver_stopped())),
+        }
+    }
+}
+
+fn driver_stopped() -> SessionError {
+    SessionError::Unknown("the client's background task has stopped".into())
+}
+
+impl Future for Completion {
+    type Output = Result<Outcome, SessionError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let result = match &mut self.source {
+            Source::Session(receiver) => {
+                ready!(Pin::new(receiver).poll(cx)).unwrap_or_else(|_| Err(driver_stopped()))
+            }
+            Source::Patient(call) => ready!(call.poll(cx)),
+        };
+        Poll::Ready(match (result, &self.client) {
+            (Err(SessionError::NotDone(NotDone::SessionEnded)), Some(client)) => {
+                Err(SessionError::NotDone(client.refusal()))
+            }
+            (result, _) => result,
+        })
+    }
+}

@@ -1,0 +1,413 @@
+//! Links to servers: dialling, opening or attaching the session, time limits, and requests.
+
+use std::time::Duration;
+
+use atomix_protocol::access::Denial;
+use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, KeepAlive, OpenSession, Seen};
+use atomix_protocol::codec::Frame;
+use atomix_protocol::handshake::OVERSIZE_REPLIES;
+use atomix_protocol::text::brief;
+use atomix_protocol::{Address, GroupId, LinkId, LocalTime, Sequence};
+use bytes::Bytes;
+
+use super::handshake::{self, Verdict};
+use super::link::{Link, Stage};
+use super::{Core, LONGEST_RESEND_PAUSE, Output, RESEND_PAUSE, Resend};
+use crate::client::session::SessionEnd;
+
+/// Shortest and longest time that a server may leave a request without response.
+const RESPONSE_TIMEOUT: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(500));
+/// Replaces the longest time if the leader is near, plus four round trips. By then the servers have usually
+/// replaced a frozen leader.
+const NEAR_TIMEOUT: Duration = Duration::from_millis(360);
+/// Pause before the read link is dialled again. It doubles up to the longest pause.
+const READER_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_READER_PAUSE: Duration = Duration::from_millis(3_200);
+
+/// Role of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LinkRole {
+    Main,
+    Reader,
+}
+
+impl Core {
+    /// Returns how long a server may leave requests without any frame. It is a quarter of the session
+    /// timeout, within bounds, so that the client leaves a hanging leader in time to find the next one. It
+    /// doubles if other links did not respond either, because a new connection does not make a slow cluster
+    /// faster.
+    pub(super) fn response_timeout(&self, role: LinkRole) -> Duration {
+        let usual = (self.timeout / 4).clamp(RESPONSE_TIMEOUT.0, RESPONSE_TIMEOUT.1);
+        match (self.unresponsive_links, self.round_trip) {
+            (0, Some(round_trip)) if role == LinkRole::Main => usual.min(NEAR_TIMEOUT + round_trip * 4),
+            (links, _) => usual * (1 << links.min(3)),
+        }
+    }
+
+    /// Returns whether the main link and the read link are in use.
+    pub(super) fn bound(&self) -> (bool, bool) {
+        let is_bound = |link: &Option<Link>| link.as_ref().is_some_and(Link::is_bound);
+        (is_bound(&self.link), is_bound(&self.reader))
+    }
+
+    pub(super) fn wants_reader(&self) -> bool {
+        self.reader.is_none() && self.session.is_some() && self.options.read_from.is_some()
+    }
+
+    pub(super) fn dial_links(&mut self, now: LocalTime) {
+        if self.link.is_none() && self.dial_at.is_some_and(|at| at <= now) {
+            self.dial_at = None;
+            if let Some(server) = self.router.pick() {
+                let time_limit = self.router.attempt_timeout().min(self.options.connect_timeout);
+                self.link = Some(self.dial(server, now + time_limit));
+            }
+        }
+        if self.wants_reader() && self.reader_at.is_some_and(|at| at <= now) {
+            self.reader_at = None;
+            if let Some(server) = self.options.read_from.clone() {
+                self.reader = Some(self.dial(server, now + self.options.connect_timeout));
+            }
+        }
+    }
+
+    fn dial(&mut self, server: Address, give_up: LocalTime) -> Link {
+        self.last_link += 1;
+        let id = LinkId(self.last_link);
+        self.outputs.push(Output::Dial(id, server.clone()));
+        Link::new(id, server, give_up)
+    }
+
+    /// Closes links that have exceeded their time limit.
+    pub(super) fn give_up_links(&mut self, now: LocalTime) {
+        let [main, reader] = [LinkRole::Main, LinkRole::Reader].map(|role| self.response_timeout(role));
+        let late =
+            |link: &Link, response_timeout| link.deadline(response_timeout).is_some_and(|at| at <= now);
+        if let Some(link) = self.link.as_ref().filter(|link| late(link, main)) {
+            self.unresponsive_links = self.unresponsive_links.saturating_add(u32::from(link.is_bound()));
+            self.router.avoid(link.to.clone());
+            self.leave(now, LinkRole::Main);
+        }
+        if self.reader.as_ref().is_some_and(|link| late(link, reader)) {
+            self.leave(now, LinkRole::Reader);
+        }
+    }
+
+    pub(super) fn on_dialed(&mut self, now: LocalTime, link: LinkId) {
+        let Some(role) = self.role_of(link) else {
+            return;
+        };
+        let give_up = self.handshake_deadline(now, role);
+        if let Some(link) = self.link_mut(role).filter(|link| link.stage == Stage::Dialing) {
+            link.stage = Stage::Handshake;
+            link.give_up = give_up;
+            let link = link.id;
+            self.send(link, &handshake::hello(self.cluster, self.options.attempt));
+        }
+    }
+
+    pub(super) fn on_closed(&mut self, now: LocalTime, link: LinkId) {
+        match self.role_of(link) {
+            Some(LinkRole::Main) => {
+                let next = self.router.failed(now);
+                self.count_closing();
+                self.count_closing_of_queries(link, self.closings.patience());
+                self.main_link_gone(now, next);
+            }
+            Some(LinkRole::Reader) => {
+                self.count_closing_of_queries(link, self.closings.patience());
+                self.read_link_gone(now);
+            }
+            None => {}
+        }
+    }
+
+    pub(super) fn on_frame(&mut self, now: LocalTime, link: LinkId, bytes: &Bytes) {
+        let Some(role) = self.role_of(link) else {
+            return;
+        };
+        let stage = self.link_mut(role).map(|link| link.stage);
+        match (stage, Frame::decode(bytes)) {
+            (Some(Stage::Handshake), Ok(frame)) => self.on_handshake(now, role, &frame),
+            (Some(Stage::Binding | Stage::Bound), Ok(Frame::Response(response))) => {
+                self.on_response(now, role, response);
+                self.note_heard(now, role);
+            }
+            (Some(Stage::Binding | Stage::Bound), Ok(Frame::Ping(token))) => {
+                self.send(link, &Frame::Pong(token));
+            }
+            _ => self.leave(now, role),
+        }
+    }
+
+    /// Processes the first frame of a server.
+    fn on_handshake(&mut self, now: LocalTime, role: LinkRole, frame: &Frame) {
+        match frame {
+            _ if role == LinkRole::Reader => {}
+            Frame::Response(ClientResponse::Denied(denial)) => return self.on_handshake_denied(now, *denial),
+            Frame::Refusal(refusal) => self.outputs.push(Output::Refused(brief(&refusal.detail))),
+            // One server accepts the client, so the others may have old rules. But each server has its own
+            // limits.
+            _ => self.denied = self.denied.filter(|(_, denial)| matches!(denial, Denial::Limit(_))),
+        }
+        if let Frame::Hello(hello) = frame {
+            self.closings.replaces_replies = hello.feature_level >= OVERSIZE_REPLIES;
+        }
+        let expected = self.cluster;
+        let Some(link) = self.link_mut(role) else {
+            return;
+        };
+        match (handshake::evaluate(frame, expected), role) {
+            (Verdict::Accepted { cluster, compares }, _) => {
+                link.cluster = cluster;
+                if compares {
+                    let id = link.id;
+                    let seen = Seen { index: self.seen, leadership: self.leadership };
+                    self.send(id, &Frame::Request(ClientRequest::Seen(seen)));
+                }
+                self.bind(now, role);
+            }
+            (Verdict::Foreign, LinkRole::Main) => {
+                let server = link.to.clone();
+                if self.router.is_lost(&server) {
+                    self.gave_up = true;
+                    self.finish(SessionEnd::ClusterReplaced);
+                } else {
+                    self.leave(now, role);
+                }
+            }
+            (Verdict::Foreign, LinkRole::Reader) | (Verdict::Rejected, _) => self.leave(now, role),
+        }
+    }
+
+    /// Opens the session, or attaches the link to it.
+    fn bind(&mut self, now: LocalTime, role: LinkRole) {
+        let give_up = self.handshake_deadline(now, role);
+        let Some(link) = self.link_mut(role) else {
+            return;
+        };
+        link.stage = Stage::Binding;
+        link.give_up = give_up;
+        let id = link.id;
+        if role == LinkRole::Main {
+            self.send_status_request(now);
+        }
+        let key = self.options.key;
+        let request = match self.session {
+            Some(session) => {
+                let last_event = self.events.last();
+                let read_only = role == LinkRole::Reader;
+                ClientRequest::Attach(Attach { session, key, last_event, read_only })
+            }
+            None => {
+                self.open_sent = true;
+                ClientRequest::Open(OpenSession {
+                    client: self.options.client,
+                    attempt: self.options.attempt,
+                    key,
+                    timeout_ms: u64::try_from(self.options.session_timeout.as_millis()).unwrap_or(u64::MAX),
+                })
+            }
+        };
+        self.send(id, &Frame::Request(request));
+    }
+
+    /// Begins to use the main link. Commands that were in flight on another link are sent again.
+    pub(super) fn on_main_link_bound(&mut self, now: LocalTime, timeout_ms: u64) {
+        self.timeout = Duration::from_millis(timeout_ms.max(1));
+        let Some(link) = &mut self.link else {
+            return;
+        };
+        link.stage = Stage::Bound;
+        self.denied = None;
+        self.cluster = self.cluster.or(link.cluster);
+        self.keep_alive(now);
+        self.send_commands(now, Sequence::ZERO, self.window.last_submitted());
+    }
+
+    /// Sends the unanswered commands from `from` through `through`, in order.
+    pub(super) fn send_commands(&mut self, now: LocalTime, from: Sequence, through: Sequence) {
+        let (Some(link), Some(session)) = (self.link.as_ref().filter(|link| link.is_bound()), self.session)
+        else {
+            return;
+        };
+        let link = link.id;
+        let through = self.sole_command().map_or(through, |sole| sole.min(through));
+        let entries = self.window.send(from, through, session, self.events.acknowledged());
+        if !entries.is_empty() {
+            self.events.acknowledging();
+        }
+        for entry in entries {
+            self.request(now, link, ClientRequest::Command(entry));
+        }
+    }
+
+    /// Schedules the commands from `from` on to be sent again. The pause grows while the lowest unanswered
+    /// sequence stays the same.
+    pub(super) fn resend_later(&mut self, now: LocalTime, from: Sequence) {
+        if let Some((_, earliest)) = &mut self.resend.due {
+            *earliest = from.min(*earliest);
+            return;
+        }
+        let lowest = self.window.lowest_unanswered();
+        let stuck = self.resend.stuck_at.replace(lowest) == Some(lowest);
+        self.resend.tries = if stuck { self.resend.tries.saturating_add(1) } else { 0 };
+        let pause = (RESEND_PAUSE * (1 << self.resend.tries.min(8))).min(LONGEST_RESEND_PAUSE);
+        self.resend.due = Some((now + pause, from));
+    }
+
+    pub(super) fn resend_commands(&mut self, now: LocalTime) {
+        if let Some((_, from)) = self.resend.due.filter(|(at, _)| *at <= now) {
+            self.resend.due = None;
+            self.send_commands(now, from, self.window.last_submitted());
+        }
+    }
+
+    pub(super) fn send_queries(&mut self, now: LocalTime) {
+        let (main, reader) = self.bound();
+        let seen = self.seen;
+        for (role, bound) in [(LinkRole::Reader, reader), (LinkRole::Main, main)] {
+            let Some(link) = self.link_mut(role).filter(|_| bound).map(|link| link.id) else {
+                continue;
+            };
+            let accepts =
+                |leader_only| (role == LinkRole::Main && !reader) || leader_only == (role == LinkRole::Main);
+            for (header, body) in self.queries.send(now, link, seen, accepts) {
+                self.request(now, link, ClientRequest::Query(header, body));
+            }
+        }
+    }
+
+    /// Sends a keep-alive. `now` must have been read before, because the session's validity is counted from
+    /// it.
+    pub(super) fn keep_alive(&mut self, now: LocalTime) {
+        let Some(link) = self.link.as_ref().filter(|link| link.is_bound()).map(|link| link.id) else {
+            return;
+        };
+        let contact = self.contacts.begin(now, self.timeout);
+        let lowest_unanswered = self.window.lowest_unanswered();
+        let acknowledged_event = self.events.acknowledged();
+        self.events.acknowledging();
+        let keep_alive = KeepAlive { contact, acknowledged_event, lowest_unanswered };
+        self.request(now, link, ClientRequest::KeepAlive(keep_alive));
+        if let Some(link) = &mut self.link {
+            link.probed();
+        }
+        // A server that could not log the end of the session does not report it. So the request to close is
+        // repeated with every keep-alive.
+        if let Some(closing) = &mut self.closing {
+            closing.asked = false;
+        }
+    }
+
+    /// Returns when to send a keep-alive because the main link is silent. A leader may hold back a reply
+    /// until other clients have acknowledged its events. The keep-alive shows that it still responds.
+    pub(super) fn next_probe(&self) -> Option<LocalTime> {
+        self.link.as_ref()?.probe_at(self.response_timeout(LinkRole::Main))
+    }
+
+    pub(super) fn send_status_request(&mut self, now: LocalTime) {
+        let greeted = |link: &&Link| matches!(link.stage, Stage::Binding | Stage::Bound);
+        if let Some(link) = self.link.as_ref().filter(greeted).filter(|_| self.status_wanted) {
+            let link = link.id;
+            self.request(now, link, ClientRequest::Status);
+        }
+    }
+
+    /// Sends a request that the server must answer.
+    pub(super) fn request(&mut self, now: LocalTime, link: LinkId, request: ClientRequest) {
+        if let Some(role) = self.role_of(link)
+            && let Some(link) = self.link_mut(role)
+        {
+            link.asked(now);
+        }
+        self.send(link, &Frame::Request(request));
+    }
+
+    pub(super) fn send(&mut self, link: LinkId, frame: &Frame) {
+        self.outputs.push(Output::Send(link, frame.encode(GroupId::DEFAULT)));
+    }
+
+    /// Closes a link that is of no use.
+    pub(super) fn leave(&mut self, now: LocalTime, role: LinkRole) {
+        let next = match role {
+            LinkRole::Main => self.router.failed(now),
+            LinkRole::Reader => now,
+        };
+        self.leave_until(now, role, next);
+    }
+
+    /// Closes a link that is of no use. `next` is when to dial the next main link.
+    pub(super) fn leave_until(&mut self, now: LocalTime, role: LinkRole, next: LocalTime) {
+        if let Some(link) = self.link_mut(role) {
+            let id = link.id;
+            self.outputs.push(Output::Close(id));
+        }
+        match role {
+            LinkRole::Main => self.main_link_gone(now, next),
+            LinkRole::Reader => self.read_link_gone(now),
+        }
+    }
+
+    fn main_link_gone(&mut self, now: LocalTime, next: LocalTime) {
+        if let Some(link) = self.link.take() {
+            self.queries.link_lost(now, link.id);
+        }
+        self.round_trip = None;
+        self.contacts.pause();
+        self.events.pause();
+        self.resend = Resend::default();
+        if let Some(closing) = &mut self.closing {
+            closing.asked = false;
+        }
+        self.dial_at = Some(next);
+    }
+
+    fn read_link_gone(&mut self, now: LocalTime) {
+        if let Some(link) = self.reader.take() {
+            self.queries.link_lost(now, link.id);
+        }
+        let pause = (READER_PAUSE * (1 << self.reader_failures.min(8))).min(LONGEST_READER_PAUSE);
+        self.reader_failures = self.reader_failures.saturating_add(1);
+        self.reader_at = Some(now + pause);
+    }
+
+    fn note_heard(&mut self, now: LocalTime, role: LinkRole) {
+        let Some(link) = self.link_mut(role) else {
+            return;
+        };
+        let id = link.id;
+        let awaits = self.queries.awaits_answer(id)
+            || role == LinkRole::Main
+                && (self.window.awaits_answer()
+                    || self.contacts.awaits_confirmation()
+                    || self.status_wanted
+                    || self.closing.as_ref().is_some_and(|closing| closing.asked));
+        if let Some(link) = self.link_mut(role) {
+            link.heard(now, awaits);
+        }
+    }
+
+    fn handshake_deadline(&self, now: LocalTime, role: LinkRole) -> LocalTime {
+        let time_limit = match role {
+            LinkRole::Main => self.router.attempt_timeout().min(self.options.handshake_timeout),
+            LinkRole::Reader => self.options.handshake_timeout,
+        };
+        now + time_limit
+    }
+
+    fn role_of(&self, link: LinkId) -> Option<LinkRole> {
+        let is = |candidate: &Option<Link>| candidate.as_ref().is_some_and(|candidate| candidate.id == link);
+        match (is(&self.link), is(&self.reader)) {
+            (true, _) => Some(LinkRole::Main),
+            (_, true) => Some(LinkRole::Reader),
+            _ => None,
+        }
+    }
+
+    pub(super) fn link_mut(&mut self, role: LinkRole) -> Option<&mut Link> {
+        match role {
+            LinkRole::Main => self.link.as_mut(),
+            LinkRole::Reader => self.reader.as_mut(),
+        }
+    }
+}

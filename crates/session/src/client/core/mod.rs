@@ -1,0 +1,477 @@
+//! The client's end of a session: commands, queries, events, keep-alives, and the search for the leader.
+//!
+//! The core is a state machine without I/O. Its driver opens links and moves frames; the core makes all
+//! decisions.
+//!
+//! The main link leads to the leader. It carries commands, keep-alives, linearizable queries and events. An
+//! optional read link leads to a server of the user's choice and carries only queries.
+
+pub(crate) mod admission;
+mod closings;
+mod connection;
+mod events;
+mod handshake;
+mod interface;
+mod keep_alive;
+mod link;
+mod queries;
+mod responses;
+mod router;
+#[cfg(test)]
+mod tests;
+mod window;
+
+use std::time::Duration;
+
+use atomix_protocol::access::Denial;
+use atomix_protocol::client::{ClientRequest, Consistency, Leadership};
+use atomix_protocol::{Address, ClusterId, Index, LocalTime, Sequence, SessionId};
+use bytes::Bytes;
+
+use self::closings::Closings;
+use self::events::Sequencer;
+pub use self::interface::{Input, Options, Output};
+use self::keep_alive::Contacts;
+use self::link::Link;
+use self::queries::Queries;
+use self::router::Router;
+use self::window::{Ending, Window};
+use crate::client::outcome::{NotDone, SessionError};
+use crate::client::session::{SessionEnd, SessionState};
+
+/// The core of one client. It begins to open its session at once.
+#[derive(Debug)]
+pub struct Core {
+    options: Options,
+    router: Router,
+    /// The main link, to the leader.
+    link: Option<Link>,
+    /// When to dial the main link next. `None` while there is one, or if there is no server to dial.
+    dial_at: Option<LocalTime>,
+    /// The read link.
+    reader: Option<Link>,
+    /// When to dial the read link next.
+    reader_at: Option<LocalTime>,
+    reader_failures: u32,
+    /// The last link id used.
+    last_link: u64,
+    /// Main links given up because their server did not respond, since a leader last confirmed a keep-alive.
+    unresponsive_links: u32,
+    /// Time that the last confirmed keep-alive took on the main link.
+    round_trip: Option<Duration>,
+    /// The session, once it is open.
+    session: Option<SessionId>,
+    /// Whether a request to open the session was sent. The session may then exist although no answer has
+    /// arrived.
+    open_sent: bool,
+    /// Session timeout (τ): as requested, then as committed.
+    timeout: Duration,
+    /// Cluster of the session.
+    cluster: Option<ClusterId>,
+    window: Window,
+    resend: Resend,
+    closings: Closings,
+    queries: Queries,
+    events: Sequencer,
+    contacts: Contacts,
+    closing: Option<Closing>,
+    /// Most bytes of calls that wait for their turn.
+    waiting_bytes: usize,
+    /// Since when servers refuse commands for the client's log rate, and none was applied.
+    throttled_since: Option<LocalTime>,
+    /// The state last reported.
+    state: SessionState,
+    end: Option<SessionEnd>,
+    /// Whether the client gave the session up by itself. The cluster may then still keep it.
+    gave_up: bool,
+    /// Since when, and why, servers deny this client.
+    denied: Option<(LocalTime, Denial)>,
+    status_wanted: bool,
+    /// Highest index in any reply, answer or event, and at least the session id.
+    seen: Index,
+    /// Latest leadership that a server has reported.
+    leadership: Option<Leadership>,
+    /// Highest index in any result or event that was given to the caller.
+    delivered: Index,
+    outputs: Vec<Output>,
+}
+
+/// Commands to send again on this link, after a gap or a refusal.
+#[derive(Debug, Default)]
+struct Resend {
+    /// When to send again, and from which sequence on.
+    due: Option<(LocalTime, Sequence)>,
+    /// Lowest unanswered sequence at the last resend. While it stays the same, pauses grow.
+    stuck_at: Option<Sequence>,
+    tries: u32,
+    /// The last gap after which commands were sent again at once. Further reports of it wait for a pause.
+    answered_gap: Option<Sequence>,
+}
+
+#[derive(Debug)]
+struct Closing {
+    /// When to stop waiting for the cluster.
+    give_up: LocalTime,
+    /// Whether the request to close was sent on this link.
+    asked: bool,
+    /// Whether the program is exiting, so that the client does not wait for pending replies.
+    at_once: bool,
+}
+
+/// Pause before commands are sent again to a busy server, or after a repeated gap. It doubles up to the
+/// longest pause.
+const RESEND_PAUSE: Duration = Duration::from_millis(5);
+const LONGEST_RESEND_PAUSE: Duration = Duration::from_millis(500);
+
+impl Core {
+    /// Creates a client that begins to connect. `seed` determines its random delays.
+    #[must_use]
+    pub fn new(options: Options, seed: u64, now: LocalTime) -> Self {
+        let mut core = Core {
+            router: Router::new(options.servers.clone(), seed),
+            link: None,
+            dial_at: Some(now),
+            reader: None,
+            reader_at: Some(now),
+            reader_failures: 0,
+            last_link: 0,
+            unresponsive_links: 0,
+            round_trip: None,
+            session: None,
+            open_sent: false,
+            timeout: options.session_timeout,
+            cluster: options.cluster,
+            window: Window::new(),
+            resend: Resend::default(),
+            closings: Closings::default(),
+            queries: Queries::default(),
+            events: Sequencer::default(),
+            contacts: Contacts::new(options.clock_drift),
+            closing: None,
+            waiting_bytes: 0,
+            throttled_since: None,
+            state: SessionState::Suspended,
+            end: None,
+            gave_up: false,
+            denied: None,
+            status_wanted: false,
+            seen: Index::ZERO,
+            leadership: None,
+            delivered: Index::ZERO,
+            outputs: Vec::new(),
+            options,
+        };
+        core.advance(now);
+        core
+    }
+
+    /// Submits a command, which takes its sequence now. After `deadline` its outcome is unknown to the
+    /// caller, but the client sends it until it is answered. If the command still waits for its turn then, it
+    /// is not done.
+    ///
+    /// # Errors
+    /// If the command finds no room to wait ([`Core::with_waiting_bytes`]), is too large, or the session has
+    /// ended. The command does not take effect.
+    pub fn submit(
+        &mut self,
+        now: LocalTime,
+        command: Bytes,
+        deadline: Option<LocalTime>,
+    ) -> Result<Sequence, NotDone> {
+        self.check_call(&command, self.window.queued_bytes() == 0 && self.has_room_for_command(false))?;
+        let sequence = self.window.submit(command, deadline);
+        self.advance(now);
+        Ok(sequence)
+    }
+
+    /// Submits a command that the library sends by itself, which takes its sequence now. It is never refused
+    /// because a client or server is busy. After `deadline` its outcome is unknown to the caller, but the
+    /// client sends it until it is answered.
+    ///
+    /// # Errors
+    /// If the command is too large, or the session has ended or is closing. The end of the session then
+    /// releases what the session held.
+    pub fn submit_reserved(
+        &mut self,
+        now: LocalTime,
+        command: Bytes,
+        deadline: Option<LocalTime>,
+    ) -> Result<Sequence, NotDone> {
+        self.check_call(&command, true)?;
+        let sequence = self.window.submit(command, deadline);
+        self.window.reserve(sequence);
+        self.advance(now);
+        Ok(sequence)
+    }
+
+    /// Submits a command from `Drop`: as [`Core::submit_reserved`], without a deadline.
+    ///
+    /// # Errors
+    /// As [`Core::submit_reserved`].
+    pub fn submit_detached(&mut self, now: LocalTime, command: Bytes) -> Result<Sequence, NotDone> {
+        self.submit_reserved(now, command, None)
+    }
+
+    /// Submits a query and returns its number, which [`Output::Answered`] repeats. After `deadline` it ends
+    /// as timed out.
+    ///
+    /// # Errors
+    /// If the query finds no room to wait, is too large, or the session has ended.
+    pub fn query(
+        &mut self,
+        now: LocalTime,
+        query: Bytes,
+        consistency: Consistency,
+        deadline: Option<LocalTime>,
+    ) -> Result<u64, NotDone> {
+        self.check_call(&query, self.is_query_within_window())?;
+        let after_sequence = match consistency {
+            Consistency::Causal => self.window.last_completed(),
+            Consistency::Sequential | Consistency::Linearizable => self.window.last_submitted(),
+        };
+        let number = self.queries.submit(query, consistency, after_sequence, deadline);
+        self.advance(now);
+        Ok(number)
+    }
+
+    /// Requests the status of the server at the main link, now or after the next connection.
+    /// [`Output::Status`] delivers it. Needs no session.
+    pub fn request_status(&mut self, now: LocalTime) {
+        if self.state.is_final() {
+            return;
+        }
+        self.status_wanted = true;
+        self.send_status_request(now);
+        self.advance(now);
+    }
+
+    /// Closes the session after all commands are answered, and all queries have had their turn. If the
+    /// cluster makes no progress for a session timeout, the client stops waiting, and the leader will expire
+    /// the session.
+    pub fn close(&mut self, now: LocalTime) {
+        if self.state.is_final() || self.closing.is_some() {
+            return;
+        }
+        self.closing = Some(Closing { give_up: now + self.timeout, asked: false, at_once: false });
+        if self.session.is_none() && !self.open_sent {
+            self.finish(SessionEnd::Closed);
+        }
+        self.advance(now);
+    }
+
+    /// Closes the session when the program exits. The core sends all submitted commands and then the request
+    /// to close. It gets no further input.
+    pub fn close_at_once(&mut self, now: LocalTime) {
+        self.close(now);
+        if let Some(closing) = &mut self.closing {
+            closing.at_once = true;
+        }
+        self.advance(now);
+    }
+
+    /// Processes one input. Outputs are collected until [`Core::drain`].
+    pub fn step(&mut self, now: LocalTime, input: Input) {
+        if self.state.is_final() {
+            return;
+        }
+        match input {
+            Input::Tick => {}
+            Input::Dialed(link) => self.on_dialed(now, link),
+            Input::Closed(link) => self.on_closed(now, link),
+            Input::Frame(link, bytes) => self.on_frame(now, link, &bytes),
+        }
+        self.advance(now);
+    }
+
+    /// Returns the outputs so far, in order.
+    pub fn drain(&mut self, now: LocalTime) -> Vec<Output> {
+        self.advance(now);
+        self.acknowledge_events();
+        std::mem::take(&mut self.outputs)
+    }
+
+    /// Returns the time by which the driver must call [`Core::step`] with [`Input::Tick`].
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<LocalTime> {
+        if self.state.is_final() {
+            return None;
+        }
+        let deadline = |link: &Option<Link>, role| link.as_ref()?.deadline(self.response_timeout(role));
+        let (main, reader) = self.bound();
+        let deadlines = [
+            deadline(&self.link, connection::LinkRole::Main),
+            deadline(&self.reader, connection::LinkRole::Reader),
+            self.dial_at,
+            self.reader_at.filter(|_| self.wants_reader()),
+            self.window.next_deadline(),
+            self.resend.due.map(|(at, _)| at),
+            self.queries.next_deadline(),
+            self.queries.next_send(|leader_only| main || (reader && !leader_only)),
+            self.contacts.next_at(),
+            self.next_probe(),
+            self.closing.as_ref().map(|closing| closing.give_up),
+            (self.state == SessionState::Connected).then_some(self.contacts.valid_until()),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Returns the session, once it is open.
+    #[must_use]
+    pub fn session(&self) -> Option<SessionId> {
+        self.session
+    }
+
+    /// Returns the cluster, once the session is open. Servers of other clusters are refused from then on.
+    #[must_use]
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.cluster
+    }
+
+    /// Returns the state of the session.
+    #[must_use]
+    pub fn state(&self) -> SessionState {
+        self.state
+    }
+
+    /// Returns why the session ended. `None` while it is open.
+    #[must_use]
+    pub fn end(&self) -> Option<SessionEnd> {
+        self.end
+    }
+
+    /// Returns the known server addresses. Those that the cluster has reported come first.
+    #[must_use]
+    pub fn servers(&self) -> &[Address] {
+        self.router.servers()
+    }
+
+    /// Returns whether the client gave the session up by itself, so that the cluster may still keep it.
+    #[must_use]
+    pub fn gave_up(&self) -> bool {
+        self.gave_up
+    }
+
+    /// Returns the time from which a grant may be relied on. Before it, another client may hold the same lock
+    /// by a history that a restored backup has undone.
+    #[must_use]
+    pub fn settled_at(&self) -> LocalTime {
+        self.contacts.settled_at()
+    }
+
+    /// Reports that the clock may have missed this much time. The session's validity then ends earlier by as
+    /// much.
+    pub fn add_missed_time(&mut self, missed: Duration) {
+        self.contacts.add_missed_time(missed);
+    }
+
+    /// Returns the time until which the leader can't have expired the session. It moves back only after the
+    /// clock has missed time, or the leader has lowered the timeout. It becomes zero when the client requests
+    /// to close the session.
+    #[must_use]
+    pub fn valid_until(&self) -> LocalTime {
+        self.contacts.valid_until()
+    }
+
+    /// Returns how many commands were sent more than once.
+    #[must_use]
+    pub fn retries(&self) -> u64 {
+        self.window.retries()
+    }
+
+    /// Returns how many events arrived again and were dropped.
+    #[must_use]
+    pub fn events_deduplicated(&self) -> u64 {
+        self.events.deduplicated()
+    }
+
+    pub(crate) fn command_bytes(&self) -> usize {
+        self.options.command_bytes
+    }
+
+    /// Does everything that is due.
+    fn advance(&mut self, now: LocalTime) {
+        if self.state.is_final() {
+            return;
+        }
+        self.give_up_links(now);
+        self.dial_links(now);
+        let endings = self.window.pass_deadlines(now);
+        self.conclude(endings);
+        for number in self.queries.pass_deadlines(now) {
+            self.outputs.push(Output::Answered(number, Err(SessionError::NotDone(NotDone::TimedOut))));
+        }
+        self.admit_calls(now);
+        self.resend_commands(now);
+        self.send_queries(now);
+        if [self.contacts.next_at(), self.next_probe()].into_iter().flatten().any(|at| at <= now) {
+            self.keep_alive(now);
+        }
+        self.go_on_closing(now);
+        self.report_state(now);
+    }
+
+    fn conclude(&mut self, endings: Vec<Ending>) {
+        for (sequence, result) in endings {
+            if let Ok(outcome) = &result {
+                self.delivered = self.delivered.max(outcome.index);
+            }
+            self.outputs.push(Output::Completed(sequence, result));
+        }
+    }
+
+    /// Reports a change of the session's state. It is suspended unless the main link leads to a leader that
+    /// has confirmed a keep-alive, and the session's validity has not passed.
+    fn report_state(&mut self, now: LocalTime) {
+        if self.state.is_final() {
+            return;
+        }
+        let confirmed = self.link.as_ref().is_some_and(|link| link.is_bound() && link.confirmed);
+        let state = if confirmed && now < self.contacts.valid_until() {
+            SessionState::Connected
+        } else {
+            SessionState::Suspended
+        };
+        if state != self.state {
+            self.state = state;
+            self.outputs.push(Output::State(state));
+        }
+    }
+
+    fn go_on_closing(&mut self, now: LocalTime) {
+        let Some(closing) = &mut self.closing else {
+            return;
+        };
+        let is_idle = self.window.is_empty() && self.queries.queued_bytes() == 0;
+        if closing.give_up <= now {
+            self.finish(SessionEnd::Closed);
+        } else if let (false, true, Some(link)) = (closing.asked, closing.at_once || is_idle, &mut self.link)
+            && link.is_bound()
+        {
+            closing.asked = true;
+            // From here on the cluster may end the session and grant its locks to other clients before this
+            // client learns of it.
+            self.contacts.revoke();
+            // Reported also if the session is suspended already: tasks that wait for the end of the validity
+            // must look at it again.
+            self.state = SessionState::Suspended;
+            self.outputs.push(Output::State(SessionState::Suspended));
+            let link = link.id;
+            self.request(now, link, ClientRequest::Close);
+        }
+    }
+
+    /// Ends the session, and every command and query with it.
+    fn finish(&mut self, end: SessionEnd) {
+        let endings = self.window.abandon();
+        self.conclude(endings);
+        for number in self.queries.abandon() {
+            self.outputs.push(Output::Answered(number, Err(SessionError::NotDone(NotDone::SessionEnded))));
+        }
+        for link in self.link.take().into_iter().chain(self.reader.take()) {
+            self.outputs.push(Output::Close(link.id));
+        }
+        self.end = Some(end);
+        self.state = end.state();
+        self.outputs.push(Output::State(self.state));
+    }
+}

@@ -1,0 +1,262 @@
+//! Handles the responses of servers.
+
+use std::time::Duration;
+
+use atomix_protocol::access::Denial;
+use atomix_protocol::client::{
+    AnswerHeader, ClientResponse, EndReason, History, NotAnswered, NotLogged, Opened, ReplyHeader,
+    ReplyOutcome,
+};
+use atomix_protocol::text::brief;
+use atomix_protocol::{Index, LinkId, LocalTime, Sequence, SessionId};
+use bytes::Bytes;
+
+use super::closings::GIVE_UP_SOON;
+use super::connection::LinkRole;
+use super::link::Stage;
+use super::window::{self, Ending};
+use super::{Core, Output};
+use crate::client::outcome::{NotDone, Outcome, SessionError};
+use crate::client::session::SessionEnd;
+
+/// How long servers must deny handshakes before the client gives up. A follower may not have applied a new
+/// rule or token yet.
+const DENIED_FOR: Duration = Duration::from_millis(500);
+
+impl Core {
+    pub(super) fn on_response(&mut self, now: LocalTime, role: LinkRole, response: ClientResponse) {
+        let Some((id, bound)) = self.link_mut(role).map(|link| (link.id, link.stage == Stage::Bound)) else {
+            return;
+        };
+        match (response, role, bound) {
+            (ClientResponse::Servers(servers), ..) => self.router.learn(servers),
+            (ClientResponse::History(history), ..) => self.on_history(now, history),
+            (ClientResponse::Answer(header, body), _, true) => self.on_answer(now, id, header, body),
+            (
+                ClientResponse::NotAnswered { ticket, reason: NotAnswered::Forbidden },
+                LinkRole::Main,
+                true,
+            ) => {
+                let forbidden =
+                    |number| Output::Answered(number, Err(SessionError::NotDone(NotDone::Forbidden)));
+                self.outputs.extend(self.queries.answer(id, ticket).map(forbidden));
+            }
+            (ClientResponse::NotAnswered { ticket, reason }, _, true) => {
+                // The read server has redirected the query, or may have old rules. So only the leader can
+                // answer it.
+                let redirected = matches!(reason, NotAnswered::Redirect(_) | NotAnswered::Forbidden);
+                self.queries.retry(now, id, ticket, redirected && role == LinkRole::Reader);
+            }
+            (response, LinkRole::Reader, _) => self.on_reader_response(now, response),
+            (ClientResponse::Opened(opened), _, false) => self.on_opened(now, &opened),
+            (ClientResponse::Attached(attached), _, false) if self.session == Some(attached.session) => {
+                self.give_up_reply(now, attached.last_sequence);
+                self.on_main_link_bound(now, attached.timeout_ms);
+            }
+            (ClientResponse::Reply(header, body), _, true) => self.on_reply(now, header, body),
+            (ClientResponse::NotLogged { sequence, reason }, _, true) => {
+                self.on_not_logged(now, sequence, reason);
+            }
+            (ClientResponse::Gap { expected }, _, true) => self.on_gap(now, expected),
+            (ClientResponse::Event(header, bodies), _, true) => self.on_event(now, &header, &bodies),
+            (ClientResponse::Confirmed { contact }, _, true) => self.on_confirmed(now, contact),
+            (ClientResponse::NotLeader { leader, .. }, _, _) => {
+                let next = self.router.redirected(now, leader);
+                self.leave_until(now, role, next);
+            }
+            (ClientResponse::Ended { session, reason }, _, _) => self.on_ended(session, reason),
+            (ClientResponse::Status(status), _, _) => {
+                self.status_wanted = false;
+                self.outputs.push(Output::Status(*status));
+            }
+            (ClientResponse::Refused { detail }, _, _) => {
+                self.outputs.push(Output::Refused(brief(detail)));
+                // A server with a lower limit than this client's refuses a long query in this way.
+                self.count_closing_of_queries(id, GIVE_UP_SOON);
+                self.leave(now, role);
+            }
+            (ClientResponse::Denied(denial), _, _) => {
+                self.denied = Some((now, denial));
+                self.finish(SessionEnd::Denied);
+            }
+            // Other responses have no meaning at this stage.
+            _ => {}
+        }
+    }
+
+    /// A server has denied the handshake of the main link. A session that is open outlasts a limit of
+    /// connections.
+    pub(super) fn on_handshake_denied(&mut self, now: LocalTime, denial: Denial) {
+        let since = self.denied.filter(|(_, earlier)| *earlier == denial).map_or(now, |(since, _)| since);
+        self.denied = Some((since, denial));
+        let outlasts = matches!(denial, Denial::Limit(_)) && self.session.is_some();
+        if outlasts || now.since(since) < DENIED_FOR {
+            self.leave(now, LinkRole::Main);
+        } else {
+            self.finish(SessionEnd::Denied);
+        }
+    }
+
+    /// Returns why servers do not serve this client, if they don't.
+    #[must_use]
+    pub fn denial(&self) -> Option<Denial> {
+        self.denied.map(|(_, denial)| denial)
+    }
+
+    /// Handles responses on the read link. That server may lag behind or be cut off, so only a response of
+    /// the leader can end the session.
+    fn on_reader_response(&mut self, now: LocalTime, response: ClientResponse) {
+        match response {
+            ClientResponse::Attached(attached) if self.session == Some(attached.session) => {
+                self.reader_failures = 0;
+                if let Some(reader) = &mut self.reader {
+                    reader.stage = Stage::Bound;
+                }
+            }
+            // Events are taken from the main link only, where they are in order.
+            ClientResponse::Event(..) | ClientResponse::Status(_) => {}
+            _ => self.leave(now, LinkRole::Reader),
+        }
+    }
+
+    /// Takes the state of the cluster's history. The server at the other link may have reported a later
+    /// leadership already.
+    fn on_history(&mut self, now: LocalTime, history: History) {
+        if self.leadership.map(|known| known.since) < history.leadership.map(|latest| latest.since) {
+            self.leadership = history.leadership;
+        }
+        self.contacts.unsettled_until(now + Duration::from_millis(history.settled_in_ms));
+    }
+
+    /// Begins to use the session that the cluster has opened.
+    fn on_opened(&mut self, now: LocalTime, opened: &Opened) {
+        if self.session.is_some() || opened.attempt != self.options.attempt {
+            return;
+        }
+        self.session = Some(opened.session);
+        self.seen = self.seen.max(Index(opened.session.0));
+        self.outputs.push(Output::Opened(opened.session));
+        self.on_main_link_bound(now, opened.timeout_ms);
+    }
+
+    /// Ends the command that the reply is for.
+    fn on_reply(&mut self, now: LocalTime, header: ReplyHeader, body: Bytes) {
+        self.seen = self.seen.max(header.index);
+        let result = match header.outcome {
+            ReplyOutcome::Applied => {
+                self.throttled_since = None;
+                Ok(Outcome { index: header.index, body })
+            }
+            ReplyOutcome::ReplyGone => {
+                Err(SessionError::Unknown("it was done, but its reply is no longer kept".into()))
+            }
+            ReplyOutcome::Skipped => Err(self.window.skipped(header.sequence)),
+        };
+        self.end_command(now, header.sequence, result, header.event_index);
+    }
+
+    pub(super) fn end_command(
+        &mut self,
+        now: LocalTime,
+        sequence: Sequence,
+        result: Result<Outcome, SessionError>,
+        event: Index,
+    ) {
+        let lowest = self.window.lowest_unanswered();
+        let was_sole = self.sole_command() == Some(sequence);
+        let endings = self.window.answer(sequence, result, event);
+        self.conclude_from(now, lowest, endings);
+        if was_sole {
+            self.send_commands(now, sequence.next(), self.window.last_submitted());
+        }
+    }
+
+    /// Reports results. `lowest` is the lowest unanswered sequence before them. A pending close waits longer
+    /// if it has advanced.
+    pub(super) fn conclude_from(&mut self, now: LocalTime, lowest: Sequence, endings: Vec<Ending>) {
+        if let Some(closing) = self.closing.as_mut().filter(|_| self.window.lowest_unanswered() > lowest) {
+            closing.give_up = now + self.timeout;
+        }
+        self.conclude(endings);
+    }
+
+    /// Handles a command that the server refused before logging it. The client sends a skip for its sequence,
+    /// because no later command is applied before the sequence is consumed. An earlier copy of the command
+    /// may be in the log, so only the reply to the skip shows the outcome.
+    fn on_not_logged(&mut self, now: LocalTime, sequence: Sequence, reason: NotLogged) {
+        let waits = self.waits_after(now, reason);
+        let news = self.window.refuse(sequence, reason, waits);
+        // A skip needs room too. If the server has none, the client sends it after a pause, and only one at a
+        // time.
+        if news && !window::is_temporary(reason) && self.resend.due.is_none() {
+            // The server refuses the later commands of the window as a gap, and the client then sends them
+            // again.
+            self.send_commands(now, sequence, sequence);
+        } else {
+            self.resend_later(now, sequence);
+        }
+    }
+
+    /// Sends commands again after a gap. The server reports the gap for each later command in flight. Only
+    /// the first report causes an immediate resend.
+    fn on_gap(&mut self, now: LocalTime, expected: Sequence) {
+        let lowest = self.window.lowest_unanswered();
+        let last = self.window.last_admitted();
+        // A server that expects a sequence outside the window lags behind, or answers an old request.
+        let plausible = (lowest..=last).contains(&expected);
+        if plausible && self.resend.due.is_none() && self.resend.answered_gap != Some(expected) {
+            self.resend.answered_gap = Some(expected);
+            self.send_commands(now, expected, last);
+        } else {
+            self.resend_later(now, if plausible { expected } else { lowest });
+        }
+    }
+
+    /// Extends the session's validity, and notes that the server at the main link is the leader.
+    fn on_confirmed(&mut self, now: LocalTime, contact: u64) {
+        self.round_trip = self.contacts.sent_at(contact).map(|sent| now.since(sent)).or(self.round_trip);
+        if self.contacts.confirm(contact, self.timeout) {
+            self.unresponsive_links = 0;
+            self.router.found();
+            if let Some(link) = &mut self.link {
+                link.confirmed = true;
+            }
+        }
+    }
+
+    fn on_ended(&mut self, session: SessionId, reason: EndReason) {
+        if self.session != Some(session) {
+            return;
+        }
+        let end = match reason {
+            EndReason::Closed => SessionEnd::Closed,
+            // The session may have been closed already, and the answer lost.
+            EndReason::Unknown if self.closing.is_some() => SessionEnd::Closed,
+            EndReason::Expired | EndReason::Unknown | EndReason::WrongKey => SessionEnd::Expired,
+            EndReason::TakenOver => SessionEnd::TakenOver,
+            EndReason::Restored => SessionEnd::Restored,
+        };
+        self.finish(end);
+    }
+
+    /// Handles the answer to a query. An answer that is older than anything reported before is dropped, and
+    /// the query is sent again. An answer waits for the session's earlier events. The read link may be ahead
+    /// of the main link.
+    fn on_answer(&mut self, now: LocalTime, link: LinkId, header: AnswerHeader, body: Bytes) {
+        if header.index < self.delivered {
+            return self.queries.retry(now, link, header.ticket, false);
+        }
+        let outcome = Outcome { index: header.index, body };
+        if header.event_index > self.events.last() {
+            self.queries.hold(link, header.ticket, header.event_index, outcome);
+        } else if let Some(number) = self.queries.answer(link, header.ticket) {
+            self.report_answer(number, outcome);
+        }
+    }
+
+    pub(super) fn report_answer(&mut self, number: u64, outcome: Outcome) {
+        self.seen = self.seen.max(outcome.index);
+        self.delivered = self.delivered.max(outcome.index);
+        self.outputs.push(Output::Answered(number, Ok(outcome)));
+    }
+}

@@ -1,0 +1,416 @@
+//! Commands from submission to result: sequences, order and deadlines.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use atomix_protocol::access::Limit;
+use atomix_protocol::client::NotLogged;
+use atomix_protocol::envelope::Envelope;
+use atomix_protocol::session::{CommandHeader, SessionEntry};
+use atomix_protocol::{Index, InstanceId, LocalTime, Sequence, SessionId};
+use bytes::Bytes;
+
+use super::admission::waiting_size;
+use crate::client::outcome::{NotDone, Outcome, SessionError};
+
+/// Result of a command.
+pub(super) type Ending = (Sequence, Result<Outcome, SessionError>);
+
+/// Commands whose results are reported in order: those of one instance, or those without an instance.
+type Stream = Option<InstanceId>;
+
+/// After a burst, the window keeps memory for at most this many commands.
+const KEPT_CAPACITY: usize = 2_048;
+
+/// Submitted commands, until they are answered and their results have been reported to the callers.
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    /// Sequence of the first command in `commands`, or of the next one to be submitted.
+    lowest: Sequence,
+    /// Commands without gaps from `lowest` on. The first one is unanswered, or its result was not reported.
+    commands: VecDeque<Command>,
+    /// Number of the last commands, which wait for their turn. The others are in flight.
+    queued: usize,
+    /// Bytes that these commands count.
+    queued_bytes: usize,
+    /// Bytes of the commands that are in flight and have no answer.
+    bytes_in_flight: usize,
+    /// Streams with unreported results: the first and the last sequence of each.
+    streams: BTreeMap<Stream, (Sequence, Sequence)>,
+    /// All events up to this index were delivered.
+    events: Index,
+    /// Unreported answers that wait for an event.
+    waiting: BTreeSet<(Index, Sequence)>,
+    /// Deadlines of the commands whose results were not reported.
+    deadlines: BTreeSet<(LocalTime, Sequence)>,
+    /// Number of commands that were sent and are unanswered.
+    unanswered: u64,
+    retries: u64,
+}
+
+#[derive(Debug, Default)]
+struct Command {
+    body: Bytes,
+    stream: Stream,
+    /// The next command of the same stream.
+    next: Option<Sequence>,
+    deadline: Option<LocalTime>,
+    /// Whether it was sent at least once and so may have taken effect.
+    sent: bool,
+    /// Why the server refused it before logging it. From then on it is sent as a skip.
+    refused: Option<NotLogged>,
+    /// Whether the library has submitted it by itself. It is sent again as it is when a server is busy or
+    /// full, because no caller could submit it again.
+    is_reserved: bool,
+    /// Whether its result was reported to the caller.
+    reported: bool,
+    answer: Option<Answer>,
+}
+
+#[derive(Debug)]
+struct Answer {
+    result: Result<Outcome, SessionError>,
+    /// The event that must be delivered before the result.
+    event: Index,
+}
+
+impl Window {
+    pub(super) fn new() -> Self {
+        Window { lowest: Sequence(1), ..Window::default() }
+    }
+
+    /// Adds a command that waits for its turn, and returns its sequence.
+    pub(super) fn submit(&mut self, body: Bytes, deadline: Option<LocalTime>) -> Sequence {
+        let sequence = self.last_submitted().next();
+        if let Some(deadline) = deadline {
+            self.deadlines.insert((deadline, sequence));
+        }
+        let stream = Envelope::instance(&body);
+        let (_, last) = self.streams.entry(stream).or_insert((sequence, sequence));
+        let before = std::mem::replace(last, sequence);
+        if let Some(before) = self.command_mut(before) {
+            before.next = Some(sequence);
+        }
+        self.queued += 1;
+        self.queued_bytes += waiting_size(body.len());
+        self.commands.push_back(Command { body, stream, deadline, ..Command::default() });
+        sequence
+    }
+
+    /// Marks a command that the library has submitted by itself.
+    pub(super) fn reserve(&mut self, sequence: Sequence) {
+        if let Some(command) = self.command_mut(sequence) {
+            command.is_reserved = true;
+        }
+    }
+
+    /// Returns whether the first waiting command is reserved. `None` if no command waits.
+    pub(super) fn is_next_reserved(&self) -> Option<bool> {
+        self.commands.get(self.commands.len() - self.queued).map(|command| command.is_reserved)
+    }
+
+    /// Puts the first waiting command into flight.
+    pub(super) fn admit_next(&mut self) {
+        let Some(command) = self.commands.get(self.commands.len() - self.queued) else { return };
+        self.queued -= 1;
+        self.queued_bytes -= waiting_size(command.body.len());
+        self.bytes_in_flight += command.body.len();
+    }
+
+    /// Returns the sequence of the last command that has gone into flight.
+    pub(super) fn last_admitted(&self) -> Sequence {
+        Sequence(self.lowest.0 + self.in_flight() - 1)
+    }
+
+    pub(super) fn in_flight(&self) -> u64 {
+        self.len() - self.queued as u64
+    }
+
+    pub(super) fn bytes_in_flight(&self) -> usize {
+        self.bytes_in_flight
+    }
+
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.queued_bytes
+    }
+
+    fn len(&self) -> u64 {
+        self.commands.len() as u64
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.commands.is_empty()
+    }
+
+    /// Returns the lowest sequence whose result was not reported. The servers must keep replies from there
+    /// on.
+    pub(super) fn lowest_unanswered(&self) -> Sequence {
+        self.lowest
+    }
+
+    pub(super) fn last_submitted(&self) -> Sequence {
+        Sequence(self.lowest.0 + self.len() - 1)
+    }
+
+    /// Returns the sequence up to which all commands have ended.
+    pub(super) fn last_completed(&self) -> Sequence {
+        self.lowest.previous()
+    }
+
+    /// Returns whether a command was sent and has no answer yet.
+    pub(super) fn awaits_answer(&self) -> bool {
+        self.unanswered > 0
+    }
+
+    /// Returns the first command that has no answer.
+    pub(super) fn first_without_answer(&self) -> Option<Sequence> {
+        let place = self.commands.iter().position(|command| command.answer.is_none())?;
+        Some(Sequence(self.lowest.0 + place as u64))
+    }
+
+    /// Returns whether the client sends a skip in place of a command.
+    pub(super) fn is_skipped(&mut self, sequence: Sequence) -> bool {
+        self.command_mut(sequence).is_some_and(|command| command.refused.is_some())
+    }
+
+    pub(super) fn retries(&self) -> u64 {
+        self.retries
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<LocalTime> {
+        self.deadlines.first().map(|(deadline, _)| *deadline)
+    }
+
+    /// Returns the log entries of the unanswered commands in flight from `from` through `through`, in order.
+    pub(super) fn send(
+        &mut self,
+        from: Sequence,
+        through: Sequence,
+        session: SessionId,
+        acknowledged_event: Index,
+    ) -> Vec<Bytes> {
+        let lowest_unanswered = self.lowest;
+        let end = self.place(through.next()).min(self.commands.len() - self.queued);
+        let first = self.place(from).min(end);
+        let mut entries = Vec::new();
+        for (sequence, command) in (self.lowest.0 + first as u64..).zip(self.commands.range_mut(first..end)) {
+            if command.answer.is_some() {
+                continue;
+            }
+            if std::mem::replace(&mut command.sent, true) {
+                self.retries += 1;
+            } else {
+                self.unanswered += 1;
+            }
+            let sequence = Sequence(sequence);
+            let header = CommandHeader { session, sequence, lowest_unanswered, acknowledged_event };
+            entries.push(match command.refused {
+                None => SessionEntry::Command(header, command.body.clone()).encode(),
+                Some(_) => SessionEntry::Skip(header).encode(),
+            });
+        }
+        entries
+    }
+
+    /// Takes the answer to a command. Returns the results that can be reported now, in order of submission
+    /// per stream. None is reported before the events up to `event` have been delivered.
+    pub(super) fn answer(
+        &mut self,
+        sequence: Sequence,
+        result: Result<Outcome, SessionError>,
+        event: Index,
+    ) -> Vec<Ending> {
+        let mut endings = Vec::new();
+        let Some(command) = self.command_mut(sequence) else {
+            return endings;
+        };
+        // A command that was never sent can't have an answer.
+        if !command.sent || command.answer.is_some() {
+            return endings;
+        }
+        command.answer = Some(Answer { result, event });
+        let stream = command.stream;
+        let reported = command.reported;
+        self.bytes_in_flight -= std::mem::take(&mut command.body).len();
+        self.unanswered -= 1;
+        if event > self.events && !reported {
+            self.waiting.insert((event, sequence));
+        } else {
+            self.report(stream, &mut endings);
+        }
+        self.drop_ended();
+        endings
+    }
+
+    /// Notes that all events up to `through` were delivered. Returns the results that had to wait for them.
+    pub(super) fn release(&mut self, through: Index) -> Vec<Ending> {
+        self.events = through;
+        let ready = self.waiting.extract_if(..=(through, Sequence(u64::MAX)), |_| true);
+        let ready: BTreeSet<Sequence> = ready.map(|(_, sequence)| sequence).collect();
+        let mut endings = Vec::new();
+        for sequence in ready {
+            if let Some(stream) = self.command_mut(sequence).map(|command| command.stream) {
+                self.report(stream, &mut endings);
+            }
+        }
+        self.drop_ended();
+        endings
+    }
+
+    /// Notes that the server refused a command before logging it. Returns whether to send its skip now.
+    ///
+    /// With `waits`, the command is sent again as it is, as long as its caller waits.
+    pub(super) fn refuse(&mut self, sequence: Sequence, reason: NotLogged, waits: bool) -> bool {
+        match self.command_mut(sequence) {
+            Some(command) if command.is_reserved && is_temporary(reason) => false,
+            Some(command) if waits && !command.reported => false,
+            Some(command) if command.sent && command.answer.is_none() && command.refused.is_none() => {
+                command.refused = Some(reason);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns the error for a command whose sequence was consumed by a skip.
+    pub(super) fn skipped(&mut self, sequence: Sequence) -> SessionError {
+        let reason = self.command_mut(sequence).and_then(|command| command.refused);
+        reason.map_or_else(
+            || SessionError::Unknown("another connection of this session skipped the command".into()),
+            not_logged,
+        )
+    }
+
+    /// Ends commands whose deadline has passed as unknown for their callers. They stay in the window until
+    /// they are answered. If the answer has arrived, it is reported, unless its event is still missing.
+    ///
+    /// A caller's command that still waits for its turn is not done. A skip takes its sequence.
+    pub(super) fn pass_deadlines(&mut self, now: LocalTime) -> Vec<Ending> {
+        let mut endings = Vec::new();
+        let events = self.events;
+        while let Some((deadline, sequence)) = self.deadlines.first().copied().filter(|(at, _)| *at <= now) {
+            self.deadlines.remove(&(deadline, sequence));
+            let is_queued = sequence > self.last_admitted();
+            let Some(command) = self.command_mut(sequence) else {
+                continue;
+            };
+            command.reported = true;
+            if is_queued && !command.is_reserved {
+                command.refused = Some(NotLogged::Busy);
+                let stream = command.stream;
+                self.queued_bytes -= std::mem::take(&mut command.body).len();
+                endings.push((sequence, Err(SessionError::NotDone(NotDone::TimedOut))));
+                self.report(stream, &mut endings);
+                continue;
+            }
+            let stream = command.stream;
+            let event = command.answer.as_ref().map(|answer| answer.event);
+            let known = command.answer.as_ref().filter(|answer| answer.event <= events);
+            let unknown = || Err(SessionError::Unknown("no answer before the deadline".into()));
+            endings.push((sequence, known.map_or_else(unknown, |answer| answer.result.clone())));
+            if let Some(event) = event {
+                self.waiting.remove(&(event, sequence));
+            }
+            self.report(stream, &mut endings);
+        }
+        self.drop_ended();
+        endings
+    }
+
+    /// Ends all commands, because the session has ended.
+    pub(super) fn abandon(&mut self) -> Vec<Ending> {
+        let mut endings = Vec::new();
+        for command in std::mem::take(&mut self.commands) {
+            let sequence = self.lowest;
+            self.lowest = sequence.next();
+            let result = match (command.answer, command.sent) {
+                (Some(answer), _) => answer.result,
+                (None, true) => Err(SessionError::Unknown("the session ended before it was answered".into())),
+                (None, false) => Err(SessionError::NotDone(NotDone::SessionEnded)),
+            };
+            if !command.reported {
+                endings.push((sequence, result));
+            }
+        }
+        self.streams.clear();
+        self.waiting.clear();
+        self.deadlines.clear();
+        self.unanswered = 0;
+        (self.queued, self.queued_bytes, self.bytes_in_flight) = (0, 0, 0);
+        endings
+    }
+
+    /// Reports results of a stream, none before an earlier one and none before its event.
+    fn report(&mut self, stream: Stream, endings: &mut Vec<Ending>) {
+        let Some((mut first, last)) = self.streams.get(&stream).copied() else {
+            return;
+        };
+        let events = self.events;
+        while let Some(command) = self.command_mut(first) {
+            if !command.reported {
+                let Some(answer) = command.answer.as_ref().filter(|answer| answer.event <= events) else {
+                    break;
+                };
+                endings.push((first, answer.result.clone()));
+                command.reported = true;
+            }
+            let next = command.next;
+            let deadline = command.deadline;
+            if let Some(deadline) = deadline {
+                self.deadlines.remove(&(deadline, first));
+            }
+            let Some(next) = next else {
+                self.streams.remove(&stream);
+                return;
+            };
+            first = next;
+        }
+        self.streams.insert(stream, (first, last));
+    }
+
+    /// Drops the first commands that are answered and reported.
+    fn drop_ended(&mut self) {
+        while self.commands.pop_front_if(|command| command.reported && command.answer.is_some()).is_some() {
+            self.lowest = self.lowest.next();
+        }
+        if self.commands.len() < KEPT_CAPACITY / 2 {
+            self.commands.shrink_to(KEPT_CAPACITY);
+        }
+    }
+
+    fn command_mut(&mut self, sequence: Sequence) -> Option<&mut Command> {
+        let place = sequence.0.checked_sub(self.lowest.0)?;
+        self.commands.get_mut(usize::try_from(place).ok()?)
+    }
+
+    fn place(&self, sequence: Sequence) -> usize {
+        usize::try_from(sequence.since(self.lowest)).unwrap_or(usize::MAX)
+    }
+}
+
+/// Returns whether the refusal has a temporary cause: the server is busy, its disk is full, or the client
+/// sends too much.
+pub(super) fn is_temporary(reason: NotLogged) -> bool {
+    matches!(
+        reason,
+        NotLogged::Busy | NotLogged::Full | NotLogged::Limit(Limit::BytesInFlight | Limit::LogRate)
+    )
+}
+
+/// Returns the caller's error for a command that a server refused before logging it.
+pub(super) fn not_logged(reason: NotLogged) -> SessionError {
+    SessionError::NotDone(match reason {
+        NotLogged::Limit(Limit::BytesInFlight) => NotDone::TooManyBytes,
+        NotLogged::Limit(Limit::LogRate) => NotDone::TooFast,
+        NotLogged::Limit(Limit::Resources) => NotDone::TooManyResources,
+        NotLogged::Limit(Limit::Handles) => NotDone::TooManyHandles,
+        NotLogged::Busy | NotLogged::Limit(_) => NotDone::Busy,
+        NotLogged::TooLarge => NotDone::TooLarge,
+        NotLogged::Forbidden => NotDone::Forbidden,
+        NotLogged::Malformed => NotDone::Malformed,
+        NotLogged::Level => NotDone::UnknownKind,
+        NotLogged::Full => NotDone::Full,
+    })
+}
+
+#[cfg(test)]
+mod tests;

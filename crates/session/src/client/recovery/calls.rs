@@ -1,0 +1,289 @@
+//! Calls that wait for the next session, within their time limit (S14).
+//!
+//! Only a call that the ended session has certainly not done goes on. The next session gets these calls in
+//! the order in which the program has made them, whether or not it polls their futures.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::task::{Context, Poll, Waker};
+
+use atomix_protocol::LocalTime;
+
+use super::{Sessions, locked};
+use crate::client::completion::Completion;
+use crate::client::outcome::{NotDone, Outcome, SessionError};
+use crate::client::session::{Session, Subscription};
+
+/// Whether a call changes something.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallKind {
+    /// It takes effect even if its future is dropped.
+    Command,
+    /// It ends with its future.
+    Query,
+}
+
+/// Submits a call in the session in which its resource is open now.
+pub(super) type Submit = Box<dyn Fn() -> Completion + Send + Sync>;
+
+/// The calls of one client that have no result yet. Lock order: the table, then a call, then a session.
+#[derive(Default)]
+pub(super) struct Calls {
+    table: Mutex<Table>,
+    /// Bytes of the calls that have had to wait for a session.
+    waiting_bytes: Arc<AtomicUsize>,
+}
+
+#[derive(Default)]
+struct Table {
+    /// The last number of a call.
+    last: u64,
+    calls: BTreeMap<u64, Arc<Call>>,
+    /// Whether the client is opening its resources in a new session. New calls then wait behind the earlier
+    /// ones.
+    is_reopening: bool,
+}
+
+struct Call {
+    number: u64,
+    kind: CallKind,
+    /// Whether it is a command of a client that held a guard. The guard may have protected it, so it ends
+    /// with its session.
+    is_guarded: bool,
+    bytes: usize,
+    deadline: Option<LocalTime>,
+    submit: Submit,
+    state: Mutex<State>,
+}
+
+struct State {
+    stage: Stage,
+    waker: Option<Waker>,
+    /// Set once the call has had to wait for a session.
+    wait: Option<Wait>,
+}
+
+enum Stage {
+    Waiting,
+    Submitted(Completion),
+    Ended(Result<Outcome, SessionError>),
+    /// The caller has the result.
+    Taken,
+}
+
+/// The timer of a call that has had to wait, and its share of the waiting bytes.
+struct Wait {
+    _timer: Option<Subscription>,
+    bytes: usize,
+    waiting_bytes: Arc<AtomicUsize>,
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        self.waiting_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+fn not_done(reason: NotDone) -> Stage {
+    Stage::Ended(Err(SessionError::NotDone(reason)))
+}
+
+impl Calls {
+    pub(super) fn begin(
+        &self,
+        client: &Arc<Sessions>,
+        kind: CallKind,
+        bytes: usize,
+        submit: Submit,
+    ) -> PatientCall {
+        let deadline = client.patience.calls.map(|limit| client.now() + limit);
+        let is_guarded = kind == CallKind::Command && client.holds_guards();
+        let mut table = locked(&self.table);
+        table.last += 1;
+        let state = Mutex::new(State { stage: Stage::Taken, waker: None, wait: None });
+        let call = Arc::new(Call { number: table.last, kind, is_guarded, bytes, deadline, submit, state });
+        table.calls.insert(call.number, call.clone());
+        let mut state = locked(&call.state);
+        if table.is_reopening && !is_guarded {
+            call.wait(&mut state, client);
+        } else {
+            state.stage = Stage::Submitted((call.submit)());
+            call.settle(&mut state, client);
+        }
+        drop(state);
+        PatientCall { call, client: client.clone(), has_caller: true }
+    }
+
+    /// Makes new calls wait, until [`Calls::resume`].
+    pub(super) fn suspend(&self) {
+        locked(&self.table).is_reopening = true;
+    }
+
+    pub(super) fn is_reopening(&self) -> bool {
+        locked(&self.table).is_reopening
+    }
+
+    /// Submits the waiting calls in their order, because their resources are open again.
+    pub(super) fn resume(&self, client: &Arc<Sessions>) {
+        let mut table = locked(&self.table);
+        table.is_reopening = false;
+        table.decide(client, |call| Stage::Submitted((call.submit)()));
+    }
+
+    /// Ends the waiting calls, because no session will open soon.
+    pub(super) fn refuse(&self, client: &Arc<Sessions>) {
+        locked(&self.table).decide(client, |_| not_done(NotDone::SessionEnded));
+    }
+
+    fn remove(&self, call: &Call) {
+        let removed = locked(&self.table).calls.remove(&call.number);
+        drop(removed);
+    }
+}
+
+impl Table {
+    /// Gives each waiting call its next stage.
+    fn decide(&self, client: &Arc<Sessions>, next: impl Fn(&Call) -> Stage) {
+        for call in self.calls.values() {
+            let mut state = locked(&call.state);
+            call.settle(&mut state, client);
+            if matches!(state.stage, Stage::Waiting) {
+                state.stage = next(call);
+            }
+            if let Some(waker) = state.waker.take() {
+                waker.wake();
+            }
+        }
+    }
+}
+
+impl Call {
+    /// Takes the result of the session, if it is there.
+    fn settle(self: &Arc<Self>, state: &mut State, client: &Arc<Sessions>) {
+        if let Stage::Submitted(completion) = &mut state.stage
+            && let Some(result) = completion.try_take()
+        {
+            self.take_result(state, client, result);
+        }
+    }
+
+    fn take_result(
+        self: &Arc<Self>,
+        state: &mut State,
+        client: &Arc<Sessions>,
+        result: Result<Outcome, SessionError>,
+    ) {
+        match result {
+            Err(SessionError::NotDone(NotDone::SessionEnded)) => self.wait(state, client),
+            result => state.stage = Stage::Ended(result),
+        }
+    }
+
+    /// Lets the call wait for the next session, if one may come and the call has room.
+    fn wait(self: &Arc<Self>, state: &mut State, client: &Arc<Sessions>) {
+        state.stage = if self.is_guarded || !client.is_worth_waiting() {
+            not_done(NotDone::SessionEnded)
+        } else if self.begin_wait(state, client) {
+            Stage::Waiting
+        } else {
+            not_done(NotDone::Busy)
+        };
+    }
+
+    /// Counts the call's bytes and starts its timer, unless that was done before. Returns whether the call
+    /// has room.
+    fn begin_wait(self: &Arc<Self>, state: &mut State, client: &Arc<Sessions>) -> bool {
+        if state.wait.is_none() {
+            let waiting_bytes = client.calls.waiting_bytes.clone();
+            let before = waiting_bytes.fetch_add(self.bytes, Ordering::Relaxed);
+            let wait = Wait { _timer: self.start_timer(client), bytes: self.bytes, waiting_bytes };
+            state.wait = (before + self.bytes <= client.patience.waiting_bytes).then_some(wait);
+        }
+        state.wait.is_some()
+    }
+
+    fn start_timer(self: &Arc<Self>, client: &Arc<Sessions>) -> Option<Subscription> {
+        let deadline = self.deadline?;
+        let session = client.present();
+        let call = Arc::downgrade(self);
+        let weak_client = Arc::downgrade(client);
+        Some(client.spawn(Box::pin(async move {
+            session.sleep_until(deadline).await;
+            if let (Some(call), Some(client)) = (Weak::upgrade(&call), Weak::upgrade(&weak_client)) {
+                call.time_out(&client);
+            }
+        })))
+    }
+
+    fn time_out(self: &Arc<Self>, client: &Arc<Sessions>) {
+        let mut state = locked(&self.state);
+        self.settle(&mut state, client);
+        match (&state.stage, self.kind) {
+            (Stage::Waiting, _) => state.stage = not_done(NotDone::Recovering),
+            (Stage::Submitted(_), CallKind::Query) => state.stage = not_done(NotDone::TimedOut),
+            (Stage::Submitted(_), CallKind::Command) => {
+                state.stage =
+                    Stage::Ended(Err(SessionError::Unknown("no answer before the deadline".into())));
+            }
+            (Stage::Ended(_) | Stage::Taken, _) => {}
+        }
+        if let Some(waker) = state.waker.take() {
+            waker.wake();
+        }
+    }
+}
+
+/// The caller's end of a call.
+pub(crate) struct PatientCall {
+    call: Arc<Call>,
+    client: Arc<Sessions>,
+    /// False if a background task stands in for a caller that has dropped its future.
+    has_caller: bool,
+}
+
+impl PatientCall {
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Outcome, SessionError>> {
+        let mut state = locked(&self.call.state);
+        if let Stage::Submitted(completion) = &mut state.stage
+            && let Poll::Ready(result) = Pin::new(completion).poll(cx)
+        {
+            self.call.take_result(&mut state, &self.client, result);
+        }
+        match std::mem::replace(&mut state.stage, Stage::Taken) {
+            Stage::Ended(result) => Poll::Ready(result),
+            stage => {
+                state.stage = stage;
+                state.waker = Some(cx.waker().clone());
+                Poll::Pending
+            }
+        }
+    }
+}
+
+impl Drop for PatientCall {
+    /// A command that waits for a session, or may have to, must still take effect. So a background task
+    /// awaits it.
+    fn drop(&mut self) {
+        let mut state = locked(&self.call.state);
+        self.call.settle(&mut state, &self.client);
+        let may_wait = matches!(state.stage, Stage::Waiting | Stage::Submitted(_));
+        drop(state);
+        if may_wait && self.has_caller && self.call.kind == CallKind::Command {
+            let mut call =
+                PatientCall { call: self.call.clone(), client: self.client.clone(), has_caller: false };
+            self.client.spawn(Box::pin(async move { drop(poll_fn(|cx| call.poll(cx)).await) })).detach();
+        } else {
+            self.client.calls.remove(&self.call);
+        }
+    }
+}
+
+impl fmt::Debug for PatientCall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PatientCall").field("kind", &self.call.kind).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,433 @@
+//! A client that opens a new session when the last one has ended.
+
+mod calls;
+mod guards;
+
+use std::fmt;
+use std::future::poll_fn;
+use std::panic::Location;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::Poll;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use atomix_protocol::client::Consistency;
+use atomix_protocol::{InstanceId, LocalTime, Sequence, SessionId};
+use bytes::Bytes;
+use tokio::sync::watch;
+
+pub use self::calls::CallKind;
+use self::calls::Calls;
+pub(crate) use self::calls::PatientCall;
+use self::guards::Guards;
+pub(crate) use self::guards::HeldUp;
+pub use self::guards::{Guard, GuardOrigin};
+use crate::client::completion::Completion;
+use crate::client::core::admission::waiting_size;
+use crate::client::locals::Locals;
+use crate::client::outcome::NotDone;
+use crate::client::session::{EventSink, Session, SessionEnd, SessionState, Subscription, Task};
+
+/// State of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ClientState {
+    /// The client is in contact with the cluster.
+    Connected {
+        /// The current session. A new id shows that the client has recovered. Changes in between may have
+        /// been missed.
+        session: SessionId,
+    },
+    /// The client has no contact with the cluster. The session may have ended, or may continue.
+    Suspended,
+    /// The session has ended, and the client opens the next one as soon as possible.
+    Recovering {
+        /// Number of guards of the ended session that the program still holds. The next session opens after
+        /// all of them were dropped.
+        guards: usize,
+    },
+    /// The client has no session and will not open another.
+    Ended,
+}
+
+/// A resource handle or similar, which the client opens again in each later session.
+pub trait Renewal: Send + Sync {
+    /// Opens it in `session`. The future ends when this is done, or when the session has ended.
+    fn renew(self: Arc<Self>, session: Arc<dyn Session>) -> Renewing;
+
+    /// Returns whether this only opens a resource. Such renewals run first. Then the waiting calls follow,
+    /// and then the other renewals.
+    fn opens_resource(&self) -> bool {
+        false
+    }
+}
+
+/// What waits for what during a recovery. By default, the recovery waits for guards, and calls wait for
+/// nothing.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Patience {
+    /// Whether the next session opens while the program holds guards of the last one.
+    pub ignores_guards: bool,
+    /// How long a call waits for the next session, counted from the call. `None`: it ends at once.
+    pub calls: Option<Duration>,
+    /// Most bytes of the calls that wait for the next session.
+    pub waiting_bytes: usize,
+}
+
+/// The future of a [`Renewal`].
+pub type Renewing = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// Most renewals that run at the same time.
+const RENEWED_AT_ONCE: usize = 64;
+
+/// The successive sessions of one client. As a [`Session`], it stands for the current one, which may have
+/// ended.
+///
+/// Commands of an ended session are not sent again in a later one, because the cluster could not recognise
+/// them as duplicates.
+pub struct Sessions {
+    myself: Weak<Sessions>,
+    inner: Mutex<Inner>,
+    patience: Patience,
+    guards: Arc<Guards>,
+    /// Whether guards have held up the recovery for so long that calls wait for it no more.
+    is_overdue: AtomicBool,
+    calls: Calls,
+    /// Whether later sessions may follow. During a recovery, receivers are also notified without a change of
+    /// the value.
+    goes_on: watch::Sender<bool>,
+    locals: Locals,
+}
+
+struct Inner {
+    present: Arc<dyn Session>,
+    renewals: Vec<Weak<dyn Renewal>>,
+}
+
+impl Sessions {
+    /// Creates a client with its first session.
+    pub fn new(first: Arc<dyn Session>) -> Arc<Self> {
+        Self::with_patience(first, Patience::default())
+    }
+
+    /// Creates a client with its first session, and with other rules for a recovery.
+    pub fn with_patience(first: Arc<dyn Session>, patience: Patience) -> Arc<Self> {
+        Arc::new_cyclic(|myself| Sessions {
+            myself: myself.clone(),
+            inner: Mutex::new(Inner { present: first, renewals: Vec::new() }),
+            patience,
+            guards: Arc::default(),
+            is_overdue: AtomicBool::new(false),
+            calls: Calls::default(),
+            goes_on: watch::Sender::new(true),
+            locals: Locals::default(),
+        })
+    }
+
+    /// Returns the current session, or the last one if it has ended.
+    #[must_use]
+    pub fn present(&self) -> Arc<dyn Session> {
+        self.lock().present.clone()
+    }
+
+    /// Registers `renewal` for each session after `since`. Returns `false` without doing so if a later
+    /// session exists already.
+    pub fn renew(&self, since: &Arc<dyn Session>, renewal: Weak<dyn Renewal>) -> bool {
+        let mut inner = self.lock();
+        let is_present = Arc::ptr_eq(&inner.present, since);
+        if is_present {
+            if inner.renewals.len() == inner.renewals.capacity() {
+                inner.renewals.retain(|renewal| renewal.strong_count() > 0);
+            }
+            inner.renewals.push(renewal);
+        }
+        is_present
+    }
+
+    /// Makes `next` the current session. The returned future ends when all renewals are done or the session
+    /// has ended. It does not keep the client alive.
+    pub fn follow(&self, next: Arc<dyn Session>) -> impl Future<Output = ()> + Send + use<> {
+        self.set_held_up(false);
+        self.calls.suspend();
+        let (last, renewals) = {
+            let mut inner = self.lock();
+            (std::mem::replace(&mut inner.present, next.clone()), inner.renewals.clone())
+        };
+        drop(last);
+        self.wake();
+        let myself = self.myself.clone();
+        async move {
+            let opens = |renewal: &Weak<dyn Renewal>| {
+                renewal.upgrade().is_some_and(|renewal| renewal.opens_resource())
+            };
+            let (openings, others) = renewals.into_iter().partition(opens);
+            renew_all(&myself, openings, &next).await;
+            if let Some(client) = myself.upgrade() {
+                client.calls.resume(&client);
+                client.wake();
+            }
+            renew_all(&myself, others, &next).await;
+        }
+    }
+
+    /// Returns whether calls wait for the next session.
+    #[must_use]
+    pub fn is_patient(&self) -> bool {
+        self.patience.calls.is_some()
+    }
+
+    /// Immediately calls `submit`, which submits a call of `bytes` in the session in which its resource is
+    /// open. If that session has ended without doing the call, `submit` is called again in the next one,
+    /// within the time of [`Patience::calls`].
+    pub fn submit_patiently(
+        self: &Arc<Self>,
+        kind: CallKind,
+        bytes: usize,
+        submit: impl Fn() -> Completion + Send + Sync + 'static,
+    ) -> Completion {
+        Completion::patient(self.calls.begin(self, kind, waiting_size(bytes), Box::new(submit)))
+    }
+
+    /// Waits until the resources are open in a session that goes on. Returns `false` if a call that began at
+    /// `since` should wait no longer: see [`Patience::calls`].
+    pub async fn reopened(&self, since: LocalTime) -> bool {
+        let Some(limit) = self.patience.calls else { return false };
+        let is_open = || !self.calls.is_reopening() && !self.state().is_final();
+        let mut decided = std::pin::pin!(self.recovered(|| is_open() || !self.is_worth_waiting()));
+        let mut time_up = self.sleep_until(since + limit);
+        poll_fn(|cx| match time_up.as_mut().poll(cx) {
+            Poll::Ready(()) => Poll::Ready(false),
+            Poll::Pending => decided.as_mut().poll(cx).map(|goes_on| goes_on && self.is_worth_waiting()),
+        })
+        .await
+    }
+
+    fn is_worth_waiting(&self) -> bool {
+        self.is_patient() && !self.is_overdue() && *self.goes_on.borrow()
+    }
+
+    /// Returns whether guards have held up the recovery for too long, and still do: see
+    /// [`Sessions::set_overdue`].
+    #[must_use]
+    pub fn is_overdue(&self) -> bool {
+        self.is_overdue.load(Ordering::Acquire) && self.holds_guards()
+    }
+
+    /// Returns whether the program holds a guard that a recovery would wait for.
+    #[must_use]
+    pub fn holds_guards(&self) -> bool {
+        *self.guards.count.borrow() > 0
+    }
+
+    /// Notes whether the recovery waits for guards. Meanwhile the errors of calls name them.
+    pub fn set_held_up(&self, is_held_up: bool) {
+        self.guards.set_holding_up(is_held_up);
+        self.is_overdue.store(false, Ordering::Release);
+    }
+
+    /// Notes that guards have held up the recovery for too long, so that calls end instead of waiting. Their
+    /// callers may be the holders.
+    pub fn set_overdue(&self) {
+        self.is_overdue.store(true, Ordering::Release);
+        self.refuse_calls();
+        self.wake();
+    }
+
+    fn refuse_calls(&self) {
+        if let Some(client) = self.myself.upgrade() {
+            self.calls.refuse(&client);
+        }
+    }
+
+    /// Wakes tasks that wait in [`Sessions::recovered`], so that they check their condition again.
+    fn wake(&self) {
+        self.goes_on.send_modify(|_| ());
+    }
+
+    /// Records that no later session follows.
+    pub fn end(&self) {
+        self.goes_on.send_replace(false);
+        self.guards.set_holding_up(false);
+        self.refuse_calls();
+    }
+
+    /// Returns whether later sessions may follow. The sender is dropped with the program's last reference to
+    /// the client. During a recovery, receivers are also notified without a change of the value.
+    pub fn goes_on(&self) -> watch::Receiver<bool> {
+        self.goes_on.subscribe()
+    }
+
+    /// Waits until `usable` returns `true`, and calls it again after each step of a recovery. Returns `false`
+    /// if no later session will follow.
+    pub async fn recovered(&self, usable: impl Fn() -> bool) -> bool {
+        let mut goes_on = self.goes_on();
+        while *goes_on.borrow_and_update() {
+            if usable() {
+                return true;
+            }
+            if goes_on.changed().await.is_err() {
+                break;
+            }
+        }
+        false
+    }
+
+    /// Returns a guard for something that the program holds in the current session.
+    #[must_use]
+    #[track_caller]
+    pub fn guard(&self) -> Guard {
+        self.guard_from(GuardOrigin::at(Location::caller()))
+    }
+
+    /// As [`Sessions::guard`], with the name that logs and errors give the guard.
+    #[must_use]
+    pub fn guard_from(&self, origin: GuardOrigin) -> Guard {
+        if self.patience.ignores_guards { Guard(None) } else { self.guards.add(origin) }
+    }
+
+    /// Returns the number of guards that the program holds.
+    pub fn guards(&self) -> watch::Receiver<usize> {
+        self.guards.count.subscribe()
+    }
+
+    /// Names the oldest guards that the program holds, each with its path and the line that took it. `None`
+    /// if it holds no guard.
+    #[must_use]
+    pub fn guard_names(&self) -> Option<String> {
+        self.guards.names()
+    }
+
+    /// Returns the error for a command after the end of a session.
+    #[must_use]
+    pub fn refusal(&self) -> NotDone {
+        // Guards matter only after the current session has ended.
+        let is_held_up = self.holds_guards() && self.state().is_final();
+        let goes_on = *self.goes_on.borrow();
+        if is_held_up && goes_on {
+            // A caller can learn of the end before the client's supervisor does.
+            self.guards.set_holding_up(true);
+        }
+        if goes_on && !is_held_up { NotDone::Recovering } else { NotDone::SessionEnded }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        locked(&self.inner)
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No code that can panic leaves a value half changed.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Runs renewals in `session`, some at a time. The future does not keep the client alive.
+async fn renew_all(client: &Weak<Sessions>, renewals: Vec<Weak<dyn Renewal>>, session: &Arc<dyn Session>) {
+    let mut renewals = renewals.into_iter();
+    let mut running: Vec<Renewing> = Vec::new();
+    poll_fn(|cx| {
+        loop {
+            let before = running.len();
+            running.retain_mut(|renewal| renewal.as_mut().poll(cx).is_pending());
+            if running.len() < before
+                && let Some(client) = client.upgrade()
+            {
+                client.wake();
+            }
+            let free = RENEWED_AT_ONCE - running.len();
+            let more = renewals.by_ref().filter_map(|renewal| renewal.upgrade()).take(free);
+            let more: Vec<_> = more.map(|renewal| renewal.renew(session.clone())).collect();
+            if more.is_empty() {
+                return if running.is_empty() { Poll::Ready(()) } else { Poll::Pending };
+            }
+            running.extend(more);
+        }
+    })
+    .await;
+}
+
+#[async_trait]
+impl Session for Sessions {
+    fn id(&self) -> SessionId {
+        self.present().id()
+    }
+
+    fn submit(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion {
+        self.present().submit(command, numbered).of(self.client())
+    }
+
+    fn submit_reserved(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion {
+        self.present().submit_reserved(command, numbered).of(self.client())
+    }
+
+    fn command_bytes(&self) -> usize {
+        self.present().command_bytes()
+    }
+
+    fn submit_detached(&self, command: Bytes) {
+        self.present().submit_detached(command);
+    }
+
+    fn query(&self, query: Bytes, consistency: Consistency) -> Completion {
+        self.present().query(query, consistency).of(self.client())
+    }
+
+    fn events(&self, instance: InstanceId, sink: EventSink) -> Subscription {
+        self.present().events(instance, sink)
+    }
+
+    fn state(&self) -> SessionState {
+        self.present().state()
+    }
+
+    fn states(&self) -> watch::Receiver<SessionState> {
+        self.present().states()
+    }
+
+    fn end(&self) -> Option<SessionEnd> {
+        self.present().end()
+    }
+
+    fn now(&self) -> LocalTime {
+        self.present().now()
+    }
+
+    fn valid_until(&self) -> LocalTime {
+        self.present().valid_until()
+    }
+
+    fn settled_at(&self) -> LocalTime {
+        self.present().settled_at()
+    }
+
+    async fn sleep_until(&self, deadline: LocalTime) {
+        self.present().sleep_until(deadline).await;
+    }
+
+    fn client(&self) -> Option<Arc<Sessions>> {
+        self.myself.upgrade()
+    }
+
+    fn spawn(&self, task: Task) -> Subscription {
+        self.present().spawn(task)
+    }
+
+    fn spawn_apart(&self, task: Task) -> Subscription {
+        self.present().spawn_apart(task)
+    }
+
+    fn locals(&self) -> Option<&Locals> {
+        Some(&self.locals)
+    }
+}
+
+impl fmt::Debug for Sessions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sessions")
+            .field("present", &self.id())
+            .field("guards", &*self.guards.count.borrow())
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,445 @@
+//! The client core behind a lock, shared by the session's handles and the driver that owns the links.
+//!
+//! A handle calls the core directly, so a command takes its sequence during the call. It then wakes the
+//! driver, which carries out the outputs. The driver supplies the clock, and this module decides when to read
+//! it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use atomix_protocol::client::Consistency;
+use atomix_protocol::{InstanceId, LocalTime, Sequence, SessionId};
+use bytes::Bytes;
+use tokio::sync::{Notify, oneshot, watch};
+
+use crate::client::completion::Completion;
+use crate::client::core::{Core, Input, Output};
+use crate::client::outcome::{NotDone, Outcome, SessionError};
+use crate::client::session::{EventSink, Session, SessionEnd, SessionState, Subscription};
+
+/// A monotonic clock that counts the time during which the machine is suspended.
+#[async_trait]
+pub trait Clock: Send + Sync + 'static {
+    /// Returns the current reading.
+    fn now(&self) -> LocalTime;
+
+    /// Waits until the clock has reached `deadline`.
+    async fn sleep_until(&self, deadline: LocalTime);
+}
+
+type Completer = oneshot::Sender<Result<Outcome, SessionError>>;
+
+/// Event sinks by instance, each with a number.
+type Sinks = BTreeMap<InstanceId, Vec<(u64, EventSink)>>;
+
+/// The client core, shared by the driver and the session's handles.
+pub struct SharedCore {
+    inner: Mutex<Inner>,
+    wake: Notify,
+    states: watch::Sender<SessionState>,
+    opened: watch::Sender<Option<SessionId>>,
+    clock: Arc<dyn Clock>,
+    operation_timeout: Option<Duration>,
+    command_bytes: usize,
+}
+
+/// Invariant: the completers are those of the commands and queries that the core has accepted and not ended.
+struct Inner {
+    core: Core,
+    commands: BTreeMap<Sequence, Completer>,
+    queries: BTreeMap<u64, Completer>,
+    sinks: Sinks,
+    /// The last number of a sink.
+    last_sink: u64,
+    /// Whether the driver has stopped.
+    driver_stopped: bool,
+    /// The latest reason why a server could not be used.
+    last_failure: String,
+}
+
+/// When the driver must take its next turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Due {
+    /// Reading of the clock at the end of the last turn.
+    pub now: LocalTime,
+    /// Deadline of the next turn. `None` if only a link or a handle can wake the driver.
+    pub at: Option<LocalTime>,
+}
+
+impl SharedCore {
+    /// Wraps a new core. Commands and queries of its handles end after `operation_timeout`.
+    pub fn new(core: Core, clock: Arc<dyn Clock>, operation_timeout: Option<Duration>) -> Arc<Self> {
+        let states = watch::Sender::new(core.state());
+        let command_bytes = core.command_bytes();
+        let inner = Inner {
+            core,
+            commands: BTreeMap::new(),
+            queries: BTreeMap::new(),
+            sinks: Sinks::new(),
+            last_sink: 0,
+            driver_stopped: false,
+            last_failure: "no server has answered".into(),
+        };
+        Arc::new(SharedCore {
+            inner: Mutex::new(inner),
+            wake: Notify::new(),
+            states,
+            opened: watch::Sender::new(None),
+            clock,
+            operation_timeout,
+            command_bytes,
+        })
+    }
+
+    /// Calls `action` with the core.
+    pub fn with<T>(&self, action: impl FnOnce(&mut Core) -> T) -> T {
+        action(&mut self.lock().core)
+    }
+
+    /// Takes one turn of the driver: processes inputs until `next` returns `None`. The caller gives the
+    /// returned outputs to [`SharedCore::complete`].
+    pub fn turn(&self, next: &mut dyn FnMut() -> Option<Input>) -> Vec<Output> {
+        let mut inner = self.lock();
+        // The clock is read before the inputs are taken, because the validity that a keep-alive promises is
+        // counted from this reading.
+        let now = self.clock.now();
+        while let Some(input) = next() {
+            inner.core.step(now, input);
+        }
+        if inner.core.next_deadline().is_some_and(|deadline| deadline <= now) {
+            inner.core.step(now, Input::Tick);
+        }
+        inner.core.drain(now)
+    }
+
+    /// Completes commands and queries, and gives events to their sinks. Returns the outputs that concern
+    /// links.
+    ///
+    /// All of it happens under one lock. Tasks that wake up meanwhile submit their next commands together
+    /// once the lock is free. Otherwise the driver and the tasks would alternate, with a thread switch for
+    /// each command.
+    pub fn complete(&self, outputs: Vec<Output>) -> Vec<Output> {
+        // Declared before the lock is taken, so that it is dropped after the lock is free. Dropping a sink
+        // may call the session.
+        let mut panicked = Vec::new();
+        let mut inner = self.lock();
+        let mut rest = Vec::new();
+        for output in outputs {
+            match output {
+                Output::Completed(sequence, result) => {
+                    if let Some(completer) = inner.commands.remove(&sequence) {
+                        let _ = completer.send(result);
+                    }
+                }
+                Output::Answered(query, result) => {
+                    if let Some(completer) = inner.queries.remove(&query) {
+                        let _ = completer.send(result);
+                    }
+                }
+                Output::Event { instance, index, body } => {
+                    // An instance has no sink after its handle was dropped.
+                    let Some(sinks) = inner.sinks.get_mut(&instance) else { continue };
+                    // A sink may run the program's `Deserialize`. A panic there ends that sink's stream, and
+                    // not the session.
+                    let panics = |(_, sink): &mut (u64, EventSink)| {
+                        catch_unwind(AssertUnwindSafe(|| sink(index, &body))).is_err()
+                    };
+                    panicked.extend(sinks.extract_if(.., panics));
+                }
+                // Reported without the lock, because a task that waits for a state may call the session while
+                // it holds the lock of that state.
+                Output::Opened(session) => {
+                    drop(inner);
+                    self.opened.send_replace(Some(session));
+                    inner = self.lock();
+                }
+                Output::State(state) => {
+                    drop(inner);
+                    self.states.send_replace(state);
+                    inner = self.lock();
+                }
+                Output::Refused(why) => inner.last_failure = why,
+                of_links => rest.push(of_links),
+            }
+        }
+        rest
+    }
+
+    /// Returns when the next turn is due. `None` after the session has ended.
+    pub fn due(&self) -> Option<Due> {
+        let mut inner = self.lock();
+        if !inner.core.state().is_final() {
+            return Some(Due { now: self.clock.now(), at: inner.core.next_deadline() });
+        }
+        // The sinks are dropped without the lock, because dropping one may call the session.
+        let sinks = std::mem::take(&mut inner.sinks);
+        drop(inner);
+        drop(sinks);
+        None
+    }
+
+    /// Returns the time on the session's clock.
+    pub fn now(&self) -> LocalTime {
+        self.clock.now()
+    }
+
+    /// Waits until a handle has submitted something since the last turn.
+    pub async fn woken(&self) {
+        self.wake.notified().await;
+    }
+
+    /// Returns a receiver of the session's id, which is `None` until the session is open.
+    pub fn opened(&self) -> watch::Receiver<Option<SessionId>> {
+        self.opened.subscribe()
+    }
+
+    /// Returns a receiver of the session's state, as its handles see it.
+    pub fn states(&self) -> watch::Receiver<SessionState> {
+        self.states.subscribe()
+    }
+
+    /// Returns the latest reason why a server could not be used.
+    pub fn last_failure(&self) -> String {
+        self.lock().last_failure.clone()
+    }
+
+    /// Notes why a server could not be used.
+    pub fn note_failure(&self, why: String) {
+        self.lock().last_failure = why;
+    }
+
+    /// Reports that the machine, and its clock, may have stood still for this time. Tasks that wait for a
+    /// deadline read the clock again.
+    pub fn add_missed_time(&self, missed: Duration) {
+        self.lock().core.add_missed_time(missed);
+        self.states.send_modify(|_| ());
+    }
+
+    /// Begins to close the session.
+    pub fn close(&self) {
+        let now = self.clock.now();
+        self.lock().core.close(now);
+        self.wake.notify_one();
+    }
+
+    /// Prepares the last messages when the program exits, the request to close among them.
+    pub fn close_at_once(&self) {
+        let now = self.clock.now();
+        self.lock().core.close_at_once(now);
+    }
+
+    /// Notes that the driver has stopped. Pending commands end as unknown, and no more events arrive.
+    pub fn abandon(&self) {
+        let mut inner = self.lock();
+        inner.driver_stopped = true;
+        let waiting = (std::mem::take(&mut inner.commands), std::mem::take(&mut inner.queries));
+        let sinks = std::mem::take(&mut inner.sinks);
+        drop(inner);
+        drop((waiting, sinks));
+        self.states.send_if_modified(|state| {
+            let ends = !state.is_final();
+            if ends {
+                *state = SessionState::Expired;
+            }
+            ends
+        });
+        self.wake.notify_one();
+    }
+
+    /// Removes a sink. It is dropped without the lock, because dropping it may call the session.
+    fn unsubscribe(&self, instance: InstanceId, number: u64) {
+        let mut inner = self.lock();
+        let Some(sinks) = inner.sinks.get_mut(&instance) else { return };
+        let place = sinks.iter().position(|(of, _)| *of == number);
+        let sink = place.map(|place| sinks.remove(place));
+        if sinks.is_empty() {
+            inner.sinks.remove(&instance);
+        }
+        drop(inner);
+        drop(sink);
+    }
+
+    /// Drops a query that still waits for its turn.
+    fn withdraw(&self, query: u64) {
+        let mut inner = self.lock();
+        if inner.core.cancel_queued(query) {
+            inner.queries.remove(&query);
+            drop(inner);
+            // The next query may have waited only for this one.
+            self.wake.notify_one();
+        }
+    }
+
+    fn deadline(&self, now: LocalTime) -> Option<LocalTime> {
+        self.operation_timeout.map(|timeout| now + timeout)
+    }
+
+    /// Lets `begin` pass a command or a query to the core under the lock, and then wakes the driver.
+    fn request(
+        &self,
+        begin: impl FnOnce(&mut Inner, LocalTime, Completer) -> Result<(), NotDone>,
+    ) -> Completion {
+        let now = self.clock.now();
+        let (completer, completion) = Completion::new();
+        let mut inner = self.lock();
+        let begun =
+            if inner.driver_stopped { Err(NotDone::SessionEnded) } else { begin(&mut inner, now, completer) };
+        drop(inner);
+        if let Err(reason) = begun {
+            return Completion::ready(Err(SessionError::NotDone(reason)));
+        }
+        self.wake.notify_one();
+        completion
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        // A sink that panics leaves no inconsistent state behind.
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for SharedCore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SharedCore").field("state", &*self.states.borrow()).finish_non_exhaustive()
+    }
+}
+
+/// An open session. Dropping the last reference closes it without waiting for the cluster.
+#[derive(Debug)]
+pub struct CoreSession {
+    id: SessionId,
+    shared: Arc<SharedCore>,
+}
+
+impl CoreSession {
+    /// Creates the handle of a session that the core has opened.
+    #[must_use]
+    pub fn new(id: SessionId, shared: Arc<SharedCore>) -> Self {
+        CoreSession { id, shared }
+    }
+
+    /// Returns the core that the session shares with its driver.
+    #[must_use]
+    pub fn shared(&self) -> &SharedCore {
+        &self.shared
+    }
+}
+
+#[async_trait]
+impl Session for CoreSession {
+    fn id(&self) -> SessionId {
+        self.id
+    }
+
+    fn submit(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion {
+        self.shared.request(|inner, now, completer| {
+            let sequence = inner.core.submit(now, command, self.shared.deadline(now))?;
+            // The command leaves with the driver's next turn, which needs the lock. So `numbered` is called
+            // before the command is sent.
+            numbered(sequence);
+            inner.commands.insert(sequence, completer);
+            Ok(())
+        })
+    }
+
+    fn submit_reserved(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion {
+        self.shared.request(|inner, now, completer| {
+            let sequence = inner.core.submit_reserved(now, command, self.shared.deadline(now))?;
+            numbered(sequence);
+            inner.commands.insert(sequence, completer);
+            Ok(())
+        })
+    }
+
+    fn command_bytes(&self) -> usize {
+        self.shared.command_bytes
+    }
+
+    fn submit_detached(&self, command: Bytes) {
+        let now = self.shared.clock.now();
+        // There is no caller to report a refusal to. The end of the session then releases what the command
+        // would have released.
+        let _ = self.shared.lock().core.submit_detached(now, command);
+        self.shared.wake.notify_one();
+    }
+
+    fn query(&self, query: Bytes, consistency: Consistency) -> Completion {
+        let mut queued = None;
+        let completion = self.shared.request(|inner, now, completer| {
+            let number = inner.core.query(now, query, consistency, self.shared.deadline(now))?;
+            inner.queries.insert(number, completer);
+            queued = inner.core.is_queued(number).then_some(number);
+            Ok(())
+        });
+        let Some(number) = queued else { return completion };
+        // Under overload, the queries of callers that have given up must not delay the others.
+        let shared = Arc::downgrade(&self.shared);
+        completion.withdrawn_by(Subscription::new(move || {
+            if let Some(shared) = shared.upgrade() {
+                shared.withdraw(number);
+            }
+        }))
+    }
+
+    fn events(&self, instance: InstanceId, sink: EventSink) -> Subscription {
+        let mut inner = self.shared.lock();
+        if inner.driver_stopped || inner.core.state().is_final() {
+            drop(inner);
+            drop(sink);
+            return Subscription::new(|| ());
+        }
+        inner.last_sink += 1;
+        let number = inner.last_sink;
+        inner.sinks.entry(instance).or_default().push((number, sink));
+        drop(inner);
+        let shared = Arc::downgrade(&self.shared);
+        Subscription::new(move || {
+            if let Some(shared) = Weak::upgrade(&shared) {
+                shared.unsubscribe(instance, number);
+            }
+        })
+    }
+
+    fn state(&self) -> SessionState {
+        // When a session ends, its callers are notified before the state is published. They must not see a
+        // state that is not final.
+        let state = self.shared.with(|core| core.state());
+        if state.is_final() { state } else { *self.shared.states.borrow() }
+    }
+
+    fn states(&self) -> watch::Receiver<SessionState> {
+        self.shared.states()
+    }
+
+    fn end(&self) -> Option<SessionEnd> {
+        // The lock must be free again, because `self.state()` takes it too.
+        let end = self.shared.with(|core| core.end());
+        end.or_else(|| self.state().is_final().then_some(SessionEnd::Expired))
+    }
+
+    fn now(&self) -> LocalTime {
+        self.shared.clock.now()
+    }
+
+    fn valid_until(&self) -> LocalTime {
+        self.shared.lock().core.valid_until()
+    }
+
+    fn settled_at(&self) -> LocalTime {
+        self.shared.lock().core.settled_at()
+    }
+
+    async fn sleep_until(&self, deadline: LocalTime) {
+        self.shared.clock.sleep_until(deadline).await;
+    }
+}
+
+impl Drop for CoreSession {
+    fn drop(&mut self) {
+        self.shared.close();
+    }
+}

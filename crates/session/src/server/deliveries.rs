@@ -1,0 +1,308 @@
+//! The leader's record of the events that were sent and acknowledged. It lasts for one term and is not
+//! replicated.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use atomix_protocol::client::EventHeader;
+use atomix_protocol::session::Acknowledged;
+use atomix_protocol::{Index, Sequence, SessionId, limits};
+use bytes::Bytes;
+
+use crate::server::table::{Backlog, Event, SessionInfo, Table};
+
+/// Most indexes with unacknowledged events on one link. Then the link waits. One is always allowed.
+const EVENTS_IN_FLIGHT: u64 = 256;
+/// Most bytes of unacknowledged events on one link.
+const BYTES_IN_FLIGHT: u64 = 1 << 20;
+/// Large events get room for this many of them instead, up to [`LARGE_BYTES_IN_FLIGHT`]. One at a time, they
+/// would fall behind a writer that has several large values in flight.
+const LARGE_EVENTS_IN_FLIGHT: u64 = 16;
+const LARGE_BYTES_IN_FLIGHT: u64 = 16 << 20;
+/// Acknowledgements are logged when they exceed this part of a session's bound.
+const FOLD_PART: u64 = 4;
+/// Most sessions in one Acknowledge entry.
+const FOLDED: usize = 4_096;
+
+/// Acknowledgements that clients have sent outside the log, and events in flight to them.
+///
+/// The events themselves are in the [`Table`], which each method gets in its current state. Apart from
+/// [`Deliveries::fold`], the time of every method grows only with the logarithm of the number of sessions.
+#[derive(Debug)]
+pub struct Deliveries {
+    /// Most unacknowledged events of a session. A session with more is given up.
+    most: Backlog,
+    /// The sessions that were in contact in this term.
+    sessions: BTreeMap<SessionId, Delivery>,
+    /// Sessions that may have acknowledged events or replies that the log has not trimmed. All sessions with
+    /// such acknowledgements are in it.
+    untrimmed: BTreeSet<SessionId>,
+    /// Those among them that may have acknowledged enough for a log entry.
+    worth_logging: BTreeSet<SessionId>,
+}
+
+/// Record of one session.
+#[derive(Debug, Default)]
+struct Delivery {
+    /// Index of the last event acknowledged. The session has had an event at this index.
+    acknowledged: Index,
+    /// Lowest sequence without a reply, as reported by the client. At most one above the last sequence
+    /// applied.
+    lowest_unanswered: Sequence,
+    link: Option<Link>,
+}
+
+/// Events sent on the link of a session.
+#[derive(Clone, Copy, Debug)]
+struct Link {
+    /// The last event sent, or the last one that the client had when it attached.
+    sent: Index,
+    /// Index applied when the link was attached. Earlier events may have been sent on another link before.
+    since: Index,
+}
+
+/// The events of one index in the form of a frame.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EventFrame {
+    /// Header of the frame.
+    pub header: EventHeader,
+    /// The bodies, one after the other.
+    pub bodies: Bytes,
+    /// Whether the events were published before this link was attached, and so may be a repetition.
+    pub again: bool,
+}
+
+impl Deliveries {
+    /// Creates an empty record, as on a server that is not the leader. A session with more than `most`
+    /// unacknowledged events is [`overflowing`](Self::overflowing).
+    #[must_use]
+    pub fn new(most: Backlog) -> Self {
+        Deliveries {
+            most,
+            sessions: BTreeMap::new(),
+            untrimmed: BTreeSet::new(),
+            worth_logging: BTreeSet::new(),
+        }
+    }
+
+    /// Clears the record, because this server is no longer the leader.
+    pub fn deposed(&mut self) {
+        *self = Deliveries::new(self.most);
+    }
+
+    /// Notes that a session has a link and that its client has the events up to `last_event`. Later events
+    /// are sent on the link. Returns whether this acknowledges further events.
+    pub fn attached(&mut self, table: &Table, session: SessionId, last_event: Index) -> bool {
+        let Some(info) = table.session(session) else {
+            return false;
+        };
+        let news = self.acknowledged(table, session, last_event, None);
+        let delivery = self.sessions.entry(session).or_default();
+        // A client can't have an event that was never published. It then gets all events that it has not
+        // acknowledged.
+        let sent = if last_event <= info.event_index { last_event } else { delivery.acknowledged };
+        delivery.link = Some(Link { sent, since: table.applied().0 });
+        news
+    }
+
+    /// Notes that a session has no link.
+    pub fn detached(&mut self, session: SessionId) {
+        if let Some(delivery) = self.sessions.get_mut(&session) {
+            delivery.link = None;
+        }
+    }
+
+    /// Drops a session that an applied entry has ended.
+    pub fn ended(&mut self, session: SessionId) {
+        self.sessions.remove(&session);
+        self.untrimmed.remove(&session);
+        self.worth_logging.remove(&session);
+    }
+
+    /// Notes an acknowledgement outside the log: the events through `event` and, if given, the replies below
+    /// `lowest_unanswered`. Values that are impossible by the table are ignored. Returns whether this
+    /// acknowledges further events.
+    pub fn acknowledged(
+        &mut self,
+        table: &Table,
+        session: SessionId,
+        event: Index,
+        lowest_unanswered: Option<Sequence>,
+    ) -> bool {
+        let Some(info) = table.session(session) else {
+            return false;
+        };
+        let delivery = self.sessions.entry(session).or_default();
+        let lowest = lowest_unanswered.unwrap_or_default().min(info.last_sequence.next());
+        delivery.lowest_unanswered = delivery.lowest_unanswered.max(lowest);
+        let news = event > delivery.acknowledged && event <= info.event_index;
+        if news {
+            delivery.acknowledged = event;
+        }
+        let untrimmed = untrimmed(table, session, delivery.acknowledged);
+        if untrimmed.events > 0 || delivery.has_replies(&info) {
+            self.untrimmed.insert(session);
+        }
+        if is_worth_logging(untrimmed, self.most) {
+            self.worth_logging.insert(session);
+        }
+        news
+    }
+
+    /// Returns the last event that a session has acknowledged outside the log in this term; zero if there is
+    /// none.
+    #[must_use]
+    pub fn last_acknowledged(&self, session: SessionId) -> Index {
+        self.sessions.get(&session).map_or(Index::ZERO, |delivery| delivery.acknowledged)
+    }
+
+    /// Takes the events to send on a session's link now, in order. It returns all events through `at_least`,
+    /// because a reply that requires them follows. Further events are limited by the bytes and events in
+    /// flight. The next acknowledgement makes room for more.
+    pub fn send(&mut self, table: &Table, session: SessionId, at_least: Index) -> Vec<EventFrame> {
+        let Some(delivery) = self.sessions.get_mut(&session) else {
+            return Vec::new();
+        };
+        let Some(link) = &mut delivery.link else {
+            return Vec::new();
+        };
+        let mut events = table.events(session, link.sent).peekable();
+        if events.peek().is_none() {
+            return Vec::new();
+        }
+        let left = table.backlog(session, delivery.acknowledged);
+        let unsent = table.backlog(session, link.sent);
+        let mut in_flight = Backlog {
+            events: left.events.saturating_sub(unsent.events),
+            bytes: left.bytes.saturating_sub(unsent.bytes),
+        };
+        let mut frames = Vec::new();
+        for (index, event) in events {
+            let room = (LARGE_EVENTS_IN_FLIGHT * event.size()).clamp(BYTES_IN_FLIGHT, LARGE_BYTES_IN_FLIGHT);
+            let full = in_flight.events >= EVENTS_IN_FLIGHT || in_flight.bytes >= room;
+            if full && index > at_least {
+                break;
+            }
+            in_flight.events += 1;
+            in_flight.bytes += event.size();
+            link.sent = index;
+            frames.push(EventFrame::of(index, event, index <= link.since));
+        }
+        frames
+    }
+
+    /// Returns whether a session has too many unacknowledged events and has not been given up yet.
+    #[must_use]
+    pub fn overflowing(&self, table: &Table, session: SessionId) -> bool {
+        let (backlog, most) = match self.sessions.get(&session) {
+            Some(delivery) => (table.backlog(session, delivery.acknowledged), self.most),
+            // The client may have sent acknowledgements to an earlier leader that did not log them. So the
+            // bound is half as large again.
+            None => {
+                let Backlog { events, bytes } = self.most;
+                let most = Backlog { events: events + events / 2, bytes: bytes + bytes / 2 };
+                (table.backlog(session, Index::ZERO), most)
+            }
+        };
+        backlog.events > most.events || backlog.bytes > most.bytes
+    }
+
+    /// Returns whether a session has acknowledged enough outside the log for an Acknowledge entry.
+    pub fn wants_fold(&mut self, table: &Table) -> bool {
+        while let Some(session) = self.worth_logging.first().copied() {
+            if is_worth_logging(untrimmed(table, session, self.last_acknowledged(session)), self.most) {
+                return true;
+            }
+            self.worth_logging.remove(&session);
+        }
+        false
+    }
+
+    /// Returns the contents of an Acknowledge entry: a bounded number of sessions, beginning with those that
+    /// have acknowledged most.
+    pub fn fold(&mut self, table: &Table) -> Vec<Acknowledged> {
+        let mut list = Vec::new();
+        let mut done = Vec::new();
+        let rest = self.untrimmed.iter().filter(|session| !self.worth_logging.contains(session));
+        for session in self.worth_logging.iter().chain(rest) {
+            if list.len() >= FOLDED {
+                break;
+            }
+            match self.sessions.get(session).and_then(|delivery| delivery.to_trim(table, *session)) {
+                Some(acknowledged) => list.push(acknowledged),
+                None => done.push(*session),
+            }
+        }
+        for session in done {
+            self.untrimmed.remove(&session);
+            self.worth_logging.remove(&session);
+        }
+        list
+    }
+
+    /// Returns whether the reply of an index must wait, because a client has not acknowledged the events of
+    /// that index.
+    #[must_use]
+    pub fn is_held(&self, table: &Table, index: Index) -> bool {
+        self.holding(table, index).next().is_some()
+    }
+
+    /// Returns the sessions whose acknowledgement the reply of an index waits for.
+    pub fn holding<'a>(&'a self, table: &'a Table, index: Index) -> impl Iterator<Item = SessionId> + 'a {
+        table.awaited(index).filter(move |session| self.last_acknowledged(*session) < index)
+    }
+
+    /// Returns the first event that a session must acknowledge at once and has not. Until it does, its
+    /// keep-alives don't extend its life.
+    #[must_use]
+    pub fn first_atomic(&self, table: &Table, session: SessionId) -> Option<Index> {
+        table.first_atomic(session, self.last_acknowledged(session))
+    }
+}
+
+impl Delivery {
+    /// Returns whether the table keeps replies that the client already has.
+    fn has_replies(&self, info: &SessionInfo) -> bool {
+        let kept_from = info.last_sequence.next().since(Sequence(info.replies as u64));
+        info.replies > 0 && self.lowest_unanswered.0 > kept_from
+    }
+
+    fn to_trim(&self, table: &Table, session: SessionId) -> Option<Acknowledged> {
+        let info = table.session(session)?;
+        let any = untrimmed(table, session, self.acknowledged).events > 0 || self.has_replies(&info);
+        let event = self.acknowledged;
+        let lowest_unanswered = self.lowest_unanswered;
+        any.then_some(Acknowledged { session, event, lowest_unanswered })
+    }
+}
+
+impl EventFrame {
+    fn of(index: Index, event: &Event, again: bool) -> Self {
+        let length = |body: &Bytes| u32::try_from(body.len()).expect("events fit into frames");
+        let header = EventHeader {
+            index,
+            previous: event.previous,
+            atomic: event.atomic,
+            bodies: event.bodies.iter().map(length).collect(),
+            parts: event.parts.clone(),
+        };
+        let bodies = match &event.bodies[..] {
+            [body] => body.clone(),
+            bodies => bodies.concat().into(),
+        };
+        EventFrame { header, bodies, again }
+    }
+}
+
+/// Returns the events in a session's outbox that are acknowledged but not trimmed.
+fn untrimmed(table: &Table, session: SessionId, acknowledged: Index) -> Backlog {
+    let all = table.backlog(session, Index::ZERO);
+    let left = table.backlog(session, acknowledged);
+    Backlog { events: all.events - left.events, bytes: all.bytes - left.bytes }
+}
+
+fn is_worth_logging(untrimmed: Backlog, most: Backlog) -> bool {
+    // The room for events that clients may miss does not grow with the bound, and untrimmed events take from
+    // it.
+    untrimmed.events > most.events.min(limits::OUTBOX_EVENTS) / FOLD_PART
+        || untrimmed.bytes > most.bytes.min(limits::OUTBOX_BYTES) / FOLD_PART
+}

@@ -1,0 +1,31 @@
+//! The part of a state machine that servers compare with each other.
+
+use atomix_protocol::trace::{Stop, Trace};
+use atomix_protocol::{ClusterTime, Index, ResourceId};
+
+use crate::server::state_machine::Context;
+
+/// Resources whose code comes from the user's program, so that their copies may differ between servers by
+/// mistake.
+pub trait Traced {
+    /// Takes the hashes made since the last call. Also returns whether more will follow without a further
+    /// entry.
+    fn take_traces(&mut self, time: ClusterTime) -> (Vec<Trace>, bool);
+
+    /// Returns the path of a resource.
+    fn path_of(&self, resource: ResourceId) -> Option<String>;
+
+    /// Stops a resource. Its clients get the reason from then on.
+    fn stop(&mut self, cx: &Context<'_>, stop: &Stop);
+
+    /// Returns resources whose code has panicked and whose stop is not in the log yet. The caller sets the
+    /// term of each [`Stop`].
+    fn unlogged_stops(&self) -> Vec<Stop>;
+
+    /// Returns the index of the last entry at which the code of a still stopped resource panicked. A snapshot
+    /// through that entry is due, because a later version of the program must not apply it again.
+    fn last_panic(&self) -> Index;
+
+    /// Returns whether this state has applied operations to a resource that the other servers had stopped.
+    fn is_wrong(&self) -> bool;
+}

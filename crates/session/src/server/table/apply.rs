@@ -1,0 +1,215 @@
+//! Applies log entries to the table and the state machine.
+
+use atomix_protocol::client::{EndReason, ReplyOutcome};
+use atomix_protocol::session::{CommandHeader, Open, SessionEntry};
+use atomix_protocol::{Entry, EntryKind, Sequence, SessionId, Term};
+use bytes::Bytes;
+
+use super::record::{KeptReply, Place, Record};
+use super::{Effect, State, Table};
+use crate::server::levels::LEADERSHIPS;
+use crate::server::state_machine::{Context, Slice, StateMachine};
+
+impl Table {
+    /// Applies an entry of any kind. First it fires the timers that are due, then it continues a pending
+    /// clean-up, then it applies the entry itself. An entry whose payload does not decode has no effect, on
+    /// all replicas alike.
+    ///
+    /// # Panics
+    /// If the entry does not follow the last one applied. Then consensus or its caller has an error.
+    pub fn apply(&mut self, entry: &Entry, machine: &mut dyn StateMachine) -> Vec<Effect> {
+        assert_eq!(
+            entry.id.index,
+            self.state.index.next(),
+            "entries must be applied once, in order: term {} index {} is not the next one",
+            entry.id.term,
+            entry.id.index,
+        );
+        self.state.index = entry.id.index;
+        self.state.time = self.state.time.max(entry.time);
+        self.fire_timers(machine);
+        self.continue_clean_up(machine);
+        if self.state.levels.of(LEADERSHIPS) > 0 {
+            self.state.leaderships.note(entry);
+        }
+        let mut effects = Vec::new();
+        if entry.kind == EntryKind::Session
+            && let Ok(decoded) = SessionEntry::decode(&entry.payload)
+        {
+            self.apply_decoded(entry.id.term, decoded, machine, &mut effects);
+        }
+        self.fill_outboxes(false, &mut effects);
+        effects
+    }
+
+    fn apply_decoded(
+        &mut self,
+        term: Term,
+        entry: SessionEntry,
+        machine: &mut dyn StateMachine,
+        effects: &mut Vec<Effect>,
+    ) {
+        match entry {
+            SessionEntry::Open(open) => self.apply_open(open, machine, effects),
+            SessionEntry::Command(header, body) => self.apply_command(&header, Some(&body), machine, effects),
+            SessionEntry::Skip(header) => self.apply_command(&header, None, machine, effects),
+            SessionEntry::Close(close) => {
+                let ended = self.end(close.session, EndReason::Closed, machine);
+                effects.push(ended.unwrap_or(unknown(close.session)));
+            }
+            // The decision belongs to another term, so the entry has no effect.
+            SessionEntry::Expire(expire) if expire.decided_in != term => {}
+            SessionEntry::Expire(expire) => {
+                effects.extend(self.end(expire.session, EndReason::Expired, machine));
+            }
+            SessionEntry::Time => {}
+            SessionEntry::Acknowledge(list) => self.apply_acknowledge(&list, effects),
+            SessionEntry::Overflow(overflow) => self.apply_overflow(term, overflow, effects),
+            SessionEntry::RaiseLevel(raise) => {
+                if raise.decided_in == term {
+                    self.state.levels.raise(raise.kind, raise.level);
+                }
+            }
+            SessionEntry::Stop(stop) => {
+                if let Some(traced) = machine.traced().filter(|_| stop.decided_in == term) {
+                    traced.stop(&self.context(None, Sequence::ZERO), &stop);
+                }
+            }
+        }
+    }
+
+    /// Fires only timers that were pending before. Otherwise timers that set further due ones could stop the
+    /// log for ever.
+    fn fire_timers(&mut self, machine: &mut dyn StateMachine) {
+        for timer in self.state.timers.due(self.state.time) {
+            // An earlier timer may have cancelled this one.
+            if self.state.timers.cancel(timer) {
+                machine.timer_fired(&mut self.context(None, Sequence::ZERO), timer);
+            }
+        }
+    }
+
+    fn continue_clean_up(&mut self, machine: &mut dyn StateMachine) {
+        if let Some((ended_at, session)) = self.state.cleaning.get_min().copied()
+            && machine.session_ended(&mut self.context(None, Sequence::ZERO), session) == Slice::Done
+        {
+            self.state.cleaning.remove(&ended_at);
+        }
+    }
+
+    /// Opens a session. A retry of the same attempt finds the session open. Another attempt of the same
+    /// client replaces its session.
+    fn apply_open(&mut self, open: Open, machine: &mut dyn StateMachine, effects: &mut Vec<Effect>) {
+        let client = open.client;
+        let attempt = open.attempt;
+        let mut predecessor = None;
+        if let Some((session, record)) = self.state.session_of(client) {
+            if record.attempt == attempt && record.key == open.key {
+                let timeout = record.timeout();
+                effects.push(Effect::Opened { session, client, attempt, timeout, new: false });
+                return;
+            }
+            if record.predecessor == Some(attempt) {
+                effects.push(Effect::OpenRefused { client, attempt });
+                return;
+            }
+            predecessor = Some(record.attempt);
+            effects.extend(self.end(session, EndReason::TakenOver, machine));
+        } else if self.state.sessions.len() >= self.limits.sessions {
+            effects.push(Effect::OpenRefused { client, attempt });
+            return;
+        }
+        let session = SessionId(self.state.index.0);
+        let record = Record::new(open, predecessor);
+        effects.push(Effect::Opened { session, client, attempt, timeout: record.timeout(), new: true });
+        self.state.by_client.insert(client, session);
+        self.state.sessions.insert(session, record);
+    }
+
+    /// Applies a command if it is the next in its session. A skip has no body: it consumes its sequence and
+    /// has no other effect.
+    fn apply_command(
+        &mut self,
+        header: &CommandHeader,
+        body: Option<&Bytes>,
+        machine: &mut dyn StateMachine,
+        effects: &mut Vec<Effect>,
+    ) {
+        let session = header.session;
+        self.state.acknowledge(session, header.acknowledged_event, header.lowest_unanswered);
+        let Some(record) = self.state.sessions.get(&session) else {
+            effects.push(unknown(session));
+            return;
+        };
+        match record.place(header.sequence, self.limits.window) {
+            Place::Consumed => {
+                let (header, body, atomic) = record.answer(header.sequence);
+                effects.push(Effect::Reply { session, header, body, kept: true, atomic });
+                return;
+            }
+            Place::Beyond => {
+                effects.push(Effect::Gap { session, expected: record.last_sequence.next() });
+                return;
+            }
+            Place::Next => {}
+        }
+        // Timers and clean-ups of this entry may have requested confirmations too. They have no reply, so
+        // their requests are dropped.
+        (self.published.atomic, self.published.holds_reply) = (false, false);
+        let (outcome, reply) = match body {
+            Some(body) => {
+                let reply = machine.apply(&mut self.context(Some(session), header.sequence), body);
+                (ReplyOutcome::Applied, reply)
+            }
+            None => (ReplyOutcome::Skipped, Bytes::new()),
+        };
+        // The events come before the reply, because the reply names the session's last event.
+        let atomic = self.published.atomic;
+        let holds_reply = self.published.holds_reply;
+        let is_held = self.fill_outboxes(atomic, effects) && holds_reply;
+        effects.push(self.keep(session, header.sequence, outcome, reply, is_held));
+    }
+
+    fn keep(
+        &mut self,
+        session: SessionId,
+        sequence: Sequence,
+        outcome: ReplyOutcome,
+        body: Bytes,
+        atomic: bool,
+    ) -> Effect {
+        let index = self.state.index;
+        let record = self.state.sessions.get_mut(&session).expect("a command does not end its own session");
+        let event_index = record.outbox.last();
+        let reply = KeptReply { index, event_index, outcome, atomic, body: body.clone() };
+        let header = record.header(sequence, &reply);
+        record.keep(sequence, reply);
+        Effect::Reply { session, header, body, kept: false, atomic }
+    }
+
+    /// Ends a session at once, and runs the first step of its clean-up.
+    fn end(
+        &mut self,
+        session: SessionId,
+        reason: EndReason,
+        machine: &mut dyn StateMachine,
+    ) -> Option<Effect> {
+        self.state.remove(session)?;
+        let mut context = self.context(None, Sequence::ZERO).closing(reason == EndReason::Closed);
+        if machine.session_ended(&mut context, session) == Slice::More {
+            self.state.cleaning.insert(self.state.index, session);
+        }
+        Some(Effect::Ended { session, reason, new: true })
+    }
+
+    fn context(&mut self, session: Option<SessionId>, sequence: Sequence) -> Context<'_> {
+        let State { index, time, levels, timers, sessions, .. } = &mut self.state;
+        Context::new(*index, *time, session, sequence, levels, timers, &mut self.published)
+            .with_outboxes(sessions)
+    }
+}
+
+/// Returns the effect for a session that is not open. The table does not keep the reason why a session ended.
+fn unknown(session: SessionId) -> Effect {
+    Effect::Ended { session, reason: EndReason::Unknown, new: false }
+}

@@ -1,0 +1,172 @@
+//! Puts published events into the outboxes, and removes acknowledged ones.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use atomix_protocol::session::{Acknowledged, Overflow};
+use atomix_protocol::{Index, Sequence, SessionId, Term};
+use bytes::Bytes;
+use imbl::OrdMap;
+
+use super::outbox::Draft;
+use super::record::Record;
+use super::{Backlog, Effect, Event, State, Table};
+use crate::server::levels::EVENT_ROOM;
+use crate::server::state_machine::{Outboxes, Publication};
+
+impl Table {
+    /// Returns the events of a session after an index, in order, as far as the log has not trimmed them.
+    pub fn events(&self, session: SessionId, after: Index) -> impl Iterator<Item = (Index, &Event)> + '_ {
+        let record = self.state.sessions.get(&session);
+        record.into_iter().flat_map(move |record| record.outbox.behind(after))
+    }
+
+    /// Returns the amount of events in a session's outbox after an index. The time does not depend on that
+    /// amount.
+    #[must_use]
+    pub fn backlog(&self, session: SessionId, after: Index) -> Backlog {
+        let record = self.state.sessions.get(&session);
+        record.map_or_else(Backlog::default, |record| record.outbox.backlog(after))
+    }
+
+    /// Returns the sessions that have not acknowledged the events of an index, according to the log, in
+    /// ascending order. Only events for which a reply or query waits are considered.
+    pub fn awaited(&self, index: Index) -> impl Iterator<Item = SessionId> + '_ {
+        let range = (index, SessionId(0))..=(index, SessionId(u64::MAX));
+        self.state.awaited.range(range).map(|(_, session)| *session)
+    }
+
+    /// Returns the first event after `after` in a session's outbox that the client must acknowledge at once.
+    #[must_use]
+    pub fn first_atomic(&self, session: SessionId, after: Index) -> Option<Index> {
+        self.state.sessions.get(&session)?.outbox.first_atomic(after)
+    }
+
+    /// Returns the sessions whose contacts don't count according to the log, in ascending order. They were
+    /// given up, or have not acknowledged an urgent event. A new leader begins with this list.
+    pub fn withheld(&self) -> impl Iterator<Item = SessionId> + '_ {
+        let withheld = self
+            .state
+            .sessions
+            .iter()
+            .filter(|(_, record)| record.given_up || record.outbox.first_atomic(Index::ZERO).is_some());
+        withheld.map(|(session, _)| *session)
+    }
+
+    /// Puts the events of this entry into the outboxes. Each session gets them as one event, in order of
+    /// publishing, with each distinct body once. Returns whether any session got one.
+    pub(super) fn fill_outboxes(&mut self, atomic: bool, effects: &mut Vec<Effect>) -> bool {
+        let published = mem::take(&mut self.published);
+        let mut any = false;
+        for (session, draft) in self.state.draft(published.events) {
+            if !draft.fits() {
+                self.state.give_up(session, effects);
+                continue;
+            }
+            any = true;
+            let index = self.state.index;
+            if atomic {
+                self.state.awaited.insert((index, session));
+            }
+            let record = self.state.sessions.get_mut(&session).expect("drafts are for open sessions");
+            record.outbox.push(index, atomic, draft);
+            effects.push(Effect::Published { session, atomic });
+        }
+        any
+    }
+
+    pub(super) fn apply_acknowledge(&mut self, list: &[Acknowledged], effects: &mut Vec<Effect>) {
+        let trimmed = list.iter().filter(|acknowledged| {
+            self.state.acknowledge(acknowledged.session, acknowledged.event, acknowledged.lowest_unanswered)
+        });
+        let sessions = trimmed.count() as u64;
+        if sessions > 0 {
+            effects.push(Effect::Trimmed { sessions });
+        }
+    }
+
+    /// Gives up a session whose outbox is full, if the leader of this term has decided so.
+    pub(super) fn apply_overflow(&mut self, term: Term, overflow: Overflow, effects: &mut Vec<Effect>) {
+        if overflow.decided_in == term && self.state.takes_events(overflow.session) {
+            self.state.give_up(overflow.session, effects);
+        }
+    }
+}
+
+impl Outboxes for OrdMap<SessionId, Record> {
+    fn backlog(&self, session: SessionId) -> Backlog {
+        self.get(&session).map_or_else(Backlog::default, |record| record.outbox.backlog(Index::ZERO))
+    }
+}
+
+impl State {
+    fn takes_events(&self, session: SessionId) -> bool {
+        self.sessions.get(&session).is_some_and(|record| !record.given_up)
+    }
+
+    /// Groups the published events by session. Each distinct body is copied once for all sessions. The
+    /// originals may be slices that keep whole commands in memory.
+    fn draft(&self, events: Vec<Publication>) -> BTreeMap<SessionId, Draft> {
+        let mut drafts: BTreeMap<SessionId, Draft> = BTreeMap::new();
+        let mut numbers: BTreeMap<Bytes, u32> = BTreeMap::new();
+        let has_more_room = !events.is_empty() && self.levels.of(EVENT_ROOM) > 0;
+        for Publication { to, body } in events {
+            let mut shared = None;
+            for (session, instance) in to {
+                if !self.takes_events(session) {
+                    continue;
+                }
+                let (body, number) = shared.get_or_insert_with(|| number(&mut numbers, &body));
+                drafts
+                    .entry(session)
+                    .or_insert_with(|| Draft::new(has_more_room))
+                    .add(instance, *number, body);
+            }
+        }
+        drafts
+    }
+
+    /// Drops the replies and events that a client has acknowledged. Returns whether there were any.
+    pub(super) fn acknowledge(
+        &mut self,
+        session: SessionId,
+        event: Index,
+        lowest_unanswered: Sequence,
+    ) -> bool {
+        let Some(record) = self.sessions.get_mut(&session) else {
+            return false;
+        };
+        let replies = record.trim(lowest_unanswered);
+        let (events, atomic) = record.outbox.trim(event);
+        self.stop_awaiting(session, &atomic);
+        replies || events
+    }
+
+    /// Drops the events of a session. It gets no more.
+    fn give_up(&mut self, session: SessionId, effects: &mut Vec<Effect>) {
+        let Some(record) = self.sessions.get_mut(&session) else {
+            return;
+        };
+        record.given_up = true;
+        let (_, atomic) = record.outbox.trim(record.outbox.last());
+        self.stop_awaiting(session, &atomic);
+        effects.push(Effect::GivenUp { session });
+    }
+
+    /// Stops waiting for a session's acknowledgements of these indexes.
+    pub(super) fn stop_awaiting(&mut self, session: SessionId, atomic: &[Index]) {
+        for index in atomic {
+            self.awaited.remove(&(*index, session));
+        }
+    }
+}
+
+fn number(numbers: &mut BTreeMap<Bytes, u32>, body: &Bytes) -> (Bytes, u32) {
+    if let Some((known, number)) = numbers.get_key_value(body) {
+        return (known.clone(), *number);
+    }
+    let own = Bytes::copy_from_slice(body);
+    let number = u32::try_from(numbers.len()).expect("fewer bodies than bytes");
+    numbers.insert(own.clone(), number);
+    (own, number)
+}

@@ -1,0 +1,420 @@
+//! Format of snapshots of the table and the state machine.
+//!
+//! A snapshot is a list of parts, each `name length u8 | name | version u16 LE | length u64 LE | bytes`:
+//!
+//! | part | version | bytes |
+//! |---|---|---|
+//! | `sessions` | 2 | a [`Head`], then the [`BodyImage`]s and [`SessionImage`]s that it counts, each in ascending order; postcard |
+//! | `leaderships` | 1 | a list of [`Leadership`]s in ascending order; postcard. Left out if it is empty |
+//! | `machine` | 1 | the state machine's snapshot, up to the trailer |
+//!
+//! The state machine writes its state as a stream, so its length is not known before. The length of the last
+//! part is therefore [`TO_THE_TRAILER`], and the snapshot ends with the true length as `u64 LE`.
+//!
+//! Equal states give equal bytes. An event body that several outboxes share is written once, and is shared
+//! again after it was read.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use atomix_protocol::client::Leadership;
+use atomix_protocol::{ClusterTime, Index, InstanceId, Sequence, SessionId, codec};
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::leaderships::Leaderships;
+use super::outbox::{Draft, Outbox, Stored};
+use super::record::{KeptReply, Record};
+use super::{State, Table};
+use crate::server::levels::KindLevel;
+use crate::server::state_machine::{RestoreError, SnapshotSource, StateMachine};
+use crate::server::timers::Timers;
+
+const SESSIONS: (&str, u16) = ("sessions", 2);
+const LEADERSHIPS: (&str, u16) = ("leaderships", 1);
+const MACHINE: (&str, u16) = ("machine", 1);
+/// Length of the last part, which ends where the trailer begins.
+const TO_THE_TRAILER: u64 = u64::MAX;
+
+/// Begins the part `sessions`.
+#[derive(Serialize, Deserialize)]
+struct Head {
+    index: Index,
+    time: ClusterTime,
+    timers: Timers,
+    levels: Vec<(String, u16)>,
+    cleaning: Vec<(Index, SessionId)>,
+    bodies: u64,
+    sessions: u64,
+}
+
+/// A body of events.
+#[derive(Serialize, Deserialize)]
+struct BodyImage {
+    /// Index at which it was published.
+    index: Index,
+    /// Its number among the bodies of that index.
+    number: u32,
+    body: Bytes,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SessionImage {
+    session: SessionId,
+    /// The record without its outbox and its replies.
+    record: Record,
+    /// Index of the last event that was removed from the outbox.
+    trimmed: Index,
+    /// The later events.
+    events: Vec<EventImage>,
+    /// Replies of the latest sequences, through `last_sequence`.
+    replies: Vec<KeptReply>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct EventImage {
+    index: Index,
+    atomic: bool,
+    /// Numbers of the bodies.
+    bodies: Vec<u32>,
+    parts: Vec<(InstanceId, u32)>,
+}
+
+/// The bodies of a snapshot, and whether an event uses each.
+type Bodies = BTreeMap<(Index, u32), (Bytes, bool)>;
+
+/// Sessions that were read from a snapshot and are not in use yet.
+#[derive(Debug)]
+pub struct Restored(State);
+
+impl Restored {
+    /// Reads a whole snapshot: returns the sessions, and restores the state machine's part into `machine`.
+    ///
+    /// # Errors
+    /// If the bytes are not a valid snapshot. The state of `machine` is then unspecified.
+    pub fn read(snapshot: &Bytes, machine: &mut dyn StateMachine) -> Result<Self, RestoreError> {
+        let mut rest = snapshot.clone();
+        let sessions = take_part(&mut rest, SESSIONS)?;
+        let (name, _) = LEADERSHIPS;
+        let has_leaderships = rest.get(1..).is_some_and(|rest| rest.starts_with(name.as_bytes()));
+        let leaderships = if has_leaderships { Some(take_part(&mut rest, LEADERSHIPS)?) } else { None };
+        let of_machine = last_part(rest)?;
+
+        let mut state = State::read(sessions)?;
+        if let Some(bytes) = leaderships {
+            state.leaderships = codec::from_bytes::<Vec<Leadership>>(&bytes)
+                .ok()
+                .and_then(|list| Leaderships::read(list, state.index))
+                .ok_or_else(|| malformed("the list of leaderships is malformed"))?;
+        }
+        machine.restore(of_machine)?;
+        Ok(Restored(state))
+    }
+}
+
+struct Source {
+    state: State,
+    machine: Box<dyn SnapshotSource>,
+}
+
+impl Table {
+    /// Returns a snapshot of the table and the state machine.
+    #[must_use]
+    pub fn snapshot(&self, machine: &dyn StateMachine) -> Box<dyn SnapshotSource> {
+        Box::new(Source { state: self.state.clone(), machine: machine.snapshot() })
+    }
+
+    /// Replaces the table and the state machine by those of a snapshot.
+    ///
+    /// # Errors
+    /// If the bytes are not a valid snapshot. Both are then unspecified.
+    pub fn restore(&mut self, snapshot: &Bytes, machine: &mut dyn StateMachine) -> Result<(), RestoreError> {
+        self.replace(Restored::read(snapshot, machine)?);
+        Ok(())
+    }
+
+    /// Replaces the state by a restored one. Returns the former state, so that the caller can drop it
+    /// elsewhere: this takes time.
+    pub fn replace(&mut self, restored: Restored) -> Restored {
+        Restored(core::mem::replace(&mut self.state, restored.0))
+    }
+
+    /// Returns a hash of the replicated state for checkers. Replicas that applied the same entries have equal
+    /// hashes. The call encodes the whole state in memory.
+    #[must_use]
+    pub fn digest(&self) -> u64 {
+        let mut bytes = Vec::new();
+        self.state.write(&mut bytes).expect("encoding into memory can't fail");
+        bytes.extend_from_slice(&self.state.leaderships_part());
+        // FNV-1a. It is the same on all platforms, and good enough to find accidental differences.
+        let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
+        bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix)
+    }
+}
+
+impl SnapshotSource for Source {
+    fn write_to(&mut self, out: &mut dyn Write) -> io::Result<()> {
+        // The sessions are encoded twice, first to get their length. To hold the encoded bytes could almost
+        // double the memory.
+        let mut length = Counted { out: &mut io::sink(), count: 0 };
+        self.state.write(&mut length)?;
+        begin_part(out, SESSIONS, length.count)?;
+        self.state.write(out)?;
+        let leaderships = self.state.leaderships_part();
+        if !leaderships.is_empty() {
+            begin_part(out, LEADERSHIPS, leaderships.len() as u64)?;
+            out.write_all(&leaderships)?;
+        }
+        begin_part(out, MACHINE, TO_THE_TRAILER)?;
+        let mut counted = Counted { out, count: 0 };
+        self.machine.write_to(&mut counted)?;
+        let length = counted.count;
+        out.write_all(&length.to_le_bytes())
+    }
+}
+
+fn begin_part(out: &mut dyn Write, (name, version): (&str, u16), length: u64) -> io::Result<()> {
+    out.write_all(&[u8::try_from(name.len()).expect("names of parts are short")])?;
+    out.write_all(name.as_bytes())?;
+    out.write_all(&version.to_le_bytes())?;
+    out.write_all(&length.to_le_bytes())
+}
+
+/// Returns the state machine's part, whose length follows it.
+fn last_part(mut rest: Bytes) -> Result<Bytes, RestoreError> {
+    if take_part_header(&mut rest, MACHINE)? != TO_THE_TRAILER {
+        return Err(malformed("the last part has a length"));
+    }
+    let length = rest.len().checked_sub(8).ok_or_else(|| malformed("it is truncated"))?;
+    if rest.split_off(length) != (length as u64).to_le_bytes()[..] {
+        return Err(malformed("the trailer does not match the length of the last part"));
+    }
+    Ok(rest)
+}
+
+fn take_part(rest: &mut Bytes, part: (&str, u16)) -> Result<Bytes, RestoreError> {
+    let length = take_part_header(rest, part)?;
+    take(rest, usize::try_from(length).unwrap_or(usize::MAX))
+}
+
+fn take_part_header(rest: &mut Bytes, (name, version): (&str, u16)) -> Result<u64, RestoreError> {
+    let [length] = take_number::<1>(rest)?;
+    if take(rest, usize::from(length))? != name.as_bytes() {
+        return Err(RestoreError(format!("part `{name}` is missing")));
+    }
+    let found = u16::from_le_bytes(take_number(rest)?);
+    if found != version {
+        return Err(RestoreError(format!("part `{name}` has version {found}, not {version}")));
+    }
+    Ok(u64::from_le_bytes(take_number(rest)?))
+}
+
+fn take(rest: &mut Bytes, length: usize) -> Result<Bytes, RestoreError> {
+    if rest.len() < length {
+        return Err(malformed("it is truncated"));
+    }
+    Ok(rest.split_to(length))
+}
+
+fn take_number<const N: usize>(rest: &mut Bytes) -> Result<[u8; N], RestoreError> {
+    let mut number = [0; N];
+    number.copy_from_slice(&take(rest, N)?);
+    Ok(number)
+}
+
+fn take_value<T: DeserializeOwned>(rest: &mut Bytes, problem: &str) -> Result<T, RestoreError> {
+    let (value, left) = codec::take_from_bytes(rest).map_err(|_| malformed(problem))?;
+    *rest = left;
+    Ok(value)
+}
+
+fn malformed(what: &str) -> RestoreError {
+    RestoreError(what.into())
+}
+
+impl State {
+    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        let bodies = self.bodies();
+        let head = Head {
+            index: self.index,
+            time: self.time,
+            timers: self.timers.clone(),
+            levels: self.levels.iter().map(|(kind, level)| (kind.to_owned(), level)).collect(),
+            cleaning: self.cleaning.iter().map(|(index, session)| (*index, *session)).collect(),
+            bodies: bodies.len() as u64,
+            sessions: self.sessions.len() as u64,
+        };
+        out.write_all(&codec::to_bytes(&head))?;
+        for ((index, number), body) in bodies {
+            out.write_all(&codec::to_bytes(&BodyImage { index, number, body: body.clone() }))?;
+        }
+        for (session, record) in &self.sessions {
+            out.write_all(&codec::to_bytes(&SessionImage::of(*session, record)))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the encoded leaderships. Empty if there are none, so that servers that do not know this part
+    /// can read the rest.
+    fn leaderships_part(&self) -> Bytes {
+        let list: Vec<Leadership> = self.leaderships.iter().collect();
+        if list.is_empty() { Bytes::new() } else { codec::to_bytes(&list) }
+    }
+
+    /// Returns the distinct bodies of all outboxes. A body has the same number in all outboxes that share it.
+    fn bodies(&self) -> BTreeMap<(Index, u32), &Bytes> {
+        let events = self.sessions.iter().flat_map(|(_, record)| record.outbox.iter());
+        let bodies = events.flat_map(|(index, stored)| {
+            let numbers = stored.numbers.iter().map(move |number| (index, *number));
+            numbers.zip(&stored.event.bodies)
+        });
+        bodies.collect()
+    }
+
+    fn read(mut rest: Bytes) -> Result<State, RestoreError> {
+        let head: Head = take_value(&mut rest, "the head of the sessions is malformed")?;
+        let mut state = State { index: head.index, time: head.time, timers: head.timers, ..State::default() };
+        let mut bodies = Bodies::new();
+        for _ in 0..head.bodies {
+            let image: BodyImage = take_value(&mut rest, "an event body is malformed")?;
+            let key = (image.index, image.number);
+            if bodies.last_key_value().is_some_and(|(last, _)| *last >= key) {
+                return Err(malformed("event bodies are out of order"));
+            }
+            bodies.insert(key, (image.body, false));
+        }
+        for _ in 0..head.sessions {
+            state.read_session(take_value(&mut rest, "a session is malformed")?, &mut bodies)?;
+        }
+        if !rest.is_empty() || bodies.values().any(|(_, used)| !used) {
+            return Err(malformed("it has bytes or event bodies that belong to no session"));
+        }
+        state.read_lists(head.levels, head.cleaning)?;
+        Ok(state)
+    }
+
+    fn read_session(&mut self, image: SessionImage, bodies: &mut Bodies) -> Result<(), RestoreError> {
+        let session = image.session;
+        let ascending = self.sessions.get_max().is_none_or(|(last, _)| *last < session);
+        if !ascending || session.0 > self.index.0 {
+            return Err(malformed("sessions are out of order"));
+        }
+        if self.by_client.insert(image.record.client, session).is_some() {
+            return Err(malformed("a client has two sessions"));
+        }
+        let record = image.into_record(bodies)?;
+        let last = record.outbox.last();
+        // A session has no events from before it was opened.
+        if last > self.index
+            || (record.outbox.trimmed() > Index::ZERO && record.outbox.trimmed().0 < session.0)
+        {
+            return Err(malformed("a session has impossible events"));
+        }
+        let atomic = record.outbox.iter().filter(|(_, stored)| stored.event.atomic);
+        self.awaited.extend(atomic.map(|(index, _)| (index, session)));
+        self.sessions.insert(session, record);
+        Ok(())
+    }
+
+    fn read_lists(
+        &mut self,
+        levels: Vec<(String, u16)>,
+        cleaning: Vec<(Index, SessionId)>,
+    ) -> Result<(), RestoreError> {
+        let over = |(ended_at, session): &(Index, SessionId)| {
+            *ended_at <= self.index && session.0 < ended_at.0 && !self.sessions.contains_key(session)
+        };
+        if !cleaning.is_sorted_by(|a, b| a.0 < b.0) || !cleaning.iter().all(over) {
+            return Err(malformed("the list of pending clean-ups is inconsistent"));
+        }
+        if !levels.is_sorted_by(|a, b| a.0 < b.0) {
+            return Err(malformed("levels are out of order"));
+        }
+        self.cleaning = cleaning.into_iter().collect();
+        self.levels = levels.into_iter().map(|(kind, level)| KindLevel { kind, level }).collect();
+        Ok(())
+    }
+}
+
+impl SessionImage {
+    fn of(session: SessionId, record: &Record) -> Self {
+        SessionImage {
+            session,
+            record: record.clone(),
+            trimmed: record.outbox.trimmed(),
+            events: record.outbox.iter().map(|(index, stored)| EventImage::of(index, stored)).collect(),
+            replies: record.replies.iter().cloned().collect(),
+        }
+    }
+
+    fn into_record(self, bodies: &mut Bodies) -> Result<Record, RestoreError> {
+        let kept = self.replies.len() as u64;
+        let lowest = self.record.lowest_unanswered;
+        let next = self.record.last_sequence.next();
+        let first = next.since(Sequence(kept));
+        if lowest < Sequence(1) || lowest > next || (kept > 0 && first < lowest.0) {
+            return Err(malformed("the sequences of a session are inconsistent"));
+        }
+        if self.record.given_up && !self.events.is_empty() {
+            return Err(malformed("a session that was given up has events"));
+        }
+        let mut outbox = Outbox::after(self.trimmed);
+        for image in self.events {
+            if image.index <= outbox.last() || image.index.0 < self.session.0 {
+                return Err(malformed("events are out of order"));
+            }
+            outbox.push(image.index, image.atomic, image.draft(bodies)?);
+        }
+        Ok(Record { outbox, replies: Arc::new(self.replies.into()), ..self.record })
+    }
+}
+
+impl EventImage {
+    fn of(index: Index, stored: &Stored) -> Self {
+        let event = &stored.event;
+        EventImage { index, atomic: event.atomic, bodies: stored.numbers.clone(), parts: event.parts.clone() }
+    }
+
+    /// Returns the event with its bodies. They must be in the order in which the parts first use them, each
+    /// once.
+    fn draft(&self, bodies: &mut Bodies) -> Result<Draft, RestoreError> {
+        let mut draft = Draft::default();
+        let mut seen = 0;
+        for (instance, place) in &self.parts {
+            let number = usize::try_from(*place).ok().and_then(|place| self.bodies.get(place));
+            let number = *number.ok_or_else(|| malformed("an event has no body"))?;
+            let (body, used) = bodies
+                .get_mut(&(self.index, number))
+                .ok_or_else(|| malformed("an event refers to a missing body"))?;
+            *used = true;
+            if draft.add(*instance, number, body) != *place || *place > seen {
+                return Err(malformed("the bodies of an event are out of order"));
+            }
+            seen = seen.max(*place + 1);
+        }
+        if self.parts.is_empty() || seen as usize != self.bodies.len() || !draft.fits() {
+            return Err(malformed("an event is malformed"));
+        }
+        Ok(draft)
+    }
+}
+
+/// Passes bytes on, and counts them.
+struct Counted<'a> {
+    out: &'a mut dyn Write,
+    count: u64,
+}
+
+impl Write for Counted<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.out.write(bytes)?;
+        self.count += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
