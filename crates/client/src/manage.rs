@@ -105,7 +105,7 @@ impl Search {
                 // two servers may name each other.
                 for _ in 0..2 {
                     let Some(address) = next.take() else { break };
-                    match self.ask_patiently(&address).await {
+                    match self.ask_repeatedly(&address).await {
                         Ok(Answer::Outcome(outcome)) => return Ok(outcome),
                         Ok(Answer::NotLeader(leader)) => {
                             self.reason = format!("{address} is not the leader");
@@ -129,7 +129,7 @@ impl Search {
     }
 
     /// Asks a server, and repeats the request while its refusal is about to end.
-    async fn ask_patiently(&mut self, address: &Address) -> Result<Answer, Failure> {
+    async fn ask_repeatedly(&mut self, address: &Address) -> Result<Answer, Failure> {
         for _ in 0..REPETITIONS {
             match self.ask(address).await? {
                 Answer::Outcome(outcome) if ends_soon(&outcome) => self.refusal = Some(outcome),

@@ -31,13 +31,13 @@ pub fn read_addresses(transport: &dyn Transport, written: &[Address]) -> Result<
 ///
 /// A list with servers of several clusters is a mistake. The client would use one cluster today and possibly
 /// another one tomorrow.
-pub(crate) struct Listed {
+pub(crate) struct ClusterCheck {
     begun: Instant,
     requests: JoinSet<Option<(Address, ClusterId)>>,
     found: Vec<(Address, ClusterId)>,
 }
 
-impl Listed {
+impl ClusterCheck {
     pub(crate) fn ask(transport: &Arc<dyn Transport>, servers: &[Address]) -> Self {
         let mut requests = JoinSet::new();
         // A single server can't belong to different clusters.
@@ -48,7 +48,7 @@ impl Listed {
                 Some((server, hello.cluster?))
             });
         }
-        Listed { begun: Instant::now(), requests, found: Vec::new() }
+        ClusterCheck { begun: Instant::now(), requests, found: Vec::new() }
     }
 
     /// Waits until servers have reported different clusters. Otherwise the future never completes.

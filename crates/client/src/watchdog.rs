@@ -30,13 +30,13 @@ static WATCHED: Mutex<Option<HashMap<tokio::runtime::Id, Runtime>>> = Mutex::new
 
 struct Runtime {
     handle: Handle,
-    drivers: Vec<Watched>,
+    drivers: Vec<WatchedDriver>,
     /// Shared with the tasks of the last round, until they have run. A runtime that stands still gets no
     /// further ones.
     unfinished: Arc<()>,
 }
 
-struct Watched {
+struct WatchedDriver {
     /// Only tasks upgrade it, because a driver must be dropped within its runtime to close its session.
     driver: Weak<Driver>,
     relay: Arc<Relay>,
@@ -126,7 +126,7 @@ fn watch(handle: &Handle, driver: &Arc<Driver>) {
     }
     let new = || Runtime { handle: handle.clone(), drivers: Vec::new(), unfinished: Arc::new(()) };
     let runtime = watched.get_or_insert_default().entry(handle.id()).or_insert_with(new);
-    runtime.drivers.push(Watched {
+    runtime.drivers.push(WatchedDriver {
         driver: Arc::downgrade(driver),
         relay: driver.relay.clone(),
         ready_at: None,
@@ -152,7 +152,7 @@ impl Runtime {
     fn round(&mut self) -> bool {
         self.drivers.retain(|watched| watched.driver.strong_count() > 0);
         if Arc::strong_count(&self.unfinished) == 1 {
-            let starved: Vec<_> = self.drivers.iter_mut().filter_map(Watched::starved).collect();
+            let starved: Vec<_> = self.drivers.iter_mut().filter_map(WatchedDriver::starved).collect();
             let unfinished = self.unfinished.clone();
             self.handle.spawn(async move {
                 for driver in starved.iter().filter_map(Weak::upgrade) {
@@ -165,7 +165,7 @@ impl Runtime {
     }
 }
 
-impl Watched {
+impl WatchedDriver {
     /// Returns the driver if it has waited for its turn since the last round.
     fn starved(&mut self) -> Option<Weak<Driver>> {
         let relay = &self.relay;

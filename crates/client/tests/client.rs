@@ -165,8 +165,8 @@ async fn the_status_of_one_server() {
     let network = MemoryNetwork::new();
     Server::start(&network, "server", Script::Silent).await;
     let transport: Arc<dyn Transport> = Arc::new(network.clone());
-    let patience = Duration::from_secs(10);
-    assert_eq!(status(transport.clone(), &"server".into(), patience).await, Ok(Default::default()));
+    let time_limit = Duration::from_secs(10);
+    assert_eq!(status(transport.clone(), &"server".into(), time_limit).await, Ok(Default::default()));
 
     let mut refusing = network.listen("refusing").await.expect("the address is free");
     let refuse = async {
@@ -175,7 +175,7 @@ async fn the_status_of_one_server() {
         connection.sender.send(&mut vec![refusal.encode(GroupId::DEFAULT)]).await.expect("it stands");
     };
     let address = Address::from("refusing");
-    let (refused, ()) = tokio::join!(status(transport.clone(), &address, patience), refuse);
+    let (refused, ()) = tokio::join!(status(transport.clone(), &address, time_limit), refuse);
     assert!(matches!(&refused, Err(ClientError::Unreachable { reason, .. }) if reason.contains("too many")));
 
     let _silent = network.listen("silent").await.expect("the address is free");

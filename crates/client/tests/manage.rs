@@ -103,10 +103,10 @@ async fn ask(
     network: &MemoryNetwork,
     addresses: &[&str],
     action: ManageAction,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<ManageOutcome, ClientError> {
     let addresses: Vec<Address> = addresses.iter().map(|address| Address::from(*address)).collect();
-    manage(Arc::new(network.clone()), &addresses, action, patience).await
+    manage(Arc::new(network.clone()), &addresses, action, time_limit).await
 }
 
 fn requests(told: &mut mpsc::UnboundedReceiver<ManageAction>) -> usize {

@@ -9,7 +9,7 @@ use atomix_session::{Access, Action};
 
 use crate::members::retired;
 use crate::node::Node;
-use crate::node::links::Stage;
+use crate::node::links::LinkStage;
 use crate::origin::{Origin, Proof, SERVER};
 use crate::output::Notice;
 
@@ -222,7 +222,7 @@ pub(crate) fn on_token(node: &mut Node, id: LinkId, token: AccessToken) {
 /// tries again.
 pub(crate) fn deny(node: &mut Node, id: LinkId, denial: Denial) {
     let Some(link) = node.links.link(id) else { return };
-    let is_greeting = matches!(link.stage, Stage::Greeting);
+    let is_greeting = matches!(link.stage, LinkStage::Greeting);
     let is_sure = matches!(denial, Denial::Limit(_)) || node.is_current();
     let is_typed = is_sure && link.feature_level >= ACCESS;
     let is_known = denial != Denial::NotAMember || link.feature_level >= NON_MEMBERS;

@@ -5,7 +5,7 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 
 use atomix_protocol::codec::Frame;
-use atomix_protocol::trace::{AGREEMENT, Trace, TraceKey, TraceReport};
+use atomix_protocol::digest::{DIGESTS, Digest, DigestKey, DigestReport};
 use atomix_protocol::{Index, LinkId, LocalTime, ServerId, Term};
 
 use crate::node::Node;
@@ -14,18 +14,18 @@ use crate::output::Notice;
 /// Most hashes kept for one server. The oldest ones go first.
 const KEPT: usize = 16_384;
 /// Time between two reports of a follower, and between two comparisons of a leader.
-pub(crate) const EVERY: Duration = Duration::from_millis(100);
+pub(crate) const DIGEST_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a follower waits for a state without a further request of the leader to take it.
 const WAIT: Duration = Duration::from_secs(2);
 
-pub(crate) type Traces = BTreeMap<TraceKey, u32>;
+pub(crate) type DigestMap = BTreeMap<DigestKey, u32>;
 
 /// A server's hashes of its own copies.
 #[derive(Debug, Default)]
-pub(crate) struct Agreement {
-    pub(crate) own: Traces,
+pub(crate) struct OwnDigests {
+    pub(crate) own: DigestMap,
     /// Hashes that the leader has not received.
-    unsent: Traces,
+    unsent: DigestMap,
     /// Term and link with which hashes were last sent.
     sent_to: Option<(Term, LinkId)>,
     /// Index of the snapshot with which this state began.
@@ -38,15 +38,15 @@ pub(crate) struct Agreement {
     pub(crate) next: Option<LocalTime>,
 }
 
-impl Agreement {
+impl OwnDigests {
     /// Starts without hashes, for the state of a snapshot.
     pub(crate) fn new(since: Index, next: Option<LocalTime>) -> Self {
-        Agreement { since, next, ..Agreement::default() }
+        OwnDigests { since, next, ..OwnDigests::default() }
     }
 
     /// Collects the hashes that the state machine has made.
-    pub(crate) fn collect_traces(&mut self, node: &mut Node) {
-        if node.table.levels().of(AGREEMENT) == 0 {
+    pub(crate) fn collect(&mut self, node: &mut Node) {
+        if node.table.levels().of(DIGESTS) == 0 {
             return;
         }
         let (Some(raft), Some(traced)) = (&node.raft, node.machine.traced()) else { return };
@@ -56,13 +56,13 @@ impl Agreement {
             self.next = Some(node.now);
         }
         if more || !made.is_empty() {
-            self.next.get_or_insert(node.now + EVERY);
+            self.next.get_or_insert(node.now + DIGEST_INTERVAL);
         }
         self.note(made);
     }
 
     /// Adds hashes of this server.
-    fn note(&mut self, made: Vec<Trace>) {
+    fn note(&mut self, made: Vec<Digest>) {
         for all in [&mut self.own, &mut self.unsent] {
             all.extend(made.iter().copied());
             bound(all);
@@ -72,9 +72,9 @@ impl Agreement {
     /// Returns whether hashes are to be sent or compared now. If so, the latest ones are collected.
     pub(crate) fn take_due(&mut self, node: &mut Node) -> bool {
         let is_due =
-            self.next.take_if(|at| *at <= node.now).is_some() && node.table.levels().of(AGREEMENT) != 0;
+            self.next.take_if(|at| *at <= node.now).is_some() && node.table.levels().of(DIGESTS) != 0;
         if is_due {
-            self.collect_traces(node);
+            self.collect(node);
         }
         is_due
     }
@@ -87,17 +87,17 @@ impl Agreement {
     }
 
     /// Sends the new hashes to the leader.
-    pub(crate) fn send_traces(&mut self, node: &mut Node) {
+    pub(crate) fn send_report(&mut self, node: &mut Node) {
         let Some(raft) = &mut node.raft else { return };
         if self.waits_until.take_if(|until| *until <= node.now).is_some() {
             raft.await_state(false);
         }
         let waits = raft.awaits_state();
         // A leader with an earlier version would close the link.
-        let leader = raft.leader().filter(|leader| node.levels.knows(*leader, AGREEMENT));
+        let leader = raft.leader().filter(|leader| node.levels.knows(*leader, DIGESTS));
         let link = leader.and_then(|leader| node.peers.outgoing.get(&leader)).copied();
         if link.is_none() || waits || self.wrong {
-            self.next = Some(node.now + EVERY);
+            self.next = Some(node.now + DIGEST_INTERVAL);
         }
         if let Some(link) = link {
             let term = raft.term();
@@ -108,13 +108,13 @@ impl Agreement {
     }
 
     /// Returns this follower's report for its leader. A new leader, or a new link, gets all hashes.
-    fn report(&mut self, program: u64, through: Index, waits: bool, to: (Term, LinkId)) -> TraceReport {
+    fn report(&mut self, program: u64, through: Index, waits: bool, to: (Term, LinkId)) -> DigestReport {
         if self.sent_to != Some(to) {
             self.sent_to = Some(to);
             self.unsent.clone_from(&self.own);
         }
         let traces = core::mem::take(&mut self.unsent).into_iter().collect();
-        TraceReport { program, since: self.since, through, waits, wrong: self.wrong, traces }
+        DigestReport { program, since: self.since, through, waits, wrong: self.wrong, traces }
     }
 
     /// The leader has found that this server's state differs from that of the others. This server takes the
@@ -131,7 +131,7 @@ impl Agreement {
 }
 
 /// Drops the oldest hashes above the limit.
-pub(crate) fn bound(traces: &mut Traces) {
+pub(crate) fn bound(traces: &mut DigestMap) {
     while traces.len() > KEPT {
         traces.pop_first();
     }
@@ -140,17 +140,17 @@ pub(crate) fn bound(traces: &mut Traces) {
 #[cfg(test)]
 mod tests {
     use atomix_protocol::ResourceId;
-    use atomix_protocol::trace::Part;
+    use atomix_protocol::digest::Part;
 
     use super::*;
 
     #[test]
     fn m6_a_new_leader_is_told_everything_again() {
-        let mut agreement = Agreement::default();
-        agreement.note(vec![(TraceKey { index: Index(5), resource: ResourceId(2), part: Part::State }, 1)]);
+        let mut digests = OwnDigests::default();
+        digests.note(vec![(DigestKey { index: Index(5), resource: ResourceId(2), part: Part::State }, 1)]);
         let mut told = |term, link| {
             let to = (Term(term), LinkId(link));
-            agreement.report(7, Index(5), false, to).traces.len()
+            digests.report(7, Index(5), false, to).traces.len()
         };
         assert_eq!([told(1, 1), told(1, 1), told(2, 1), told(2, 2), told(2, 2)], [1, 0, 1, 1, 0]);
     }

@@ -6,7 +6,7 @@ use atomix_protocol::status::Status;
 use atomix_raft::Raft;
 
 use crate::node::Node;
-use crate::node::membership::{Failed, Membership};
+use crate::node::membership::{DiskFailure, Membership};
 use crate::output::{Notice, StopReason};
 
 /// Most descriptions of damage in one notice. The status has them all.
@@ -147,6 +147,6 @@ pub(crate) fn on_failed(node: &mut Node, mut status: Status, why: &str) {
     );
     node.notice(Notice::Failed { why: why.into(), told: next.as_ref().map(|next| next.id) });
     let leader = next.map(|next| next.client_address).or(known);
-    node.membership = Membership::Failed(Failed { status: Box::new(status), configuration, leader });
+    node.membership = Membership::Failed(DiskFailure { status: Box::new(status), configuration, leader });
     node.outputs.retain(|output| !output.is_for_disk());
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::origin::Origin;
 use crate::reads::waiting::Read;
-use crate::restore::Restored;
+use crate::restore::LoadedState;
 
 /// One input.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ pub enum Input {
     /// Answer to [`Output::LoadSnapshot`](crate::Output::LoadSnapshot): the whole snapshot.
     SnapshotLoaded(EntryId, Bytes),
     /// Answer to [`Output::Restore`](crate::Output::Restore).
-    Restored(EntryId, Restored),
+    Restored(EntryId, LoadedState),
     /// The answer of [`Output::Answer`](crate::Output::Answer) was dropped, because it came too late for the
     /// lease.
     TooLate(Read),

@@ -65,6 +65,6 @@ pub use options::Options;
 pub use origin::Origin;
 pub use output::{Notice, Output, StopReason};
 pub use reads::waiting::Read;
-pub use restore::{Restored, Restoring, Retired};
+pub use restore::{LoadedState, RetiredState, StateLoader};
 pub use stats::Stats;
 pub use storage::Recovered;

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use crate::reads::waiting::Read;
-use crate::restore::{Restoring, Retired};
+use crate::restore::{RetiredState, StateLoader};
 
 /// One output. The driver carries outputs out in order.
 pub enum Output {
@@ -98,9 +98,9 @@ pub enum Output {
     /// Read the whole published snapshot; report `SnapshotLoaded`.
     LoadSnapshot(SnapshotMeta),
     /// Read the whole published snapshot into a new state, beside the loop; report `Restored`.
-    Restore(SnapshotMeta, Restoring),
+    Restore(SnapshotMeta, StateLoader),
     /// Drop a state that is no longer needed, on a thread for which no client waits.
-    Retire(Retired),
+    Retire(RetiredState),
     /// Log an event.
     Notice(Notice),
     /// Stop this server now. No output follows.

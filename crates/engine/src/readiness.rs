@@ -26,7 +26,7 @@ pub(crate) struct Lag {
 
 /// The place of a follower in the leader's log.
 #[derive(Clone, Copy)]
-struct Place {
+struct LogPosition {
     /// Last index that is both applied and durable.
     own: Index,
     leaders_commit: Index,
@@ -42,36 +42,36 @@ impl Lag {
             *self = Lag { is_caught_up: true, goal: None };
             return;
         }
-        match raft.and_then(place) {
-            Some(place) => self.follow(now, place),
+        match raft.and_then(position) {
+            Some(position) => self.follow(now, position),
             None => *self = Lag::default(),
         }
     }
 
-    fn follow(&mut self, now: LocalTime, place: Place) {
-        let (goal, since) = self.goal.unwrap_or((place.leaders_commit, now));
+    fn follow(&mut self, now: LocalTime, position: LogPosition) {
+        let (goal, since) = self.goal.unwrap_or((position.leaders_commit, now));
         let lag = now.since(since);
         if lag > FAR {
             self.is_caught_up = false;
         }
-        if place.own < goal {
+        if position.own < goal {
             self.goal = Some((goal, since));
             return;
         }
-        let is_level = place.own >= place.leaders_commit;
-        if place.is_in_term && (is_level || lag <= CLOSE) {
+        let is_level = position.own >= position.leaders_commit;
+        if position.is_in_term && (is_level || lag <= CLOSE) {
             self.is_caught_up = true;
         }
-        self.goal = (!is_level).then_some((place.leaders_commit, now));
+        self.goal = (!is_level).then_some((position.leaders_commit, now));
     }
 }
 
 /// Returns `None` if the server follows no leader's log, or needs the leader's snapshot.
-fn place(raft: &Raft) -> Option<Place> {
+fn position(raft: &Raft) -> Option<LogPosition> {
     if raft.leader().is_none() || raft.is_installing() || raft.awaits_state() {
         return None;
     }
-    Some(Place {
+    Some(LogPosition {
         own: raft.applied_index().min(raft.durable_index()),
         leaders_commit: raft.leaders_commit()?,
         is_in_term: raft.entry_term(raft.applied_index()) == Some(raft.term()),
@@ -81,8 +81,8 @@ fn place(raft: &Raft) -> Option<Place> {
 /// Returns a notice if this member knows a leader, but has not caught up with it.
 pub(crate) fn behind(node: &Node) -> Option<String> {
     let raft = node.raft.as_ref().filter(|raft| raft.leader().is_some() && !node.lag.is_caught_up)?;
-    let what = match place(raft) {
-        Some(Place { own, leaders_commit, .. }) if own < leaders_commit => {
+    let what = match position(raft) {
+        Some(LogPosition { own, leaders_commit, .. }) if own < leaders_commit => {
             format!("this server has entry {own} of {leaders_commit}")
         }
         None if raft.is_installing() || raft.awaits_state() => {
@@ -129,8 +129,8 @@ mod tests {
     fn check(steps: &[(u64, u64, u64, bool)]) {
         let mut lag = Lag::default();
         for &(millis, own, commit, expected) in steps {
-            let place = Place { own: Index(own), leaders_commit: Index(commit), is_in_term: true };
-            lag.follow(LocalTime::ZERO + Duration::from_millis(millis), place);
+            let position = LogPosition { own: Index(own), leaders_commit: Index(commit), is_in_term: true };
+            lag.follow(LocalTime::ZERO + Duration::from_millis(millis), position);
             assert_eq!(lag.is_caught_up, expected, "at {millis} ms");
         }
     }
@@ -170,7 +170,10 @@ mod tests {
     #[test]
     fn the_commit_index_of_a_leader_without_a_commit_does_not_count() {
         let mut lag = Lag::default();
-        lag.follow(LocalTime::ZERO, Place { own: Index(3), leaders_commit: Index(3), is_in_term: false });
+        lag.follow(
+            LocalTime::ZERO,
+            LogPosition { own: Index(3), leaders_commit: Index(3), is_in_term: false },
+        );
         assert!(!lag.is_caught_up);
     }
 }

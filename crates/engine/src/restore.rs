@@ -3,44 +3,44 @@
 
 use std::fmt;
 
-use atomix_session::table::Restored as Sessions;
+use atomix_session::table::Restored as SessionTable;
 use atomix_session::{RestoreError, StateMachine};
 use bytes::Bytes;
 
 /// An empty state machine that takes the bytes of a snapshot, on any thread.
-pub struct Restoring(pub(crate) Box<dyn StateMachine>);
+pub struct StateLoader(pub(crate) Box<dyn StateMachine>);
 
 /// The state that was read, or why it could not be.
-pub struct Restored(pub(crate) Result<(Sessions, Box<dyn StateMachine>), RestoreError>);
+pub struct LoadedState(pub(crate) Result<(SessionTable, Box<dyn StateMachine>), RestoreError>);
 
 /// A state that is no longer needed. Dropping a large one takes time, so it belongs on a thread for which no
 /// client waits.
 #[expect(dead_code, reason = "held only to be dropped")]
-pub struct Retired(pub(crate) Sessions, pub(crate) Box<dyn StateMachine>);
+pub struct RetiredState(pub(crate) SessionTable, pub(crate) Box<dyn StateMachine>);
 
-impl Restoring {
+impl StateLoader {
     /// Reads the whole of a verified snapshot. Takes long if it is large.
     #[must_use]
-    pub fn read(self, snapshot: &Bytes) -> Restored {
-        let Restoring(mut machine) = self;
-        Restored(Sessions::read(snapshot, machine.as_mut()).map(|sessions| (sessions, machine)))
+    pub fn read(self, snapshot: &Bytes) -> LoadedState {
+        let StateLoader(mut machine) = self;
+        LoadedState(SessionTable::read(snapshot, machine.as_mut()).map(|sessions| (sessions, machine)))
     }
 }
 
-impl fmt::Debug for Restoring {
+impl fmt::Debug for StateLoader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Restoring").finish_non_exhaustive()
+        f.debug_struct("StateLoader").finish_non_exhaustive()
     }
 }
 
-impl fmt::Debug for Restored {
+impl fmt::Debug for LoadedState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Restored").field(&self.0.as_ref().map(|_| ())).finish()
+        f.debug_tuple("LoadedState").field(&self.0.as_ref().map(|_| ())).finish()
     }
 }
 
-impl fmt::Debug for Retired {
+impl fmt::Debug for RetiredState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Retired").finish_non_exhaustive()
+        f.debug_struct("RetiredState").finish_non_exhaustive()
     }
 }

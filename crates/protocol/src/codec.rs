@@ -17,7 +17,7 @@ use thiserror::Error;
 use crate::access::AccessToken;
 use crate::bootstrap::BootstrapMessage;
 use crate::client::{ClientRequest, ClientResponse};
-use crate::digest::TraceReport;
+use crate::digest::DigestReport;
 use crate::entry::{Entry, EntryId, EntryKind};
 use crate::handshake::{Hello, Refusal};
 use crate::ids::{GroupId, Index, Round, Term};
@@ -118,7 +118,7 @@ pub enum Frame {
     /// after the handshake between servers.
     Kinds(Vec<(String, u16)>),
     /// Hashes of a follower's state machine, for its leader.
-    Traces(TraceReport),
+    Traces(DigestReport),
     /// From a leader: the receiver's state differs from that of most servers, and a snapshot will replace it.
     /// Repeated until that is done.
     Replace,
@@ -176,7 +176,7 @@ impl Frame {
             Frame::Pong(token) => frame(PONG, group, token, &[]),
             Frame::Bootstrap(message) => frame(BOOTSTRAP, group, message, &[]),
             Frame::Kinds(kinds) => frame(KINDS, group, kinds, &[]),
-            Frame::Traces(report) => frame(TRACES, group, report, &[]),
+            Frame::Traces(report) => frame(DIGEST_REPORT, group, report, &[]),
             Frame::Replace => frame(REPLACE, group, &(), &[]),
             Frame::Token(token) => frame(TOKEN, group, token, &[]),
             Frame::Peer(message) => encode_peer(group, message),
@@ -220,7 +220,7 @@ impl Frame {
             PONG => raw.only(Frame::Pong),
             BOOTSTRAP => raw.only(Frame::Bootstrap),
             KINDS => raw.only(Frame::Kinds),
-            TRACES => raw.only(Frame::Traces),
+            DIGEST_REPORT => raw.only(Frame::Traces),
             REPLACE => raw.only(|()| Frame::Replace),
             TOKEN => raw.only(Frame::Token),
             PRE_VOTE..=CONFIGURE => decode_peer(raw).map(Frame::Peer),

@@ -1,4 +1,4 @@
-//! Hashes by which servers compare their copies of a resource whose code comes from the user's program.
+//! Digests: hashes by which servers find a divergence in a resource whose code comes from the user's program.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -9,11 +9,11 @@ use crate::ids::{Index, ResourceId, Term};
 
 /// Pseudo kind by which a server announces that it can compare copies. It is sent among the names of its
 /// resource kinds.
-pub const AGREEMENT: &str = "(agreement)";
+pub const DIGESTS: &str = "(agreement)";
 
 /// Identifies what was hashed. Two servers compare only hashes with equal keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct TraceKey {
+pub struct DigestKey {
     /// The entry that used the resource.
     pub index: Index,
     /// The resource.
@@ -32,11 +32,11 @@ pub enum Part {
 }
 
 /// The hash of one part.
-pub type Trace = (TraceKey, u32);
+pub type Digest = (DigestKey, u32);
 
 /// Report of a follower to its leader about its state machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TraceReport {
+pub struct DigestReport {
     /// Hash of the server's executable. Only equal executables must have equal states.
     pub program: u64,
     /// Index of the snapshot from which the server built its state.
@@ -50,7 +50,7 @@ pub struct TraceReport {
     /// [`Stop`] without the panic.
     pub wrong: bool,
     /// Hashes since the last report.
-    pub traces: Vec<Trace>,
+    pub traces: Vec<Digest>,
 }
 
 /// Log entry that stops a resource.

@@ -60,7 +60,7 @@ pub mod status;
 pub mod stop;
 pub mod text;
 pub mod time;
-pub use digest as trace;
+pub mod trace;
 
 pub use codec::DecodeError;
 pub use durable::{HardState, Identity, WriteBatch};

@@ -18,6 +18,7 @@ use atomix_protocol::client::{
     QueryHeader, ReplyHeader, ReplyOutcome, Seen, Servers,
 };
 use atomix_protocol::codec::{self, Frame};
+use atomix_protocol::digest::Stop;
 use atomix_protocol::envelope::{
     DeleteReply, DeleteResource, Envelope, OpenReply, OpenResource, Operation, OperationStatus, Sharing,
 };
@@ -30,7 +31,6 @@ use atomix_protocol::session::{
     Acknowledged, Close, CommandHeader, Expire, Open, Overflow, RaiseLevel, SessionEntry,
 };
 use atomix_protocol::status::Status;
-use atomix_protocol::trace::Stop;
 use atomix_protocol::{
     Address, BootNonce, ClientId, ClusterId, ClusterTime, Configuration, DecodeError, Entry, EntryId,
     EntryKind, GroupId, Incarnation, Index, InstanceId, Member, MemberKind, ResourceId, Round, Sequence,

@@ -14,7 +14,7 @@ const INSTALLS: u32 = 10;
 /// leader or another. Its reply opens a window of bytes. If replies stop or report a missing chunk, the first
 /// unacknowledged chunk is sent alone again.
 #[derive(Debug, Default)]
-pub(crate) struct SnapshotTransfer {
+pub(crate) struct SnapshotSender {
     pub(crate) meta: SnapshotMeta,
     /// Offset before which the follower has everything.
     acknowledged: u64,
@@ -62,20 +62,20 @@ pub(crate) enum Reaction {
     Gap,
 }
 
-impl SnapshotTransfer {
+impl SnapshotSender {
     /// Begins at offset zero.
     pub(crate) fn new(meta: SnapshotMeta, round: Round, now: LocalTime, retry: LocalTime) -> Self {
-        SnapshotTransfer { meta, accepted: round, retry, moved: now, ..SnapshotTransfer::default() }
+        SnapshotSender { meta, accepted: round, retry, moved: now, ..SnapshotSender::default() }
     }
 
-    /// Whether the follower has made no progress for longer than `patience`. To reach an offset again is no
+    /// Whether the follower has made no progress for longer than `timeout`. To reach an offset again is no
     /// progress.
     ///
     /// A follower that has all but the last chunk may be verifying or installing the snapshot, and gets more
     /// time.
-    pub(crate) fn is_stuck(&self, now: LocalTime, patience: Duration) -> bool {
+    pub(crate) fn is_stuck(&self, now: LocalTime, timeout: Duration) -> bool {
         let installs = self.last_chunk == Some(self.acknowledged) && !self.refused;
-        now.since(self.moved) > if installs { patience * INSTALLS } else { patience }
+        now.since(self.moved) > if installs { timeout * INSTALLS } else { timeout }
     }
 
     /// Returns the offset of the chunk that storage should read now, if the window has room for it.
@@ -169,114 +169,110 @@ mod tests {
     const NOW: LocalTime = LocalTime::ZERO;
 
     /// Returns a transfer of `size` bytes that began in round 5.
-    fn transfer(size: u64) -> SnapshotTransfer {
+    fn sender(size: u64) -> SnapshotSender {
         let last = EntryId::ZERO;
         let time = ClusterTime(0);
         let meta = SnapshotMeta { last, time, configuration: Configuration::default(), size, checksum: 0 };
-        SnapshotTransfer::new(meta, Round(5), NOW, NOW)
+        SnapshotSender::new(meta, Round(5), NOW, NOW)
     }
 
     /// Reads and sends chunks of two bytes while the window of six bytes allows. Returns their offsets.
-    fn pump(transfer: &mut SnapshotTransfer) -> Vec<u64> {
+    fn pump(sender: &mut SnapshotSender) -> Vec<u64> {
         let mut sent = Vec::new();
-        while let Some(offset) = transfer.next_read(6) {
-            assert!(transfer.read(offset) && !transfer.read(offset));
-            transfer.send(2.min(transfer.meta.size - offset), NOW);
+        while let Some(offset) = sender.next_read(6) {
+            assert!(sender.read(offset) && !sender.read(offset));
+            sender.send(2.min(sender.meta.size - offset), NOW);
             sent.push(offset);
         }
         sent
     }
 
-    fn hear(transfer: &mut SnapshotTransfer, next: u64, round: u64) -> Reaction {
-        transfer.on_reply(next, Round(round), NOW, NOW)
+    fn hear(sender: &mut SnapshotSender, next: u64, round: u64) -> Reaction {
+        sender.on_reply(next, Round(round), NOW, NOW)
     }
 
     #[test]
     fn the_first_chunk_goes_alone_and_its_answer_opens_the_window() {
-        let mut transfer = transfer(10);
-        assert_eq!(pump(&mut transfer), [0]);
-        assert_eq!(hear(&mut transfer, 2, 5), Reaction::More);
-        assert_eq!(pump(&mut transfer), [2, 4, 6]);
-        assert_eq!(pump(&mut transfer), []);
-        assert_eq!(hear(&mut transfer, 6, 6), Reaction::More);
-        assert_eq!(pump(&mut transfer), [8]);
-        assert_eq!(hear(&mut transfer, 8, 6), Reaction::More);
-        assert_eq!(pump(&mut transfer), [], "all chunks have been sent");
+        let mut sender = sender(10);
+        assert_eq!(pump(&mut sender), [0]);
+        assert_eq!(hear(&mut sender, 2, 5), Reaction::More);
+        assert_eq!(pump(&mut sender), [2, 4, 6]);
+        assert_eq!(pump(&mut sender), []);
+        assert_eq!(hear(&mut sender, 6, 6), Reaction::More);
+        assert_eq!(pump(&mut sender), [8]);
+        assert_eq!(hear(&mut sender, 8, 6), Reaction::More);
+        assert_eq!(pump(&mut sender), [], "all chunks have been sent");
     }
 
     #[test]
     fn without_answers_the_first_unanswered_chunk_goes_again_alone() {
-        let mut transfer = transfer(10);
-        pump(&mut transfer);
-        hear(&mut transfer, 2, 5);
-        pump(&mut transfer);
-        transfer.rewind(NOW);
-        assert_eq!(pump(&mut transfer), [2]);
+        let mut sender = sender(10);
+        pump(&mut sender);
+        hear(&mut sender, 2, 5);
+        pump(&mut sender);
+        sender.rewind(NOW);
+        assert_eq!(pump(&mut sender), [2]);
         // The chunks had arrived after all.
-        assert_eq!(hear(&mut transfer, 8, 5), Reaction::More);
-        assert_eq!(pump(&mut transfer), [8]);
+        assert_eq!(hear(&mut sender, 8, 5), Reaction::More);
+        assert_eq!(pump(&mut sender), [8]);
     }
 
     #[test]
     fn a_chunk_that_is_missing_goes_again_at_once_and_once() {
-        let mut transfer = transfer(20);
-        pump(&mut transfer);
-        hear(&mut transfer, 2, 5);
-        assert_eq!(pump(&mut transfer), [2, 4, 6]);
-        assert_eq!(hear(&mut transfer, 2, 5), Reaction::Gap);
-        assert_eq!(pump(&mut transfer), [2]);
+        let mut sender = sender(20);
+        pump(&mut sender);
+        hear(&mut sender, 2, 5);
+        assert_eq!(pump(&mut sender), [2, 4, 6]);
+        assert_eq!(hear(&mut sender, 2, 5), Reaction::Gap);
+        assert_eq!(pump(&mut sender), [2]);
         assert_eq!(
-            hear(&mut transfer, 2, 5),
+            hear(&mut sender, 2, 5),
             Reaction::Nothing,
             "the chunk behind the missing one causes the same reply"
         );
-        assert_eq!(hear(&mut transfer, 4, 5), Reaction::More);
-        assert_eq!(pump(&mut transfer), [4, 6, 8]);
-        assert_eq!(hear(&mut transfer, 4, 5), Reaction::Gap, "another chunk is missing");
+        assert_eq!(hear(&mut sender, 4, 5), Reaction::More);
+        assert_eq!(pump(&mut sender), [4, 6, 8]);
+        assert_eq!(hear(&mut sender, 4, 5), Reaction::Gap, "another chunk is missing");
     }
 
     #[test]
     fn who_has_more_goes_on_there_and_who_has_less_begins_anew() {
-        let mut transfer = transfer(10);
-        pump(&mut transfer);
-        assert_eq!(hear(&mut transfer, 6, 4), Reaction::Nothing, "a reply to an earlier transfer");
-        assert_eq!(
-            hear(&mut transfer, 10, 5),
-            Reaction::Nothing,
-            "a complete snapshot has a different reply"
-        );
-        assert_eq!(hear(&mut transfer, 6, 5), Reaction::Resumed);
-        assert_eq!(pump(&mut transfer), [6, 8]);
-        assert_eq!(hear(&mut transfer, 0, 5), Reaction::Nothing, "a late reply");
-        assert_eq!(hear(&mut transfer, 0, 6), Reaction::Less);
-        assert_eq!(pump(&mut transfer), [0]);
+        let mut sender = sender(10);
+        pump(&mut sender);
+        assert_eq!(hear(&mut sender, 6, 4), Reaction::Nothing, "a reply to an earlier transfer");
+        assert_eq!(hear(&mut sender, 10, 5), Reaction::Nothing, "a complete snapshot has a different reply");
+        assert_eq!(hear(&mut sender, 6, 5), Reaction::Resumed);
+        assert_eq!(pump(&mut sender), [6, 8]);
+        assert_eq!(hear(&mut sender, 0, 5), Reaction::Nothing, "a late reply");
+        assert_eq!(hear(&mut sender, 0, 6), Reaction::Less);
+        assert_eq!(pump(&mut sender), [0]);
     }
 
     fn minute(minute: u64) -> LocalTime {
         NOW + Duration::from_secs(minute * 60)
     }
 
-    /// Whether the transfer is stuck right after that minute, with a patience of one minute.
-    fn stuck_at(transfer: &SnapshotTransfer, after: u64) -> bool {
-        transfer.is_stuck(minute(after) + Duration::from_secs(1), Duration::from_secs(60))
+    /// Whether the transfer is stuck right after that minute, with a timeout of one minute.
+    fn stuck_at(sender: &SnapshotSender, after: u64) -> bool {
+        sender.is_stuck(minute(after) + Duration::from_secs(1), Duration::from_secs(60))
     }
 
     #[test]
     fn to_begin_anew_is_no_progress() {
-        let mut transfer = transfer(6);
+        let mut sender = sender(6);
         for round in 0..3 {
             for next in [2, 4] {
-                pump(&mut transfer);
-                transfer.on_reply(next, Round(6 + round), minute(round), NOW);
+                pump(&mut sender);
+                sender.on_reply(next, Round(6 + round), minute(round), NOW);
             }
-            pump(&mut transfer);
-            assert_eq!(transfer.restart(Round(7 + round), minute(round), NOW), Reaction::Less);
+            pump(&mut sender);
+            assert_eq!(sender.restart(Round(7 + round), minute(round), NOW), Reaction::Less);
             assert!(
-                !stuck_at(&transfer, 0) && stuck_at(&transfer, 1),
+                !stuck_at(&sender, 0) && stuck_at(&sender, 1),
                 "the follower reached its greatest offset in the first minute"
             );
         }
-        let mut single = self::transfer(2);
+        let mut single = self::sender(2);
         pump(&mut single);
         assert!(!stuck_at(&single, 1), "the follower may be installing the snapshot");
         single.restart(Round(5), NOW, NOW);
@@ -285,31 +281,31 @@ mod tests {
 
     #[test]
     fn who_has_all_but_the_last_chunk_is_waited_for_longer_and_not_for_ever() {
-        let mut transfer = transfer(4);
-        pump(&mut transfer);
-        assert!(stuck_at(&transfer, 1));
-        hear(&mut transfer, 2, 5);
-        assert!(stuck_at(&transfer, 1), "the last chunk was not sent yet");
-        pump(&mut transfer);
-        transfer.rewind(NOW);
-        assert!(!stuck_at(&transfer, 9) && stuck_at(&transfer, 10));
+        let mut sender = sender(4);
+        pump(&mut sender);
+        assert!(stuck_at(&sender, 1));
+        hear(&mut sender, 2, 5);
+        assert!(stuck_at(&sender, 1), "the last chunk was not sent yet");
+        pump(&mut sender);
+        sender.rewind(NOW);
+        assert!(!stuck_at(&sender, 9) && stuck_at(&sender, 10));
     }
 
     #[test]
     fn a_read_that_is_not_wanted_any_more_is_dropped() {
-        let mut transfer = transfer(10);
-        assert_eq!(transfer.next_read(6), Some(0));
-        assert_eq!(hear(&mut transfer, 6, 5), Reaction::Resumed);
-        assert_eq!(transfer.next_read(6), None, "one read at a time");
-        assert!(!transfer.read(0));
-        assert_eq!(pump(&mut transfer), [6, 8]);
+        let mut sender = sender(10);
+        assert_eq!(sender.next_read(6), Some(0));
+        assert_eq!(hear(&mut sender, 6, 5), Reaction::Resumed);
+        assert_eq!(sender.next_read(6), None, "one read at a time");
+        assert!(!sender.read(0));
+        assert_eq!(pump(&mut sender), [6, 8]);
     }
 
     #[test]
     fn an_empty_snapshot_is_one_chunk() {
-        let mut transfer = transfer(0);
-        assert_eq!(pump(&mut transfer), [0]);
-        transfer.rewind(NOW);
-        assert_eq!(pump(&mut transfer), [0]);
+        let mut sender = sender(0);
+        assert_eq!(pump(&mut sender), [0]);
+        sender.rewind(NOW);
+        assert_eq!(pump(&mut sender), [0]);
     }
 }

@@ -23,24 +23,24 @@ pub(crate) type RoundId = (Term, Round);
 /// What a server has promised to leaders.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Promise {
-    made: Given,
+    made: PromiseSpan,
     /// What the process before this one may have promised.
     ///
     /// Invariant: never renewed. No TimeoutNow ends this promise, so renewing it would block every transfer
     /// of leadership.
-    before: Given,
+    before: PromiseSpan,
 }
 
 /// One promise.
 #[derive(Clone, Copy, Debug, Default)]
-struct Given {
+struct PromiseSpan {
     /// End of the promise.
     until: LocalTime,
     /// Latest round that was acknowledged with it.
     round: RoundId,
 }
 
-impl Given {
+impl PromiseSpan {
     fn binds(&self, now: LocalTime, lifted: Option<RoundId>) -> bool {
         now < self.until && lifted.is_none_or(|lifted| self.round > lifted)
     }
@@ -51,14 +51,14 @@ impl Promise {
     ///
     /// Its round is greater than any that a TimeoutNow can name.
     pub(crate) fn unknown(now: LocalTime, term: Term, config: &Config) -> Self {
-        let before = Given { until: now + config.election_timeout.0, round: (term, Round(u64::MAX)) };
-        Promise { made: Given::default(), before }
+        let before = PromiseSpan { until: now + config.election_timeout.0, round: (term, Round(u64::MAX)) };
+        Promise { made: PromiseSpan::default(), before }
     }
 
     /// Makes a new promise. An earlier one that ends later still holds.
     pub(crate) fn make(&mut self, now: LocalTime, until: LocalTime, round: RoundId) {
         if !self.made.binds(now, None) {
-            self.made = Given { until, round };
+            self.made = PromiseSpan { until, round };
         }
         self.made.until = self.made.until.max(until);
         self.made.round = self.made.round.max(round);

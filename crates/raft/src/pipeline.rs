@@ -9,14 +9,14 @@ use crate::Config;
 /// AppendEntries in flight, the oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Pipeline {
-    sent: VecDeque<Sent>,
+    sent: VecDeque<SentAppend>,
     /// Bytes of all their entries.
     bytes: u64,
 }
 
 /// One AppendEntries in flight.
 #[derive(Clone, Copy, Debug)]
-struct Sent {
+struct SentAppend {
     prev: Index,
     last: Index,
     bytes: u64,
@@ -38,7 +38,7 @@ impl Pipeline {
 
     /// Adds entries behind `prev` through `last`.
     pub(crate) fn push(&mut self, prev: Index, last: Index, bytes: u64) {
-        self.sent.push_back(Sent { prev, last, bytes });
+        self.sent.push_back(SentAppend { prev, last, bytes });
         self.bytes += bytes;
     }
 

@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use atomix_protocol::{EntryId, Index, LocalTime, Round};
 
 use crate::Config;
-use crate::chunks::SnapshotTransfer;
+use crate::chunks::SnapshotSender;
 use crate::log::Log;
 use crate::pipeline::Pipeline;
 
@@ -24,7 +24,7 @@ pub(crate) enum Mode {
     /// The logs agree there, so AppendEntries are pipelined.
     Replicate,
     /// The log no longer has the entries that the follower needs, so it gets a snapshot.
-    Snapshot(Box<SnapshotTransfer>),
+    Snapshot(Box<SnapshotSender>),
 }
 
 /// What a leader knows of one follower.
@@ -43,7 +43,7 @@ pub(crate) struct Progress {
     /// Snapshot that replaces a wrong state of a follower whose log is complete. Entries are sent meanwhile.
     ///
     /// Invariant: none while `mode` holds a snapshot.
-    replacement: Option<Box<SnapshotTransfer>>,
+    replacement: Option<Box<SnapshotSender>>,
     /// Number of further snapshots of the leader for which the log keeps the entries that this follower
     /// needs.
     catching_up: u8,
@@ -143,7 +143,7 @@ impl Progress {
         self.next_index = self.next_index.max(self.match_index.next());
         match &self.mode {
             Mode::Probe if self.oldest_sent() <= self.match_index.next() => self.mode = Mode::Replicate,
-            Mode::Snapshot(transfer) if transfer.meta.last.index <= self.match_index => self.probe(),
+            Mode::Snapshot(sender) if sender.meta.last.index <= self.match_index => self.probe(),
             _ => {}
         }
         increased
@@ -188,16 +188,16 @@ impl Progress {
     }
 
     /// Returns the snapshot that is being sent.
-    pub(crate) fn transfer(&self) -> Option<&SnapshotTransfer> {
+    pub(crate) fn sender(&self) -> Option<&SnapshotSender> {
         match &self.mode {
-            Mode::Snapshot(transfer) => Some(transfer),
+            Mode::Snapshot(sender) => Some(sender),
             Mode::Probe | Mode::Replicate => self.replacement.as_deref(),
         }
     }
 
-    pub(crate) fn transfer_mut(&mut self) -> Option<&mut SnapshotTransfer> {
+    pub(crate) fn sender_mut(&mut self) -> Option<&mut SnapshotSender> {
         match &mut self.mode {
-            Mode::Snapshot(transfer) => Some(transfer),
+            Mode::Snapshot(sender) => Some(sender),
             Mode::Probe | Mode::Replicate => self.replacement.as_deref_mut(),
         }
     }
@@ -208,32 +208,32 @@ impl Progress {
     }
 
     /// Begins to replace a wrong state.
-    pub(crate) fn replace(&mut self, transfer: SnapshotTransfer) {
-        self.highest_sent = self.highest_sent.max(transfer.meta.last.index);
-        self.replacement = Some(Box::new(transfer));
+    pub(crate) fn replace(&mut self, sender: SnapshotSender) {
+        self.highest_sent = self.highest_sent.max(sender.meta.last.index);
+        self.replacement = Some(Box::new(sender));
     }
 
     /// Stops sending a snapshot.
-    pub(crate) fn give_up_transfer(&mut self) {
+    pub(crate) fn give_up_snapshot(&mut self) {
         if self.replacement.take().is_none() {
             self.probe();
         }
     }
 
     /// Begins to send a snapshot instead of entries.
-    pub(crate) fn begin_transfer(&mut self, transfer: SnapshotTransfer) {
+    pub(crate) fn begin_snapshot(&mut self, sender: SnapshotSender) {
         self.replacement = None;
         self.clear_pipeline();
-        let last = transfer.meta.last.index;
+        let last = sender.meta.last.index;
         self.next_index = last.next();
         self.highest_sent = self.highest_sent.max(last);
-        self.mode = Mode::Snapshot(Box::new(transfer));
+        self.mode = Mode::Snapshot(Box::new(sender));
     }
 
     /// Records that the follower has installed a snapshot through `index`, from the current transfer or an
     /// earlier one.
     pub(crate) fn installed(&mut self, index: Index) {
-        self.replacement.take_if(|transfer| transfer.meta.last.index <= index);
+        self.replacement.take_if(|sender| sender.meta.last.index <= index);
         if self.durable(index) {
             if matches!(self.mode, Mode::Snapshot(_)) {
                 self.clear_pipeline();
@@ -257,7 +257,7 @@ impl Progress {
 
     /// Returns the index behind which the log must stay for this follower.
     pub(crate) fn held_back(&self) -> Option<Index> {
-        let sent = self.transfer().map(|transfer| transfer.meta.last.index);
+        let sent = self.sender().map(|sender| sender.meta.last.index);
         sent.or_else(|| (self.catching_up > 0).then_some(self.match_index))
     }
 
@@ -416,7 +416,7 @@ mod tests {
             size: 0,
             checksum: 0,
         };
-        progress.begin_transfer(SnapshotTransfer::new(meta, Round(1), LocalTime::ZERO, LocalTime::ZERO));
+        progress.begin_snapshot(SnapshotSender::new(meta, Round(1), LocalTime::ZERO, LocalTime::ZERO));
         assert_eq!(progress.held_back(), Some(Index(9)));
         assert!(!progress.may_send(&Config::default()));
         assert_eq!(progress.heartbeat_prev(), None);

@@ -7,7 +7,7 @@ use atomix_protocol::{LocalTime, ServerId, Term};
 use bytes::Bytes;
 
 use crate::invariant::Checked;
-use crate::leader::{Leader, Leading};
+use crate::leader::{Leader, LeaderContext};
 use crate::server::{Recovered, Server};
 use crate::state::State;
 use crate::{Config, Input, Output, Role, quorum};
@@ -63,17 +63,17 @@ impl Raft {
             Input::NotWritten { token } => self.server.on_not_written(token),
             Input::Room(room) => self.server.on_room(room),
             Input::Fetched { to, from, entries } => {
-                if let Some(mut leading) = self.leading(now) {
-                    leading.on_fetched(to, from, entries);
+                if let Some(mut leader) = self.leader_context(now) {
+                    leader.on_fetched(to, from, entries);
                 }
             }
             Input::ChunkRead { to, last, offset, data } => {
-                if let Some(mut leading) = self.leading(now) {
-                    leading.on_chunk_read(to, last, offset, data);
+                if let Some(mut leader) = self.leader_context(now) {
+                    leader.on_chunk_read(to, last, offset, data);
                 }
             }
         }
-        if self.leading(now).is_some_and(|mut leading| leading.after_input()) {
+        if self.leader_context(now).is_some_and(|mut leader| leader.after_input()) {
             self.follow(now);
         }
         self.report_role();
@@ -82,11 +82,11 @@ impl Raft {
 
     /// Ends a batch of inputs: replicates and writes what accumulated, and returns the outputs in order.
     pub fn drain(&mut self, now: LocalTime) -> Vec<Output> {
-        if let Some(mut leading) = self.leading(now) {
-            leading.begin_read_round();
+        if let Some(mut leader) = self.leader_context(now) {
+            leader.begin_read_round();
             // Messages to followers precede the own write, so that both disks write at the same time
             // (§10.2.1).
-            leading.replicate();
+            leader.replicate();
         }
         let committed = self.server.take_committed_configurations();
         if !committed.is_empty() && self.as_leader().is_some() {
@@ -114,21 +114,21 @@ impl Raft {
     }
 
     /// Returns what a leader can do, while this server leads.
-    pub(crate) fn leading(&mut self, now: LocalTime) -> Option<Leading<'_>> {
+    pub(crate) fn leader_context(&mut self, now: LocalTime) -> Option<LeaderContext<'_>> {
         let State::Leader(leader) = &mut self.state else { return None };
-        Some(Leading { leader, server: &mut self.server, now })
+        Some(LeaderContext { leader, server: &mut self.server, now })
     }
 
     /// The same, for a reply that names `term`. A later term ends the leadership, and replies of an earlier
     /// one do not count.
-    fn leading_in(&mut self, now: LocalTime, term: Term) -> Option<Leading<'_>> {
+    fn leader_context_in(&mut self, now: LocalTime, term: Term) -> Option<LeaderContext<'_>> {
         self.adopt_term(now, term);
-        self.leading(now).filter(|leading| leading.server.hard_state.term == term)
+        self.leader_context(now).filter(|leader| leader.server.hard_state.term == term)
     }
 
     fn on_tick(&mut self, now: LocalTime) {
-        if let Some(mut leading) = self.leading(now) {
-            if now >= leading.server.timers.heartbeat && leading.on_heartbeat() {
+        if let Some(mut leader) = self.leader_context(now) {
+            if now >= leader.server.timers.heartbeat && leader.on_heartbeat() {
                 self.follow(now);
             }
         } else if self.server.timers.take_fast(now, &mut self.server.rng) && self.server.may_campaign(now) {
@@ -158,14 +158,14 @@ impl Raft {
             PeerMessage::RequestVoteReply(reply) => self.on_request_vote_reply(now, from, &reply),
             PeerMessage::AppendEntries(message) => self.on_append_entries(now, from, message),
             PeerMessage::AppendEntriesReply(reply) => {
-                if let Some(mut leading) = self.leading_in(now, reply.term) {
-                    leading.on_append_entries_reply(from, &reply);
+                if let Some(mut leader) = self.leader_context_in(now, reply.term) {
+                    leader.on_append_entries_reply(from, &reply);
                 }
             }
             PeerMessage::InstallSnapshot(message) => self.on_install_snapshot(now, from, message),
             PeerMessage::InstallSnapshotReply(reply) => {
-                if let Some(mut leading) = self.leading_in(now, reply.term) {
-                    leading.on_install_snapshot_reply(from, &reply);
+                if let Some(mut leader) = self.leader_context_in(now, reply.term) {
+                    leader.on_install_snapshot_reply(from, &reply);
                 }
             }
             PeerMessage::TimeoutNow(message) => self.on_timeout_now(now, from, &message),
@@ -190,7 +190,7 @@ impl Raft {
         from.0 >= committed.next_server_id
             || committed.member(from).is_some()
             || latest.member(from).is_some()
-            || self.server.following.leader == Some(from)
+            || self.server.leader_view.leader == Some(from)
             || (replies && informed)
     }
 
@@ -201,8 +201,8 @@ impl Raft {
             return;
         }
         self.count_own_vote(now);
-        if let Some(mut leading) = self.leading(now) {
-            leading.advance_commit();
+        if let Some(mut leader) = self.leader_context(now) {
+            leader.advance_commit();
         } else if matches!(self.state, State::Follower) {
             self.server.acknowledge_durable();
         }
@@ -212,7 +212,9 @@ impl Raft {
     /// Sends a new link's server what may have been lost with the link before.
     fn on_link_opened(&mut self, now: LocalTime, to: ServerId) {
         match &mut self.state {
-            State::Leader(leader) => Leading { leader, server: &mut self.server, now }.on_link_opened(to),
+            State::Leader(leader) => {
+                LeaderContext { leader, server: &mut self.server, now }.on_link_opened(to)
+            }
             State::Candidate(ballot) => self.server.send_request_vote(ballot, to),
             State::PreCandidate(_) => self.server.send_pre_vote(to),
             State::Follower => {}

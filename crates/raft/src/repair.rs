@@ -27,13 +27,13 @@ impl Server {
     /// Messages to an earlier process ended with its links. So `last` covers everything that the leader had
     /// at the restart.
     pub(crate) fn record_leaders_last(&mut self, last: Index) {
-        let known = &mut self.following.leaders_last;
+        let known = &mut self.leader_view.leaders_last;
         *known = (*known).max(Some(last));
     }
 
     /// Whether the damaged log is whole again.
     pub(crate) fn is_repaired(&self) -> bool {
-        let (Some(until), Some(last)) = (self.repair_until, self.following.leaders_last) else {
+        let (Some(until), Some(last)) = (self.repair_until, self.leader_view.leaders_last) else {
             return false;
         };
         // Entries behind one of the leader's own term belong to that term as well, so all of them agree with

@@ -123,8 +123,8 @@ impl Raft {
         change: &Change,
         target: Result<Configuration, ChangeRefused>,
     ) -> Result<EntryId, ChangeRefused> {
-        let begun = match self.leading(now) {
-            Some(mut leading) => leading.begin_change(change, target),
+        let begun = match self.leader_context(now) {
+            Some(mut leader) => leader.begin_change(change, target),
             None => Err(ChangeRefused::NotLeader { leader: self.leader_address() }),
         };
         if let Err(refused) = &begun {
@@ -153,8 +153,8 @@ impl Raft {
     /// If the transfer was not begun. [`TransferRefused::Nobody`] also means that the server named does not
     /// answer.
     pub fn transfer(&mut self, now: LocalTime, to: Option<ServerId>) -> Result<ServerId, TransferRefused> {
-        match self.leading(now) {
-            Some(mut leading) => leading.transfer(to),
+        match self.leader_context(now) {
+            Some(mut leader) => leader.transfer(to),
             None => Err(TransferRefused::NotLeader { leader: self.leader_address() }),
         }
     }
@@ -165,14 +165,14 @@ impl Raft {
     /// server can do nothing more.
     #[must_use]
     pub fn abdicate(mut self, now: LocalTime) -> Option<(ServerId, PeerMessage)> {
-        self.leading(now)?.abdicate()
+        self.leader_context(now)?.abdicate()
     }
 
     /// Begins to send the newest snapshot to a follower whose state is wrong and which waits for it.
     ///
     /// Returns false if this server does not lead, or a snapshot is on its way already.
     pub fn replace_state(&mut self, now: LocalTime, to: ServerId) -> bool {
-        self.leading(now).is_some_and(|mut leading| leading.replace_state(to))
+        self.leader_context(now).is_some_and(|mut leader| leader.replace_state(to))
     }
 
     /// Returns a follower that lost entries it had acknowledged in this term, without noticing the damage.

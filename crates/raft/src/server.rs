@@ -63,7 +63,7 @@ pub(crate) struct Server {
     pub(crate) commit_index: Index,
     /// Last entry given to the caller to apply. Invariant: applied <= handed <= committed.
     pub(crate) handed: Index,
-    pub(crate) following: Following,
+    pub(crate) leader_view: LeaderView,
     /// Payload of the no-op that begins each term of this leader.
     pub(crate) no_op: Bytes,
     /// Promise to leaders not to vote. Invariant: it outlives the term and the link in which it was made.
@@ -80,7 +80,7 @@ pub(crate) struct Server {
 
 /// What a server knows of the leader of its term. Cleared when the term changes.
 #[derive(Debug, Default)]
-pub(crate) struct Following {
+pub(crate) struct LeaderView {
     /// Leader of this term, which may be this server. Invariant: never changes within a term (§3.4).
     pub(crate) leader: Option<ServerId>,
     /// The leader fell silent or stepped down, so clients are no longer redirected to it.
@@ -160,7 +160,7 @@ impl Server {
             yield_full_at: now,
             commit_index: base.index,
             handed: base.index,
-            following: Following::default(),
+            leader_view: LeaderView::default(),
             no_op: Bytes::new(),
             promise,
             snapshots: Snapshots::new(snapshot),

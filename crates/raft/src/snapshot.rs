@@ -20,7 +20,7 @@ pub(crate) struct Snapshots {
     /// Index before the entries that the log keeps although `published` covers them. Followers that are a
     /// little behind need them.
     pub(crate) tail: Index,
-    pub(crate) receiving: Option<Receiving>,
+    pub(crate) receiver: Option<SnapshotReceiver>,
     /// This server's state is wrong and waits for the leader's. Until then nothing is committed.
     pub(crate) waits: bool,
     /// Number of chunks that storage is writing. Chunks of another snapshot wait until it is zero.
@@ -29,7 +29,7 @@ pub(crate) struct Snapshots {
 
 /// A snapshot that is being received.
 #[derive(Debug)]
-pub(crate) struct Receiving {
+pub(crate) struct SnapshotReceiver {
     /// Server that sends it.
     pub(crate) from: ServerId,
     /// Term of its sender.
@@ -41,12 +41,12 @@ pub(crate) struct Receiving {
     pub(crate) written: u64,
     /// Storage was given the last chunk.
     pub(crate) ended: bool,
-    pub(crate) stage: Stage,
+    pub(crate) stage: ReceiveStage,
 }
 
 /// Progress of a snapshot that is being received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum ReceiveStage {
     /// The sender is gone. Another leader that sends the same snapshot continues behind what was written.
     Left,
     /// Chunks arrive.
@@ -66,24 +66,24 @@ impl Snapshots {
         self.published.as_ref().map_or(Index::ZERO, |meta| meta.last.index)
     }
 
-    fn stage(&self) -> Option<Stage> {
-        self.receiving.as_ref().map(|receiving| receiving.stage)
+    fn stage(&self) -> Option<ReceiveStage> {
+        self.receiver.as_ref().map(|receiver| receiver.stage)
     }
 
     pub(crate) fn is_receiving(&self) -> bool {
-        self.waits || self.stage().is_some_and(|stage| stage != Stage::Left)
+        self.waits || self.stage().is_some_and(|stage| stage != ReceiveStage::Left)
     }
 
     pub(crate) fn is_replacing(&self) -> bool {
-        self.stage() == Some(Stage::Replacing)
+        self.stage() == Some(ReceiveStage::Replacing)
     }
 
     /// Stops waiting for the sender of a snapshot, unless it is already replacing the state. Returns whether
     /// there was one.
     pub(crate) fn abandon(&mut self) -> bool {
         self.waits = false;
-        let gathering = self.receiving.as_mut().filter(|receiving| receiving.stage == Stage::Gathering);
-        gathering.map(|receiving| receiving.stage = Stage::Left).is_some()
+        let gathering = self.receiver.as_mut().filter(|receiver| receiver.stage == ReceiveStage::Gathering);
+        gathering.map(|receiver| receiver.stage = ReceiveStage::Left).is_some()
     }
 
     /// Drops a snapshot that covers no more than `index`, through which the log agrees with the leader's.
@@ -93,8 +93,9 @@ impl Snapshots {
         if self.waits {
             return;
         }
-        self.receiving
-            .take_if(|receiving| receiving.meta.last.index <= index && receiving.stage != Stage::Replacing);
+        self.receiver.take_if(|receiver| {
+            receiver.meta.last.index <= index && receiver.stage != ReceiveStage::Replacing
+        });
     }
 
     pub(crate) fn record_applied(&mut self, entry: &Entry) {
@@ -113,22 +114,22 @@ impl Server {
     /// Answers the leader after storage has processed a chunk.
     pub(crate) fn on_chunk_written(&mut self, last: EntryId, outcome: ChunkOutcome) {
         self.snapshots.writing = self.snapshots.writing.saturating_sub(1);
-        let ours = |r: &mut Receiving| r.meta.last == last && r.stage != Stage::Replacing;
-        let Some(mut receiving) = self.snapshots.receiving.take_if(ours) else { return };
-        let from = receiving.from;
-        let term = receiving.term;
-        let left = receiving.stage == Stage::Left;
+        let ours = |r: &mut SnapshotReceiver| r.meta.last == last && r.stage != ReceiveStage::Replacing;
+        let Some(mut receiver) = self.snapshots.receiver.take_if(ours) else { return };
+        let from = receiver.from;
+        let term = receiver.term;
+        let left = receiver.stage == ReceiveStage::Left;
         let answer = match outcome {
             ChunkOutcome::Next(next) => {
-                receiving.written = next.min(receiving.next);
-                self.snapshots.receiving = Some(receiving);
+                receiver.written = next.min(receiver.next);
+                self.snapshots.receiver = Some(receiver);
                 InstallOutcome::Next(next)
             }
             ChunkOutcome::Whole if left => return,
             ChunkOutcome::Whole => {
-                let meta = receiving.meta.clone();
-                receiving.stage = Stage::Replacing;
-                self.snapshots.receiving = Some(receiving);
+                let meta = receiver.meta.clone();
+                receiver.stage = ReceiveStage::Replacing;
+                self.snapshots.receiver = Some(receiver);
                 return self.outputs.push(Output::Install { meta });
             }
             ChunkOutcome::Bad => InstallOutcome::Restart,
@@ -141,8 +142,10 @@ impl Server {
     /// Continues behind a received snapshot, from which the state machine was restored (Figure 5.3, rules 6
     /// to 8).
     pub(crate) fn on_installed(&mut self, now: LocalTime, last: EntryId) {
-        let ours = |r: &mut Receiving| r.stage == Stage::Replacing && r.meta.last == last;
-        let Some(Receiving { from, term, meta, .. }) = self.snapshots.receiving.take_if(ours) else { return };
+        let ours = |r: &mut SnapshotReceiver| r.stage == ReceiveStage::Replacing && r.meta.last == last;
+        let Some(SnapshotReceiver { from, term, meta, .. }) = self.snapshots.receiver.take_if(ours) else {
+            return;
+        };
         assert!(
             self.commit_index < last.index,
             "server {} term {}: snapshot {last:?} replaced a state that was committed through {}",
@@ -164,10 +167,10 @@ impl Server {
         self.release_memory(last.index);
         self.counters.snapshots_installed += 1;
         self.stats.snapshot_installed += 1;
-        if term == self.hard_state.term && self.following.leader == Some(from) {
+        if term == self.hard_state.term && self.leader_view.leader == Some(from) {
             // The snapshot is committed and came from the leader of this term, so the logs agree through its
             // last entry.
-            self.following.matched = self.following.matched.max(last.index);
+            self.leader_view.matched = self.leader_view.matched.max(last.index);
             self.restart_election(now);
         }
         self.reply_install(from, term, last, InstallOutcome::Installed);

@@ -8,7 +8,7 @@ use atomix_protocol::{ClusterTime, HardState, LocalTime, Round, ServerId, Term};
 use crate::Raft;
 use crate::leader::Leader;
 use crate::lease::RoundId;
-use crate::server::Following;
+use crate::server::LeaderView;
 
 /// Role of a server, with the state that exists only in that role.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl Raft {
         if term > self.server.hard_state.term {
             self.follow(now);
             self.server.hard_state = HardState { term, voted_for: None };
-            self.server.following = Following::default();
+            self.server.leader_view = LeaderView::default();
             self.server.abandon_snapshot();
         }
     }
@@ -59,18 +59,18 @@ impl Raft {
         round: Round,
     ) -> bool {
         self.adopt_term(now, term);
-        let other = self.server.following.leader.is_some_and(|leader| leader != from);
+        let other = self.server.leader_view.leader.is_some_and(|leader| leader != from);
         if other || self.as_leader().is_some() {
             self.server.stats.hostile_refused += 1;
             return false;
         }
         self.follow(now);
-        let following = &mut self.server.following;
-        following.leader = Some(from);
-        following.lost = false;
-        following.heard = Some(now);
-        following.lifted = false;
-        following.round = following.round.max(round);
+        let leader_view = &mut self.server.leader_view;
+        leader_view.leader = Some(from);
+        leader_view.lost = false;
+        leader_view.heard = Some(now);
+        leader_view.lifted = false;
+        leader_view.round = leader_view.round.max(round);
         self.server.clock.hear(&self.server.log, term, time);
         self.server.timers.stop_fast();
         if self.server.room {
@@ -99,10 +99,10 @@ impl Raft {
         if let Some(leader) = self.as_leader() {
             return leader.quorum_contact(&self.server, now).is_some_and(|at| now.since(at) < shortest);
         }
-        let following = &self.server.following;
-        following.leader != Some(candidate)
-            && !following.lifted
-            && following.heard.is_some_and(|heard| now.since(heard) < shortest)
+        let leader_view = &self.server.leader_view;
+        leader_view.leader != Some(candidate)
+            && !leader_view.lifted
+            && leader_view.heard.is_some_and(|heard| now.since(heard) < shortest)
     }
 
     /// Replaces the election timeout: this server campaigns at that time, unless it hears a leader first.
@@ -115,7 +115,7 @@ impl Raft {
     /// Starts a pre-vote after an election timeout without a leader.
     pub(crate) fn on_election_timeout(&mut self, now: LocalTime) {
         self.server.restart_election(now);
-        self.server.following.lost = true;
+        self.server.leader_view.lost = true;
         if self.server.may_campaign(now) {
             self.start_pre_vote(now);
         }
@@ -125,9 +125,9 @@ impl Raft {
     ///
     /// The promise to that leader still binds this server, so the pre-vote waits for its end.
     pub(crate) fn on_link_closed(&mut self, now: LocalTime, from: ServerId) {
-        let follows = self.server.following.leader == Some(from) && matches!(self.state, State::Follower);
+        let follows = self.server.leader_view.leader == Some(from) && matches!(self.state, State::Follower);
         if follows && self.server.is_eligible(now) {
-            self.server.following.lifted = true;
+            self.server.leader_view.lifted = true;
             // A server with a full disk lets others campaign first.
             if self.server.room {
                 let first = self.server.log.configuration().voters().find(|voter| *voter != from);

@@ -24,12 +24,12 @@ pub(crate) struct Timers {
     pub(crate) election: LocalTime,
     /// Next heartbeat of a leader.
     pub(crate) heartbeat: LocalTime,
-    fast: Option<Fast>,
+    fast: Option<EarlyPreVotes>,
 }
 
 /// Early pre-votes after a closed link.
 #[derive(Clone, Copy, Debug)]
-struct Fast {
+struct EarlyPreVotes {
     at: LocalTime,
     until: LocalTime,
     tries: u32,
@@ -57,7 +57,7 @@ impl Timers {
     /// Schedules early pre-votes, because the link to the leader closed.
     pub(crate) fn start_fast(&mut self, now: LocalTime, is_first: bool, rng: &mut Xoshiro256PlusPlus) {
         let delay = if is_first { FIRST_DELAY } else { fast_delay(rng) };
-        self.fast = Some(Fast { at: now + delay, until: now + FAST_SPAN, tries: FAST_TRIES });
+        self.fast = Some(EarlyPreVotes { at: now + delay, until: now + FAST_SPAN, tries: FAST_TRIES });
     }
 
     /// Delays the early pre-vote, because another server has requested one.
@@ -74,7 +74,7 @@ impl Timers {
     /// Whether an early pre-vote is due. If so, schedules the next one within the limits.
     pub(crate) fn take_fast(&mut self, now: LocalTime, rng: &mut Xoshiro256PlusPlus) -> bool {
         let Some(fast) = self.fast.filter(|fast| fast.at <= now) else { return false };
-        let next = Fast { at: now + fast_delay(rng), until: fast.until, tries: fast.tries - 1 };
+        let next = EarlyPreVotes { at: now + fast_delay(rng), until: fast.until, tries: fast.tries - 1 };
         self.fast = (next.tries > 0 && next.at <= next.until).then_some(next);
         true
     }

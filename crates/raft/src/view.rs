@@ -66,7 +66,7 @@ impl Raft {
     /// Returns the known leader.
     #[must_use]
     pub fn leader(&self) -> Option<ServerId> {
-        self.server.following.leader.filter(|_| !self.server.following.lost)
+        self.server.leader_view.leader.filter(|_| !self.server.leader_view.lost)
     }
 
     /// Returns the last entry of the log.
@@ -91,7 +91,7 @@ impl Raft {
     /// yet.
     #[must_use]
     pub fn leaders_commit(&self) -> Option<Index> {
-        self.server.following.fresh.map(|(_, commit)| commit)
+        self.server.leader_view.fresh.map(|(_, commit)| commit)
     }
 
     /// Returns the last index applied.
@@ -138,7 +138,7 @@ impl Raft {
     /// ever end.
     #[must_use]
     pub fn may_take_snapshot(&self) -> bool {
-        let sends = |leader: &Leader| leader.progress.values().any(|progress| progress.transfer().is_some());
+        let sends = |leader: &Leader| leader.progress.values().any(|progress| progress.sender().is_some());
         !self.as_leader().is_some_and(sends) && !self.is_installing()
     }
 
@@ -201,7 +201,7 @@ impl Raft {
     /// Whether this leader is handing over. Meanwhile it refuses proposals.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
-        self.as_leader().is_some_and(|leader| leader.hand_over.is_some())
+        self.as_leader().is_some_and(|leader| leader.transfer.is_some())
     }
 
     /// Whether this leader can commit nothing because the disks of too many voters are full.
@@ -220,7 +220,7 @@ impl Raft {
     pub fn is_fresh(&self, now: LocalTime, age: Duration) -> bool {
         let fresh = |(at, commit)| now.since(at) <= age && commit <= self.applied_index();
         self.is_established()
-            || (self.as_leader().is_none() && self.server.following.fresh.is_some_and(fresh))
+            || (self.as_leader().is_none() && self.server.leader_view.fresh.is_some_and(fresh))
     }
 
     /// Returns until when this leader may answer linearizable reads without a round, if it has a lease.

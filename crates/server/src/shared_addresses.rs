@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::options::ServerOptions;
 
 /// Longest delay of a start by a slow resolver.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns those that matter when a server checks the cluster of its directory: the ones that its
 /// configuration lacks.
@@ -21,7 +21,7 @@ pub(crate) async fn shared_addresses(
 ) -> Vec<Address> {
     let Some(configuration) = &recovered.configuration else { return Vec::new() };
     let mut shared = Vec::new();
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + LOOKUP_TIMEOUT;
     for address in options.bootstrap.iter().chain(&options.join) {
         let is_known = *address == options.address
             || configuration.members.iter().any(|member| member.peer_address == *address);

@@ -21,7 +21,7 @@ pub use client::core;
 pub use client::locals::Locals;
 pub use client::outcome::{NotDone, Outcome, SessionError};
 pub use client::recovery::{
-    CallKind, ClientState, Guard, GuardOrigin, Patience, Renewal, Renewing, Sessions,
+    CallKind, ClientState, Guard, GuardOrigin, RecoveringSession, RecoveryPolicy, Renewal, Renewing, Sessions,
 };
 pub use client::session::{EventSink, Session, SessionEnd, SessionState, Subscription, Task};
 pub use client::shared::{Clock, CoreSession, Due, SharedCore};

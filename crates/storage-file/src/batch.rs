@@ -10,7 +10,7 @@ const COPIED: usize = 1_024;
 
 /// Position and key that all records of a batch share.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct BatchPosition {
     pub(crate) segment: u64,
     pub(crate) seed: u32,
     pub(crate) batch: u64,
@@ -30,11 +30,11 @@ pub(crate) fn entry_bytes(entry: &Entry) -> u64 {
 /// The bytes of a batch. Headers and short payloads are in `own`; long payloads are borrowed from the
 /// entries.
 #[derive(Debug)]
-pub(crate) struct Encoded<'a> {
+pub(crate) struct EncodedBatch<'a> {
     own: Vec<u8>,
     /// Long payloads, each with the length of `own` that precedes it.
     payloads: Vec<(usize, &'a [u8])>,
-    place: Place,
+    place: BatchPosition,
     chain: u32,
     count: u64,
     /// Length so far.
@@ -43,21 +43,28 @@ pub(crate) struct Encoded<'a> {
     pub(crate) entries_at: u64,
 }
 
-impl<'a> Encoded<'a> {
+impl<'a> EncodedBatch<'a> {
     /// Encodes a batch. `front` precedes it: the header of a new segment, or nothing. `scratch` is a buffer
     /// to reuse.
     pub(crate) fn new(
-        place: Place,
+        place: BatchPosition,
         chain: u32,
         front: &[u8],
         batch: &'a WriteBatch,
         last: EntryId,
         mut scratch: Vec<u8>,
-    ) -> Encoded<'a> {
+    ) -> EncodedBatch<'a> {
         scratch.clear();
         scratch.extend_from_slice(front);
-        let mut encoded =
-            Encoded { own: scratch, payloads: Vec::new(), place, chain, count: 0, length: 0, entries_at: 0 };
+        let mut encoded = EncodedBatch {
+            own: scratch,
+            payloads: Vec::new(),
+            place,
+            chain,
+            count: 0,
+            length: 0,
+            entries_at: 0,
+        };
         if let Some(id) = batch.truncate_after {
             encoded.record(Kind::TruncateAfter, 0, id, ClusterTime::ZERO, &[]);
         }

@@ -8,7 +8,7 @@ use atomix_protocol::{EntryId, GroupId, Identity, Index, WriteBatch};
 use atomix_storage::StorageError;
 use parking_lot::Mutex;
 
-use crate::batch::{Encoded, Place, batch_bytes, entry_bytes};
+use crate::batch::{BatchPosition, EncodedBatch, batch_bytes, entry_bytes};
 use crate::catalog::Catalog;
 use crate::disk::{failed, failed_or_full};
 use crate::format::{HEADER, MARK_BYTES, Mark, SegmentHeader, first_seed};
@@ -222,10 +222,10 @@ impl Log {
             Some(tail) if tail.offset + bytes <= tail.length => (tail, None),
             _ => self.roll(disk, identity, bytes)?,
         };
-        let place = Place { segment: tail.segment, seed: tail.seed, batch: tail.next_batch };
+        let place = BatchPosition { segment: tail.segment, seed: tail.seed, batch: tail.next_batch };
         let front_bytes = front.as_ref().map_or(&[][..], |header| &header[..]);
         let scratch = std::mem::take(&mut self.scratch);
-        let encoded = Encoded::new(place, tail.chain, front_bytes, batch, last, scratch);
+        let encoded = EncodedBatch::new(place, tail.chain, front_bytes, batch, last, scratch);
         let name = names::segment(tail.segment);
         let at = tail.offset - front_bytes.len() as u64;
         disk.write_at(&name, at, &encoded.parts()).map_err(failed("write", &name))?;
@@ -286,7 +286,7 @@ impl Log {
     }
 
     /// Makes a durable batch visible to readers.
-    fn accept(&mut self, batch: &WriteBatch, place: Place, first_entry: u64) {
+    fn accept(&mut self, batch: &WriteBatch, place: BatchPosition, first_entry: u64) {
         let mut catalog = self.catalog.lock();
         if let Some(id) = batch.truncate_after {
             catalog.truncate_after(id);

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 /// How long an attempt waits for a new result if an earlier one is known. Then it uses the earlier one.
-const PATIENCE: Duration = Duration::from_millis(100);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long an unused result stays valid. After that the name may point to another address.
 const FRESH: Duration = Duration::from_secs(30);
 /// Most names that are remembered.
@@ -64,7 +64,7 @@ impl Names {
         };
         let answer = match &last {
             None => answered.await,
-            Some(last) => match timeout(PATIENCE, answered).await {
+            Some(last) => match timeout(LOOKUP_TIMEOUT, answered).await {
                 Ok(answer) => answer,
                 Err(_) => return Ok(last.clone()),
             },

@@ -28,9 +28,10 @@ use crate::verifier::Endpoint;
 use crate::workers::Workers;
 
 pub(crate) const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
-/// Waits after which a handshake counts as stalled: for the first frame, and for a later one, which the other
-/// end must compute.
-pub(crate) const STALL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// Wait for the first frame after which a handshake counts as stalled.
+pub(crate) const FIRST_FRAME_STALL: Duration = Duration::from_millis(100);
+/// The same for a later frame, which the other end must compute.
+pub(crate) const LATER_FRAME_STALL: Duration = Duration::from_secs(2);
 const FLIGHT_BYTES: usize = 64 << 10;
 const FLIGHTS: usize = 4;
 const ACCEPTED: u8 = 1;
@@ -128,7 +129,7 @@ impl Handshake {
     async fn flush(&mut self, tls: &mut rustls::Connection) -> Result<(), Failure> {
         if tls.wants_write() {
             let flight = outgoing(tls).map_err(|error| Cause::PROTOCOL.with(error))?;
-            *self.waiting.lock() = Some((Instant::now(), STALL.1));
+            *self.waiting.lock() = Some((Instant::now(), LATER_FRAME_STALL));
             self.inner.sender.send(&mut vec![flight]).await?;
             *self.waiting.lock() = None;
         }
@@ -136,7 +137,8 @@ impl Handshake {
     }
 
     async fn next(&mut self) -> Result<Bytes, Failure> {
-        *self.waiting.lock() = Some((Instant::now(), if self.flights == 0 { STALL.0 } else { STALL.1 }));
+        *self.waiting.lock() =
+            Some((Instant::now(), if self.flights == 0 { FIRST_FRAME_STALL } else { LATER_FRAME_STALL }));
         if self.received.is_empty() {
             let mut frames = Vec::new();
             self.inner.receiver.receive(&mut frames).await?;

@@ -19,7 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::certificate::host;
 use crate::failure::{Cause, FailureLog};
-use crate::handshake::{HANDSHAKE_TIME, Handshake, STALL, Waiting};
+use crate::handshake::{FIRST_FRAME_STALL, HANDSHAKE_TIME, Handshake, LATER_FRAME_STALL, Waiting};
 use crate::transport::TlsTransport;
 use crate::workers::Workers;
 
@@ -159,10 +159,10 @@ fn evict(pending: &mut HashMap<Id, Pending>, distrusted: &mut HashMap<String, In
     let now = Instant::now();
     distrusted.retain(|_, until| *until > now);
     pending.retain(|_, entry| {
-        let Some((since, patience)) = *entry.waiting.lock() else { return true };
-        let patience = if distrusted.contains_key(&entry.host) { STALL.0 } else { patience };
-        let ends = hosts[&entry.host] > share && since + patience <= now;
-        if ends && patience == STALL.1 {
+        let Some((since, time_limit)) = *entry.waiting.lock() else { return true };
+        let time_limit = if distrusted.contains_key(&entry.host) { FIRST_FRAME_STALL } else { time_limit };
+        let ends = hosts[&entry.host] > share && since + time_limit <= now;
+        if ends && time_limit == LATER_FRAME_STALL {
             distrusted.insert(entry.host.clone(), now + DISTRUST);
         }
         if ends {
@@ -195,7 +195,7 @@ async fn admit(
                 // may lose the refusal.
                 let draining =
                     async { while handshake.inner.receiver.receive(&mut Vec::new()).await == Ok(true) {} };
-                let _ = timeout(STALL.0, draining).await;
+                let _ = timeout(FIRST_FRAME_STALL, draining).await;
             }
         }
     }

@@ -215,7 +215,7 @@ impl TlsReceiver {
     }
 
     /// Returns the time that is left for an incomplete frame, and starts its clock.
-    fn patience(&mut self) -> Result<Duration, TransportError> {
+    fn receive_timeout(&mut self) -> Result<Duration, TransportError> {
         if self.plain.is_empty() {
             return Ok(FRAME_TIME);
         }
@@ -253,7 +253,7 @@ impl FrameReceiver for TlsReceiver {
             if let Some(allowance) = &mut self.allowance {
                 allowance.hold(self.plain.len())?;
             }
-            let wait = self.patience()?.min(valid_for);
+            let wait = self.receive_timeout()?.min(valid_for);
             if self.alarm.is_elapsed() {
                 self.alarm.as_mut().reset(Instant::now() + wait);
             }

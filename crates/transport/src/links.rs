@@ -23,8 +23,10 @@ use crate::{Connection, Listener, Transport, TransportError};
 
 /// Accepted connections that may wait for the event loop. When there are more, the listener pauses.
 const ACCEPTED: usize = 128;
-/// By which factor, and for how long, waiting bytes may exceed their limit.
-const BURST: (usize, Duration) = (4, Duration::from_secs(5));
+/// Factor by which waiting bytes may exceed their limit for a while.
+const BURST_FACTOR: usize = 4;
+/// Longest time for which they may do so.
+const BURST_TIME: Duration = Duration::from_secs(5);
 
 /// Limits of [`Links`].
 #[derive(Clone, Debug)]
@@ -120,7 +122,8 @@ impl Waiting {
             self.above_since = None;
             return false;
         };
-        self.total / BURST.0 > limit || self.above_since.get_or_insert_with(Instant::now).elapsed() >= BURST.1
+        self.total / BURST_FACTOR > limit
+            || self.above_since.get_or_insert_with(Instant::now).elapsed() >= BURST_TIME
     }
 
     fn set(&mut self, link: u64, entry: &mut Link, bytes: usize) {
@@ -209,9 +212,9 @@ impl Links {
         let transport = self.transport.clone();
         let reporter = inbox.clone();
         let address = address.to_owned();
-        let patience = self.limits.connect_timeout;
+        let time_limit = self.limits.connect_timeout;
         let task = Task::spawn(async move {
-            let connected = match timeout(patience, transport.connect(&address)).await {
+            let connected = match timeout(time_limit, transport.connect(&address)).await {
                 Ok(connected) => connected,
                 Err(_) => Err(TransportError::Unreachable { address, reason: "timed out".into() }),
             };

@@ -12,7 +12,7 @@ use super::identity::{self, Remote};
 use super::{Connections, probing};
 use crate::forming::{Forming, bootstrap};
 use crate::node::Node;
-use crate::node::links::{CONTEST, ClientLink, PROBE_EVERY, PeerLink, Stage};
+use crate::node::links::{CONTEST, ClientLink, LinkStage, PROBE_EVERY, PeerLink};
 use crate::output::{Notice, StopReason};
 use crate::{access, limits};
 
@@ -90,7 +90,7 @@ impl Connections {
                     node.send(id, &Frame::Hello(identity::hello(node, Role::Peer)));
                 }
                 let cluster = hello.cluster;
-                enter_stage(node, id, Stage::Forming(hello));
+                enter_stage(node, id, LinkStage::Forming(hello));
                 if let Some(address) = dialed {
                     node.peers.met_forming(&address, cluster, node.now);
                     bootstrap::send_messages(node, id);
@@ -121,7 +121,7 @@ impl Connections {
         }
         let probe = node.peers.next_probe();
         self.contests.insert(probe, id);
-        enter_stage(node, id, Stage::Contested(hello));
+        enter_stage(node, id, LinkStage::Contested(hello));
         node.links.set_deadline(id, Some(node.now + CONTEST));
         for link in older {
             node.send(link, &Frame::Ping(probe));
@@ -132,7 +132,7 @@ impl Connections {
         let Some(link) = node.links.link(id) else { return };
         let dialed = link.dialed.is_some();
         let Hello { incarnation, boot_nonce, .. } = *hello;
-        enter_stage(node, id, Stage::Peer(PeerLink { server, incarnation, boot_nonce }));
+        enter_stage(node, id, LinkStage::Peer(PeerLink { server, incarnation, boot_nonce }));
         node.release_connection(id);
         self.probe_for_waiting(node, id, hello);
         if dialed {
@@ -156,7 +156,7 @@ impl Connections {
     /// yet whether this one still lives.
     fn probe_for_waiting(&self, node: &mut Node, id: LinkId, settled: &Hello) {
         for (probe, newer) in &self.contests {
-            if let Some(Stage::Contested(hello)) = node.links.stage(*newer)
+            if let Some(LinkStage::Contested(hello)) = node.links.stage(*newer)
                 && hello.server == settled.server
                 && hello.boot_nonce != settled.boot_nonce
             {
@@ -171,7 +171,7 @@ impl Connections {
     /// so it may try again.
     pub(crate) fn on_pong(&mut self, node: &mut Node, id: LinkId, token: u64) {
         let Some(newer) = self.contests.get(&token).copied() else { return };
-        let (Some(peer), Some(Stage::Contested(hello))) = (node.links.peer(id), node.links.stage(newer))
+        let (Some(peer), Some(LinkStage::Contested(hello))) = (node.links.peer(id), node.links.stage(newer))
         else {
             return;
         };
@@ -193,7 +193,7 @@ impl Connections {
     /// Disconnects the older process, which did not answer in time. Invariant: each of its links was probed
     /// at least that long ago.
     pub(crate) fn end_contest(&mut self, node: &mut Node, id: LinkId) {
-        let Some(Stage::Contested(hello)) = node.links.stage(id) else {
+        let Some(LinkStage::Contested(hello)) = node.links.stage(id) else {
             return;
         };
         let Some(server) = hello.server else { return };
@@ -206,7 +206,7 @@ impl Connections {
     /// Accepts the processes that waited for one that is disconnected by now.
     pub(super) fn settle_contests(&mut self, node: &mut Node, server: ServerId) {
         for (probe, id) in self.contests.clone() {
-            let Some(Stage::Contested(hello)) = node.links.stage(id) else {
+            let Some(LinkStage::Contested(hello)) = node.links.stage(id) else {
                 self.contests.remove(&probe);
                 continue;
             };
@@ -227,11 +227,11 @@ fn admit_client(node: &mut Node, id: LinkId) {
         return access::deny(node, id, Denial::Limit(limit));
     }
     node.send(id, &Frame::Hello(identity::hello(node, Role::Server)));
-    enter_stage(node, id, Stage::Client(ClientLink::default()));
+    enter_stage(node, id, LinkStage::Client(ClientLink::default()));
     node.tell_servers(&[id]);
 }
 
-fn enter_stage(node: &mut Node, id: LinkId, stage: Stage) {
+fn enter_stage(node: &mut Node, id: LinkId, stage: LinkStage) {
     node.links.set_deadline(id, None);
     if let Some(link) = node.links.link_mut(id) {
         link.stage = stage;

@@ -5,7 +5,7 @@ use atomix_protocol::{Address, GroupId, Incarnation, LinkId, Member, MemberKind,
 
 use crate::access;
 use crate::node::Node;
-use crate::node::links::Stage;
+use crate::node::links::LinkStage;
 
 /// What the other end of a link is to this server.
 pub(super) enum Remote {
@@ -119,8 +119,8 @@ fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result
 /// learned that since the handshake.
 pub(crate) fn shows_anothers_id(node: &Node, id: LinkId) -> bool {
     let (server, incarnation) = match node.links.stage(id) {
-        Some(Stage::Peer(peer)) => (Some(peer.server), peer.incarnation),
-        Some(Stage::Contested(hello)) => (hello.server, hello.incarnation),
+        Some(LinkStage::Peer(peer)) => (Some(peer.server), peer.incarnation),
+        Some(LinkStage::Contested(hello)) => (hello.server, hello.incarnation),
         _ => return false,
     };
     server

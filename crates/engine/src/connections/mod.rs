@@ -12,7 +12,7 @@ use atomix_session::Action;
 
 use crate::access;
 use crate::node::Node;
-use crate::node::links::Stage;
+use crate::node::links::LinkStage;
 
 /// What is undecided about the links.
 #[derive(Debug, Default)]
@@ -28,10 +28,10 @@ pub(crate) struct Connections {
 
 impl Connections {
     /// Forgets a closed link. Processes that waited for the end of a member's link are accepted.
-    pub(crate) fn forget(&mut self, node: &mut Node, id: LinkId, stage: &Stage) {
+    pub(crate) fn forget(&mut self, node: &mut Node, id: LinkId, stage: &LinkStage) {
         match stage {
-            Stage::Peer(peer) => self.settle_contests(node, peer.server),
-            Stage::Contested(_) => self.contests.retain(|_, contested| *contested != id),
+            LinkStage::Peer(peer) => self.settle_contests(node, peer.server),
+            LinkStage::Contested(_) => self.contests.retain(|_, contested| *contested != id),
             _ => {}
         }
     }
@@ -63,7 +63,7 @@ pub(crate) fn check_clients(node: &mut Node, awaits_change: impl Fn(LinkId) -> b
         }
         // A change of members that has begun goes on, so its operator must not get a denial instead of the
         // outcome.
-        if let Stage::Client(client) = &link.stage
+        if let LinkStage::Client(client) = &link.stage
             && (client.session.is_some() || !awaits_change(id))
         {
             clients.push((id, client.session.map_or(Action::Connect, Action::Events)));

@@ -9,7 +9,7 @@ use atomix_protocol::handshake::{Refusal, RefusalReason, Role};
 use super::identity;
 use crate::limits;
 use crate::node::Node;
-use crate::node::links::Stage;
+use crate::node::links::LinkStage;
 use crate::node::membership::Membership;
 use crate::output::{Notice, Output};
 
@@ -25,7 +25,7 @@ pub(crate) fn dial_due(node: &mut Node) {
     while let Some((address, target)) = node.peers.take_due(node.now) {
         let link = node.links.next_id();
         target.link = Some(link);
-        node.links.insert(link, Some(address.clone()), Stage::Dialing);
+        node.links.insert(link, Some(address.clone()), LinkStage::Dialing);
         node.push(Output::Dial(link, address));
     }
 }
@@ -33,10 +33,10 @@ pub(crate) fn dial_due(node: &mut Node) {
 /// A dialled link is open. This end sends its handshake first.
 pub(crate) fn on_dialed(node: &mut Node, id: LinkId) {
     let Some(link) = node.links.link_mut(id) else { return };
-    if !matches!(link.stage, Stage::Dialing) {
+    if !matches!(link.stage, LinkStage::Dialing) {
         return;
     }
-    link.stage = Stage::Greeting;
+    link.stage = LinkStage::Greeting;
     node.links.set_deadline(id, Some(node.now + node.options.handshake_timeout));
     let hello = identity::hello(node, Role::Peer);
     node.send(id, &Frame::Hello(hello));
@@ -55,7 +55,7 @@ pub(crate) fn on_accepted(node: &mut Node, id: LinkId) {
         node.push(Output::Close(id));
         return;
     }
-    node.links.insert(id, None, Stage::Greeting);
+    node.links.insert(id, None, LinkStage::Greeting);
     node.links.set_deadline(id, Some(node.now + node.options.handshake_timeout));
 }
 

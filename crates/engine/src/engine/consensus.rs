@@ -95,7 +95,7 @@ impl Engine {
             leader.applied(&mut self.node, last);
         }
         self.follow_rules();
-        self.agreement.collect_traces(&mut self.node);
+        self.digests.collect(&mut self.node);
     }
 
     fn on_effect(&mut self, effect: Effect) {
@@ -135,7 +135,7 @@ impl Engine {
         }
         self.step_down();
         // A new leader needs all hashes, also those that an earlier leader has.
-        self.agreement.tell_again(self.node.now);
+        self.digests.tell_again(self.node.now);
         self.leader = (role == Role::Leader).then(|| Leader::elected(&mut self.node, term));
     }
 

@@ -9,11 +9,11 @@ use bytes::Bytes;
 
 use super::Engine;
 use crate::connections::{handshake, identity, probing};
-use crate::digests::EVERY;
+use crate::digests::DIGEST_INTERVAL;
 use crate::forming::{bootstrap, joining};
 use crate::members::joins;
 use crate::node::Node;
-use crate::node::links::{PROBE_EVERY, Stage};
+use crate::node::links::{LinkStage, PROBE_EVERY};
 use crate::reads::readers;
 use crate::reads::waiting::Read;
 use crate::{access, sessions};
@@ -25,57 +25,60 @@ impl Engine {
         let node = &mut self.node;
         let Some(link) = node.links.link_mut(id) else { return };
         link.unanswered = 0;
-        if matches!(link.stage, Stage::Greeting) {
+        if matches!(link.stage, LinkStage::Greeting) {
             return self.connections.on_first_frame(node, &mut self.forming, id, bytes);
         }
         let frame = match Frame::decode(bytes) {
             Ok(frame) => frame,
             Err(error) => return node.reject(id, format!("a frame that can't be read: {error}")),
         };
-        if matches!(link.stage, Stage::Peer(_)) && identity::shows_anothers_id(node, id) {
+        if matches!(link.stage, LinkStage::Peer(_)) && identity::shows_anothers_id(node, id) {
             return identity::refuse_id(node, id);
         }
         let Some(link) = node.links.link(id) else { return };
         let accepted = link.dialed.is_none();
         match (&link.stage, frame) {
-            (Stage::Client(_), Frame::Request(request)) => self.on_request(id, request),
-            (Stage::Peer(peer), Frame::Peer(message)) => {
+            (LinkStage::Client(_), Frame::Request(request)) => self.on_request(id, request),
+            (LinkStage::Peer(peer), Frame::Peer(message)) => {
                 node.consensus(atomix_raft::Input::Received { from: peer.server, message });
             }
             // Until it is decided which process stays, no frame of this one counts.
-            (Stage::Contested(_) | Stage::Dialing, _) => {}
+            (LinkStage::Contested(_) | LinkStage::Dialing, _) => {}
             (_, Frame::Ping(token)) => node.send(id, &Frame::Pong(token)),
-            (Stage::Client(_), Frame::Pong(count)) => {
+            (LinkStage::Client(_), Frame::Pong(count)) => {
                 node.confirm_results(id, count);
                 self.reads.serve_link(node, self.leader.as_mut(), id);
             }
             (_, Frame::Pong(token)) => self.connections.on_pong(node, id, token),
-            (Stage::Peer(peer), Frame::Kinds(kinds)) if accepted => {
+            (LinkStage::Peer(peer), Frame::Kinds(kinds)) if accepted => {
                 handshake::on_kinds(node, id, peer.server, kinds)
             }
-            (Stage::Peer(peer), Frame::Traces(report)) if accepted => {
+            (LinkStage::Peer(peer), Frame::Traces(report)) if accepted => {
                 if let Some(leader) = &mut self.leader {
-                    leader.on_traces(id, peer.server, report);
-                    self.agreement.next.get_or_insert(node.now + EVERY);
+                    leader.on_digest_report(id, peer.server, report);
+                    self.digests.next.get_or_insert(node.now + DIGEST_INTERVAL);
                 }
             }
-            (Stage::Peer(peer), Frame::Replace) if accepted => self.agreement.on_replace(node, peer.server),
+            (LinkStage::Peer(peer), Frame::Replace) if accepted => self.digests.on_replace(node, peer.server),
             // Any process can open a link. Only a server that this one dialled, or that has a record, may end
             // the link by a refusal.
-            (Stage::Peer(peer), Frame::Refusal(refusal))
+            (LinkStage::Peer(peer), Frame::Refusal(refusal))
                 if !accepted || node.record(peer.server).is_some() =>
             {
                 handshake::on_refusal(node, &mut self.forming, id, &refusal);
             }
-            (Stage::Forming(_), Frame::Refusal(refusal)) if !accepted => {
+            (LinkStage::Forming(_), Frame::Refusal(refusal)) if !accepted => {
                 handshake::on_refusal(node, &mut self.forming, id, &refusal)
             }
-            (Stage::Forming(_) | Stage::Peer(_), Frame::Bootstrap(BootstrapMessage::Join(joining)))
-                if accepted =>
-            {
+            (
+                LinkStage::Forming(_) | LinkStage::Peer(_),
+                Frame::Bootstrap(BootstrapMessage::Join(joining)),
+            ) if accepted => {
                 joins::on_join(node, id, &joining);
             }
-            (Stage::Forming(_), Frame::Bootstrap(message)) => self.forming.on_bootstrap(node, id, message),
+            (LinkStage::Forming(_), Frame::Bootstrap(message)) => {
+                self.forming.on_bootstrap(node, id, message)
+            }
             _ => node.reject(id, "a frame that does not belong on this link".into()),
         }
     }
@@ -166,22 +169,22 @@ impl Engine {
         let Some(link) = node.links.link(id) else { return };
         let accepted = link.dialed.is_none();
         match &link.stage {
-            Stage::Peer(_) | Stage::Forming(_) if accepted => probing::watch(node, id),
-            Stage::Greeting => node.reject(id, "no handshake in time".into()),
-            Stage::Contested(_) => self.connections.end_contest(node, id),
-            Stage::Forming(_) if joining::is_fruitless(node, id) => node.close(id),
-            Stage::Forming(_) => {
+            LinkStage::Peer(_) | LinkStage::Forming(_) if accepted => probing::watch(node, id),
+            LinkStage::Greeting => node.reject(id, "no handshake in time".into()),
+            LinkStage::Contested(_) => self.connections.end_contest(node, id),
+            LinkStage::Forming(_) if joining::is_fruitless(node, id) => node.close(id),
+            LinkStage::Forming(_) => {
                 if probing::probe(node, id) {
                     bootstrap::send_messages(node, id);
                 }
             }
-            Stage::Peer(_) => {
+            LinkStage::Peer(_) => {
                 if probing::probe(node, id) {
                     node.links.set_deadline(id, Some(node.now + PROBE_EVERY));
                 }
             }
-            Stage::Client(_) => readers::on_attach_deadline(node, id),
-            Stage::Dialing => {}
+            LinkStage::Client(_) => readers::on_attach_deadline(node, id),
+            LinkStage::Dialing => {}
         }
     }
 
@@ -190,7 +193,7 @@ impl Engine {
     pub(super) fn follow_up(&mut self) {
         while let Some((id, stage)) = self.node.links.closed.pop_front() {
             self.connections.forget(&mut self.node, id, &stage);
-            let Stage::Client(client) = stage else { continue };
+            let LinkStage::Client(client) = stage else { continue };
             self.members.forget(id);
             if let Some((leader, session)) = self.leader.as_mut().zip(client.session) {
                 leader.detach(id, session);

@@ -10,7 +10,7 @@ use atomix_protocol::{Index, LinkId, LocalTime};
 use atomix_session::{RestoreError, StateMachine};
 
 use crate::connections::{Connections, probing};
-use crate::digests::Agreement;
+use crate::digests::OwnDigests;
 use crate::forming::Forming;
 use crate::input::Input;
 use crate::leader::Leader;
@@ -34,7 +34,7 @@ pub struct Engine {
     leader: Option<Leader>,
     reads: Reads,
     snapshots: Snapshots,
-    agreement: Agreement,
+    digests: OwnDigests,
     /// Named counters of the driver, which clients can request with those of the engine.
     driver_counters: Vec<(String, u64)>,
 }
@@ -56,7 +56,7 @@ impl Engine {
             node.stats.restored_index = meta.last.index;
         }
         let snapshots = Snapshots::new(recovered.snapshot.as_ref().map(|(meta, _)| meta.clone()));
-        let agreement = Agreement::new(node.stats.restored_index, None);
+        let digests = OwnDigests::new(node.stats.restored_index, None);
         let (connections, members, reads, driver_counters) = Default::default();
         let mut forming = Forming::default();
         forming.start(&mut node, recovered);
@@ -68,7 +68,7 @@ impl Engine {
             leader: None,
             reads,
             snapshots,
-            agreement,
+            digests,
             driver_counters,
         })
     }
@@ -157,7 +157,7 @@ impl Engine {
             self.members.next_deadline(node),
             self.leader.as_ref().and_then(|leader| leader.next_deadline(node)),
             self.reads.next_deadline(),
-            self.agreement.next,
+            self.digests.next,
         ];
         deadlines.into_iter().flatten().min().filter(|_| !node.stopped)
     }
@@ -175,12 +175,12 @@ impl Engine {
         self.forming.repeat_join(node);
         self.members.report_address(node);
         probing::dial_due(node);
-        if self.agreement.take_due(node) {
+        if self.digests.take_due(node) {
             match &mut self.leader {
                 Some(leader) => {
-                    leader.compare_copies(node, &mut self.agreement, self.snapshots.can_be_written())
+                    leader.check_divergence(node, &mut self.digests, self.snapshots.can_be_written())
                 }
-                None => self.agreement.send_traces(node),
+                None => self.digests.send_report(node),
             }
         }
         self.forming.end_cluster_check(node);
@@ -188,7 +188,7 @@ impl Engine {
 
     /// The state is now that of a received snapshot.
     fn on_state_replaced(&mut self, index: Index) {
-        self.agreement = Agreement::new(index, Some(self.node.now));
+        self.digests = OwnDigests::new(index, Some(self.node.now));
         self.reads.serve_all(&mut self.node, self.leader.as_mut());
     }
 

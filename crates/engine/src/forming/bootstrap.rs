@@ -14,7 +14,7 @@ use bytes::Bytes;
 use super::{Forming, REPEAT, joining, restored};
 use crate::disk;
 use crate::node::Node;
-use crate::node::links::{Link, Stage};
+use crate::node::links::{Link, LinkStage};
 use crate::node::membership::{Adoption, Membership, NonMember};
 use crate::output::Notice;
 use crate::storage::Recovered;
@@ -222,7 +222,7 @@ fn find_cluster(node: &mut Node) {
 /// closes the link when it becomes a member.
 pub(crate) fn send_messages(node: &mut Node, id: LinkId) {
     let Some(link) = node.links.link(id) else { return };
-    let (Some(address), Stage::Forming(hello)) = (link.dialed.clone(), &link.stage) else { return };
+    let (Some(address), LinkStage::Forming(hello)) = (link.dialed.clone(), &link.stage) else { return };
     let (message, join) = match (&node.membership, &node.roster.committed) {
         (Membership::Empty { outside_of }, _) => {
             let joins = node.joins() && hello.cluster.is_some() && hello.cluster == *outside_of;
@@ -326,7 +326,7 @@ fn first_configuration(node: &Node, list: Vec<Address>, incarnations: &[Incarnat
 /// Closes the links, whose handshakes no longer describe this server. Links on which others wait for the
 /// first configuration stay.
 fn renew_handshakes(node: &mut Node, formed_here: bool) {
-    let waits_for_form = |link: &Link| link.dialed.is_some() && matches!(link.stage, Stage::Forming(_));
+    let waits_for_form = |link: &Link| link.dialed.is_some() && matches!(link.stage, LinkStage::Forming(_));
     for id in node.links.ids() {
         if formed_here && node.links.link(id).is_some_and(waits_for_form) {
             send_messages(node, id);

@@ -14,7 +14,7 @@ use crate::output::Notice;
 use crate::storage::Recovered;
 
 /// Time after which a server that has not joined dials a listed address anew.
-const PATIENCE: Duration = Duration::from_secs(2);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Forming {
     /// Continues an interrupted join after a restart. If the join was not interrupted, a server with a lower
@@ -78,7 +78,7 @@ pub(crate) fn ask_members(node: &mut Node, configuration: &Configuration) {
 pub(crate) fn is_fruitless(node: &Node, id: LinkId) -> bool {
     let Some(address) = node.links.link(id).and_then(|link| link.dialed.as_ref()) else { return false };
     let is_waiting = node.joins() && matches!(node.membership, Membership::Empty { .. });
-    let is_old = node.peers.open_since(address).is_some_and(|since| node.now.since(since) >= PATIENCE);
+    let is_old = node.peers.open_since(address).is_some_and(|since| node.now.since(since) >= JOIN_TIMEOUT);
     is_waiting && is_old && !node.roster.join_addresses.contains(address)
 }
 

@@ -4,13 +4,13 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use atomix_protocol::trace::{Part, TraceKey, TraceReport};
+use atomix_protocol::digest::{DigestKey, DigestReport, Part};
 use atomix_protocol::{Index, LinkId, LocalTime, ResourceId, ServerId};
 
-use crate::digests::{Traces, bound};
+use crate::digests::{DigestMap, bound};
 
 /// How long a leader waits for the hashes of the other voters before it decides without them.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most differences with one follower that a leader looks at in one comparison.
 const LOOKS: usize = 1_000;
 /// How often copies of one resource are replaced within [`SPAN`]. After that the resource stops.
@@ -19,8 +19,8 @@ const SPAN: Duration = Duration::from_secs(600);
 
 /// What a leader knows of the copies of all followers.
 #[derive(Debug, Default)]
-pub(crate) struct Copies {
-    others: BTreeMap<ServerId, Copy>,
+pub(crate) struct DivergenceDetector {
+    others: BTreeMap<ServerId, FollowerDigests>,
     /// When the first difference was found that is not decided yet.
     found: Option<LocalTime>,
     /// When copies of each resource were replaced.
@@ -29,26 +29,26 @@ pub(crate) struct Copies {
 
 /// What a leader knows of a follower's copies.
 #[derive(Debug, Default)]
-struct Copy {
+struct FollowerDigests {
     link: LinkId,
     program: u64,
     since: Index,
     through: Index,
     waits: bool,
     /// Hashes of the follower.
-    traces: Traces,
+    traces: DigestMap,
     /// Hashes that were not compared yet.
-    new: BTreeSet<TraceKey>,
+    new: BTreeSet<DigestKey>,
     /// Hashes that differ from the leader's.
-    differ: BTreeSet<TraceKey>,
+    differ: BTreeSet<DigestKey>,
     /// Whether the follower's state is to be replaced.
     diverged: bool,
 }
 
 /// The first difference between servers, and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Verdict {
-    pub(crate) key: TraceKey,
+pub(crate) struct Divergence {
+    pub(crate) key: DigestKey,
     pub(crate) remedy: Remedy,
 }
 
@@ -58,7 +58,7 @@ pub(crate) enum Remedy {
     Replace(Vec<ServerId>),
     /// The leader's copy differs from the majority's. One of these servers becomes the leader, and has the
     /// copy replaced.
-    HandOver(Vec<ServerId>),
+    TransferLeadership(Vec<ServerId>),
     /// The resource stops, because no majority agrees, or because copies differ again and again. These
     /// servers take the leader's state.
     Stop(Vec<ServerId>),
@@ -66,96 +66,108 @@ pub(crate) enum Remedy {
 
 /// A follower whose state is to be replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Diverged {
+pub(crate) struct DivergedFollower {
     pub(crate) server: ServerId,
     /// Set once the follower waits for a state. The state must be that of a later entry than this.
     pub(crate) behind: Option<Index>,
 }
 
-impl Copies {
+impl DivergenceDetector {
     /// Takes a follower's report. On a new link the follower sends all its hashes again. With another state
     /// or program, the earlier ones are void.
-    pub(crate) fn hear(&mut self, from: ServerId, link: LinkId, report: TraceReport) {
-        let TraceReport { program, since, through, waits, wrong, traces } = report;
+    pub(crate) fn hear(&mut self, from: ServerId, link: LinkId, report: DigestReport) {
+        let DigestReport { program, since, through, waits, wrong, traces } = report;
         let before = self.others.remove(&from);
-        let before = before.filter(|copy| (copy.program, copy.since) == (program, since));
-        let diverged = before.as_ref().is_some_and(|copy| copy.diverged);
-        let fresh = || Copy { link, program, since, diverged, ..Copy::default() };
-        let mut copy = before.filter(|copy| copy.link == link).unwrap_or_else(fresh);
-        (copy.through, copy.waits) = (through, waits);
-        copy.diverged |= wrong;
-        copy.new.extend(traces.iter().map(|(key, _)| *key));
-        copy.traces.extend(traces);
-        bound(&mut copy.traces);
-        self.others.insert(from, copy);
+        let before = before.filter(|follower| (follower.program, follower.since) == (program, since));
+        let diverged = before.as_ref().is_some_and(|follower| follower.diverged);
+        let fresh = || FollowerDigests { link, program, since, diverged, ..FollowerDigests::default() };
+        let mut follower = before.filter(|follower| follower.link == link).unwrap_or_else(fresh);
+        (follower.through, follower.waits) = (through, waits);
+        follower.diverged |= wrong;
+        follower.new.extend(traces.iter().map(|(key, _)| *key));
+        follower.traces.extend(traces);
+        bound(&mut follower.traces);
+        self.others.insert(from, follower);
     }
 
     /// Compares the new hashes with the leader's `hashes`, and decides on the first difference. Only equal
     /// programs are compared, since others may differ for good reason.
     pub(crate) fn judge(
         &mut self,
-        hashes: &Traces,
+        hashes: &DigestMap,
         now: LocalTime,
         program: u64,
         applied: Index,
         own: ServerId,
         voters: &[ServerId],
-    ) -> Option<Verdict> {
-        let is_compared = |copy: &Copy| copy.program == program && !copy.diverged;
-        let compared = self.others.values_mut().filter(|copy| is_compared(copy));
-        compared.for_each(|copy| copy.compare(hashes, applied));
-        let differing = self.others.values().filter(|copy| is_compared(copy));
-        let keys: BTreeSet<TraceKey> =
-            differing.flat_map(|copy| copy.differ.iter().take(LOOKS)).copied().collect();
+    ) -> Option<Divergence> {
+        let is_compared = |follower: &FollowerDigests| follower.program == program && !follower.diverged;
+        let compared = self.others.values_mut().filter(|follower| is_compared(follower));
+        compared.for_each(|follower| follower.compare(hashes, applied));
+        let differing = self.others.values().filter(|follower| is_compared(follower));
+        let keys: BTreeSet<DigestKey> =
+            differing.flat_map(|follower| follower.differ.iter().take(LOOKS)).copied().collect();
         if keys.is_empty() {
             self.found = None;
             return None;
         }
-        let is_late = now.since(*self.found.get_or_insert(now)) >= PATIENCE;
-        let remedy = |key: &TraceKey| Some((*key, self.remedy(hashes, key, program, own, voters, is_late)?));
-        let decided: Vec<(TraceKey, Remedy)> = keys.iter().filter_map(remedy).collect();
+        let is_late = now.since(*self.found.get_or_insert(now)) >= REPORT_TIMEOUT;
+        let remedy = |key: &DigestKey| Some((*key, self.remedy(hashes, key, program, own, voters, is_late)?));
+        let decided: Vec<(DigestKey, Remedy)> = keys.iter().filter_map(remedy).collect();
         // A leader with a wrong copy would spread it with its state. So it transfers leadership before any
         // other state is replaced.
-        let hands_over = decided.iter().find(|(_, remedy)| matches!(remedy, Remedy::HandOver(_)));
-        let (key, remedy) = hands_over.or(decided.first())?;
+        let transfer = decided.iter().find(|(_, remedy)| matches!(remedy, Remedy::TransferLeadership(_)));
+        let (key, remedy) = transfer.or(decided.first())?;
         let remedy = match remedy {
-            Remedy::HandOver(majority) => self.choose_leader(key, majority, &decided),
+            Remedy::TransferLeadership(majority) => self.choose_leader(key, majority, &decided),
             remedy => remedy.clone(),
         };
         // The decision may rest on a later entry than the first one with a difference.
         let first = keys.iter().copied().find(|first| first.resource == key.resource)?;
         self.found = None;
-        Some(Verdict { key: first, remedy: self.note_remedy(now, first.resource, remedy) })
+        Some(Divergence { key: first, remedy: self.note_remedy(now, first.resource, remedy) })
     }
 
     /// Chooses the servers of a majority that have no other wrong copy. A server with one would transfer
     /// leadership in its turn, without end. If there is none, no server has a right state of everything, and
     /// the resource stops.
-    fn choose_leader(&self, key: &TraceKey, majority: &[ServerId], decided: &[(TraceKey, Remedy)]) -> Remedy {
+    fn choose_leader(
+        &self,
+        key: &DigestKey,
+        majority: &[ServerId],
+        decided: &[(DigestKey, Remedy)],
+    ) -> Remedy {
         let is_wrong = |server: &ServerId| {
-            let Some(copy) = self.others.get(server) else { return false };
-            copy.diverged
+            let Some(follower) = self.others.get(server) else { return false };
+            follower.diverged
                 || decided.iter().any(|(key, remedy)| match remedy {
-                    Remedy::HandOver(majority) => copy.traces.contains_key(key) && !majority.contains(server),
+                    Remedy::TransferLeadership(majority) => {
+                        follower.traces.contains_key(key) && !majority.contains(server)
+                    }
                     Remedy::Replace(diverged) | Remedy::Stop(diverged) => diverged.contains(server),
                 })
         };
         let leaders: Vec<ServerId> = majority.iter().copied().filter(|server| !is_wrong(server)).collect();
-        if leaders.is_empty() { Remedy::Stop(self.differing(key)) } else { Remedy::HandOver(leaders) }
+        if leaders.is_empty() {
+            Remedy::Stop(self.differing(key))
+        } else {
+            Remedy::TransferLeadership(leaders)
+        }
     }
 
     /// Returns the followers whose copies differ from the leader's, without those that are being replaced
     /// already.
-    fn differing(&self, key: &TraceKey) -> Vec<ServerId> {
-        let differing = self.others.iter().filter(|(_, copy)| copy.differ.contains(key) && !copy.diverged);
+    fn differing(&self, key: &DigestKey) -> Vec<ServerId> {
+        let differing =
+            self.others.iter().filter(|(_, follower)| follower.differ.contains(key) && !follower.diverged);
         differing.map(|(server, _)| *server).collect()
     }
 
     /// Returns the remedy for one difference, if the hashes known so far decide it.
     fn remedy(
         &self,
-        hashes: &Traces,
-        key: &TraceKey,
+        hashes: &DigestMap,
+        key: &DigestKey,
         program: u64,
         own: ServerId,
         voters: &[ServerId],
@@ -167,7 +179,7 @@ impl Copies {
         for voter in voters {
             let traces = match self.others.get(voter) {
                 _ if *voter == own => hashes,
-                Some(copy) if copy.program == program => &copy.traces,
+                Some(follower) if follower.program == program => &follower.traces,
                 other => {
                     is_upgrade |= other.is_some();
                     continue;
@@ -180,7 +192,7 @@ impl Copies {
         }
         match votes.into_values().find(|servers| servers.len() > voters.len() / 2) {
             Some(majority) if majority.contains(&own) => Some(Remedy::Replace(self.differing(key))),
-            Some(majority) => Some(Remedy::HandOver(majority)),
+            Some(majority) => Some(Remedy::TransferLeadership(majority)),
             // Some servers run another program during an upgrade. The decision waits until they run this one.
             None if is_upgrade => None,
             None => (known == voters.len() || is_late).then(|| Remedy::Stop(self.differing(key))),
@@ -190,8 +202,8 @@ impl Copies {
     fn note_remedy(&mut self, now: LocalTime, resource: ResourceId, remedy: Remedy) -> Remedy {
         let (Remedy::Replace(diverged) | Remedy::Stop(diverged)) = &remedy else { return remedy };
         for server in diverged {
-            if let Some(copy) = self.others.get_mut(server) {
-                copy.diverged = true;
+            if let Some(follower) = self.others.get_mut(server) {
+                follower.diverged = true;
             }
         }
         let times = self.replacements.entry(resource).or_default();
@@ -210,20 +222,22 @@ impl Copies {
 
     /// Returns whether a server's state is to be replaced.
     pub(crate) fn has_diverged(&self, server: ServerId) -> bool {
-        self.others.get(&server).is_some_and(|copy| copy.diverged)
+        self.others.get(&server).is_some_and(|follower| follower.diverged)
     }
 
     /// Returns the followers whose state is to be replaced.
-    pub(crate) fn diverged(&self) -> impl Iterator<Item = Diverged> + '_ {
-        let diverged = self.others.iter().filter(|(_, copy)| copy.diverged);
-        diverged
-            .map(|(server, copy)| Diverged { server: *server, behind: copy.waits.then_some(copy.through) })
+    pub(crate) fn diverged(&self) -> impl Iterator<Item = DivergedFollower> + '_ {
+        let diverged = self.others.iter().filter(|(_, follower)| follower.diverged);
+        diverged.map(|(server, follower)| DivergedFollower {
+            server: *server,
+            behind: follower.waits.then_some(follower.through),
+        })
     }
 }
 
-impl Copy {
-    fn compare(&mut self, own: &Traces, applied: Index) {
-        let Copy { traces, new, differ, .. } = self;
+impl FollowerDigests {
+    fn compare(&mut self, own: &DigestMap, applied: Index) {
+        let FollowerDigests { traces, new, differ, .. } = self;
         new.retain(|key| match (own.get(key), traces.get(key)) {
             (Some(ours), Some(theirs)) => {
                 if ours != theirs {
@@ -245,33 +259,33 @@ mod tests {
     const PROGRAM: u64 = 7;
     const VOTERS: [ServerId; 3] = [ServerId(1), ServerId(2), ServerId(3)];
 
-    fn key(index: u64) -> TraceKey {
-        TraceKey { index: Index(index), resource: ResourceId(2), part: Part::State }
+    fn key(index: u64) -> DigestKey {
+        DigestKey { index: Index(index), resource: ResourceId(2), part: Part::State }
     }
 
-    fn own() -> Traces {
+    fn own() -> DigestMap {
         [(key(5), 1), (key(6), 1)].into()
     }
 
-    fn report(through: u64, hash: u32) -> TraceReport {
+    fn report(through: u64, hash: u32) -> DigestReport {
         let traces = vec![(key(5), 1), (key(6), hash)];
-        TraceReport { program: PROGRAM, through: Index(through), traces, ..TraceReport::default() }
+        DigestReport { program: PROGRAM, through: Index(through), traces, ..DigestReport::default() }
     }
 
     /// Server 1 leads, and has the hash 1. The others have these, if they send one.
-    fn judge(hashes: [Option<u32>; 2], after: Duration) -> (Copies, Option<Remedy>) {
-        let mut copies = Copies::default();
+    fn judge(hashes: [Option<u32>; 2], after: Duration) -> (DivergenceDetector, Option<Remedy>) {
+        let mut detector = DivergenceDetector::default();
 
         for (server, hash) in VOTERS[1..].iter().zip(hashes) {
             if let Some(hash) = hash {
-                copies.hear(*server, LinkId(server.0), report(6, hash));
+                detector.hear(*server, LinkId(server.0), report(6, hash));
             }
         }
-        let mut judge = |now| copies.judge(&own(), now, PROGRAM, Index(6), VOTERS[0], &VOTERS);
+        let mut judge = |now| detector.judge(&own(), now, PROGRAM, Index(6), VOTERS[0], &VOTERS);
         let first = judge(LocalTime::ZERO);
-        let verdict = first.or_else(|| judge(LocalTime::ZERO + after));
-        assert!(verdict.as_ref().is_none_or(|verdict| verdict.key == key(6)), "the first that differs");
-        (copies, verdict.map(|verdict| verdict.remedy))
+        let detector = first.or_else(|| judge(LocalTime::ZERO + after));
+        assert!(detector.as_ref().is_none_or(|detector| detector.key == key(6)), "the first that differs");
+        (detector, detector.map(|detector| detector.remedy))
     }
 
     #[test]
@@ -281,97 +295,101 @@ mod tests {
             ([Some(1), Some(1)], None),
             ([Some(1), Some(9)], Some(Remedy::Replace(vec![three]))),
             ([Some(9), Some(1)], Some(Remedy::Replace(vec![two]))),
-            ([Some(9), Some(9)], Some(Remedy::HandOver(vec![two, three]))),
+            ([Some(9), Some(9)], Some(Remedy::TransferLeadership(vec![two, three]))),
             ([Some(8), Some(9)], Some(Remedy::Stop(vec![two, three]))),
             ([Some(8), None], Some(Remedy::Stop(vec![two]))),
             ([Some(1), None], None),
         ] {
-            assert_eq!(judge(hashes, PATIENCE).1, expected, "{hashes:?}");
+            assert_eq!(judge(hashes, REPORT_TIMEOUT).1, expected, "{hashes:?}");
         }
-        assert_eq!(judge([Some(8), None], PATIENCE / 2).1, None, "the third may still send its hash");
+        assert_eq!(judge([Some(8), None], REPORT_TIMEOUT / 2).1, None, "the third may still send its hash");
     }
 
     /// It may have applied the entry, and hash its state later.
     #[test]
     fn m6_a_server_that_did_not_tell_a_hash_does_not_vote() {
-        let (mut copies, _) = judge([Some(9), None], Duration::ZERO);
-        copies.hear(VOTERS[2], LinkId(3), TraceReport { traces: vec![(key(5), 1)], ..report(6, 0) });
-        let judge = |copies: &mut Copies| {
-            let verdict = copies.judge(&own(), LocalTime::ZERO, PROGRAM, Index(6), VOTERS[0], &VOTERS);
-            verdict.map(|verdict| verdict.remedy)
+        let (mut detector, _) = judge([Some(9), None], Duration::ZERO);
+        detector.hear(VOTERS[2], LinkId(3), DigestReport { traces: vec![(key(5), 1)], ..report(6, 0) });
+        let judge = |detector: &mut DivergenceDetector| {
+            let detector = detector.judge(&own(), LocalTime::ZERO, PROGRAM, Index(6), VOTERS[0], &VOTERS);
+            detector.map(|detector| detector.remedy)
         };
-        assert_eq!(judge(&mut copies), None);
-        copies.hear(VOTERS[2], LinkId(3), TraceReport { traces: vec![(key(6), 9)], ..report(6, 0) });
-        assert_eq!(judge(&mut copies), Some(Remedy::HandOver(vec![VOTERS[1], VOTERS[2]])));
+        assert_eq!(judge(&mut detector), None);
+        detector.hear(VOTERS[2], LinkId(3), DigestReport { traces: vec![(key(6), 9)], ..report(6, 0) });
+        assert_eq!(judge(&mut detector), Some(Remedy::TransferLeadership(vec![VOTERS[1], VOTERS[2]])));
     }
 
     /// Server 1 leads. It has a wrong copy of the second resource, and server 2 has one of the first.
     #[test]
     fn m6_leadership_does_not_go_to_a_server_with_another_wrong_copy() {
-        let keys = [2, 3].map(|resource| TraceKey { resource: ResourceId(resource), ..key(5) });
+        let keys = [2, 3].map(|resource| DigestKey { resource: ResourceId(resource), ..key(5) });
         let traces = |hashes: [u32; 2]| keys.into_iter().zip(hashes).collect::<Vec<_>>();
         let judge = |third: [u32; 2]| {
-            let mut copies = Copies::default();
-            let own = Traces::from_iter(traces([1, 9]));
+            let mut detector = DivergenceDetector::default();
+            let own = DigestMap::from_iter(traces([1, 9]));
             for (server, hashes) in [(VOTERS[1], [9, 1]), (VOTERS[2], third)] {
-                copies.hear(server, LinkId(server.0), TraceReport { traces: traces(hashes), ..report(5, 0) });
+                detector.hear(
+                    server,
+                    LinkId(server.0),
+                    DigestReport { traces: traces(hashes), ..report(5, 0) },
+                );
             }
-            copies.judge(&own, LocalTime::ZERO, PROGRAM, Index(5), VOTERS[0], &VOTERS)
+            detector.judge(&own, LocalTime::ZERO, PROGRAM, Index(5), VOTERS[0], &VOTERS)
         };
-        let verdict = |remedy| Some(Verdict { key: keys[1], remedy });
-        assert_eq!(judge([1, 1]), verdict(Remedy::HandOver(vec![VOTERS[2]])));
+        let detector = |remedy| Some(Divergence { key: keys[1], remedy });
+        assert_eq!(judge([1, 1]), detector(Remedy::TransferLeadership(vec![VOTERS[2]])));
     }
 
     #[test]
     fn m6_a_resource_stops_if_each_server_has_a_wrong_copy_of_another() {
-        let keys = [2, 3, 4].map(|resource| TraceKey { resource: ResourceId(resource), ..key(5) });
+        let keys = [2, 3, 4].map(|resource| DigestKey { resource: ResourceId(resource), ..key(5) });
         let traces = |wrong: usize| (0..3).map(|at| (keys[at], u32::from(at == wrong))).collect::<Vec<_>>();
-        let mut copies = Copies::default();
-        let own = Traces::from_iter(traces(0));
+        let mut detector = DivergenceDetector::default();
+        let own = DigestMap::from_iter(traces(0));
         for (server, wrong) in [(VOTERS[1], 1), (VOTERS[2], 2)] {
-            copies.hear(server, LinkId(server.0), TraceReport { traces: traces(wrong), ..report(5, 0) });
+            detector.hear(server, LinkId(server.0), DigestReport { traces: traces(wrong), ..report(5, 0) });
         }
-        let verdict = copies.judge(&own, LocalTime::ZERO, PROGRAM, Index(5), VOTERS[0], &VOTERS);
+        let detector = detector.judge(&own, LocalTime::ZERO, PROGRAM, Index(5), VOTERS[0], &VOTERS);
         let stops = Remedy::Stop(vec![VOTERS[1], VOTERS[2]]);
-        assert_eq!(verdict, Some(Verdict { key: keys[0], remedy: stops }));
+        assert_eq!(detector, Some(Divergence { key: keys[0], remedy: stops }));
     }
 
     #[test]
     fn m6_a_resource_whose_copies_are_replaced_again_and_again_stops() {
-        let (mut copies, _) = judge([Some(1), Some(9)], PATIENCE);
-        let judge = |copies: &mut Copies| {
-            let verdict = copies.judge(&own(), LocalTime::ZERO, PROGRAM, Index(6), VOTERS[0], &VOTERS);
-            verdict.map(|verdict| verdict.remedy)
+        let (mut detector, _) = judge([Some(1), Some(9)], REPORT_TIMEOUT);
+        let judge = |detector: &mut DivergenceDetector| {
+            let detector = detector.judge(&own(), LocalTime::ZERO, PROGRAM, Index(6), VOTERS[0], &VOTERS);
+            detector.map(|detector| detector.remedy)
         };
-        copies.hear(VOTERS[2], LinkId(4), report(6, 9));
+        detector.hear(VOTERS[2], LinkId(4), report(6, 9));
         assert_eq!(
-            (copies.diverged().count(), judge(&mut copies)),
+            (detector.diverged().count(), judge(&mut detector)),
             (1, None),
             "a new link, and the old state"
         );
         for round in 2..=REPLACEMENTS + 1 {
             let since = Index(round as u64);
-            copies.hear(VOTERS[2], LinkId(3), TraceReport { since, ..report(6, 9) });
-            assert_eq!(copies.diverged().count(), 0, "it has another state");
-            let stops = matches!(judge(&mut copies), Some(Remedy::Stop(_)));
+            detector.hear(VOTERS[2], LinkId(3), DigestReport { since, ..report(6, 9) });
+            assert_eq!(detector.diverged().count(), 0, "it has another state");
+            let stops = matches!(judge(&mut detector), Some(Remedy::Stop(_)));
             assert_eq!(stops, round > REPLACEMENTS, "{round}");
         }
     }
 
     #[test]
     fn m6_other_programs_are_not_compared_and_nothing_stops_while_one_runs() {
-        let mut copies = Copies::default();
+        let mut detector = DivergenceDetector::default();
 
-        let judge = |copies: &mut Copies, now| {
-            let verdict = copies.judge(&own(), now, PROGRAM, Index(6), VOTERS[0], &VOTERS);
-            verdict.map(|verdict| verdict.remedy)
+        let judge = |detector: &mut DivergenceDetector, now| {
+            let detector = detector.judge(&own(), now, PROGRAM, Index(6), VOTERS[0], &VOTERS);
+            detector.map(|detector| detector.remedy)
         };
-        let late = LocalTime::ZERO + PATIENCE;
-        copies.hear(VOTERS[1], LinkId(2), TraceReport { program: 8, ..report(6, 9) });
-        assert_eq!((judge(&mut copies, LocalTime::ZERO), judge(&mut copies, late)), (None, None));
-        copies.hear(VOTERS[2], LinkId(3), report(6, 9));
-        assert_eq!((judge(&mut copies, LocalTime::ZERO), judge(&mut copies, late)), (None, None));
-        copies.hear(VOTERS[1], LinkId(4), report(6, 1));
-        assert_eq!(judge(&mut copies, late), Some(Remedy::Replace(vec![VOTERS[2]])));
+        let late = LocalTime::ZERO + REPORT_TIMEOUT;
+        detector.hear(VOTERS[1], LinkId(2), DigestReport { program: 8, ..report(6, 9) });
+        assert_eq!((judge(&mut detector, LocalTime::ZERO), judge(&mut detector, late)), (None, None));
+        detector.hear(VOTERS[2], LinkId(3), report(6, 9));
+        assert_eq!((judge(&mut detector, LocalTime::ZERO), judge(&mut detector, late)), (None, None));
+        detector.hear(VOTERS[1], LinkId(4), report(6, 1));
+        assert_eq!(judge(&mut detector, late), Some(Remedy::Replace(vec![VOTERS[2]])));
     }
 }

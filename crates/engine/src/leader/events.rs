@@ -9,7 +9,7 @@ use atomix_raft::Refused;
 use atomix_session::table::Table;
 use bytes::Bytes;
 
-use super::held::Held;
+use super::held::Waiters;
 use super::{Leader, readers};
 use crate::node::Node;
 
@@ -37,7 +37,7 @@ impl Leader {
     }
 
     /// Returns what waits for the events of an index, or `None` if all live sessions have acknowledged them.
-    pub(crate) fn hold(&mut self, table: &Table, index: Index) -> Option<&mut Held> {
+    pub(crate) fn hold(&mut self, table: &Table, index: Index) -> Option<&mut Waiters> {
         self.held.hold(index, self.deliveries.holding(table, index))
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 /// Replies and queries that wait until sessions acknowledge the events of an index.
 #[derive(Debug, Default)]
 pub(crate) struct HeldReplies {
-    by_index: BTreeMap<Index, Held>,
+    by_index: BTreeMap<Index, Waiters>,
     /// The indexes that each session has not acknowledged. Invariant: each is in `by_index`, and counts once
     /// in its `waits_for`.
     by_session: BTreeMap<SessionId, BTreeSet<Index>>,
@@ -18,7 +18,7 @@ pub(crate) struct HeldReplies {
 
 /// What waits until the events of one index are acknowledged.
 #[derive(Debug, Default)]
-pub(crate) struct Held {
+pub(crate) struct Waiters {
     /// The reply of that index.
     pub(crate) reply: Option<(SessionId, ReplyHeader, Bytes)>,
     /// Queries that ask whether the events have arrived.
@@ -33,11 +33,11 @@ impl HeldReplies {
         &mut self,
         index: Index,
         sessions: impl Iterator<Item = SessionId>,
-    ) -> Option<&mut Held> {
+    ) -> Option<&mut Waiters> {
         match self.by_index.entry(index) {
             Entry::Occupied(held) => Some(held.into_mut()),
             Entry::Vacant(place) => {
-                let mut held = Held::default();
+                let mut held = Waiters::default();
                 for session in sessions {
                     self.by_session.entry(session).or_default().insert(index);
                     held.waits_for += 1;
@@ -53,7 +53,7 @@ impl HeldReplies {
 
     /// Notes that a session has acknowledged all events through `through`. Returns what waits for no other
     /// session.
-    pub(crate) fn release(&mut self, session: SessionId, through: Index) -> Vec<Held> {
+    pub(crate) fn release(&mut self, session: SessionId, through: Index) -> Vec<Waiters> {
         let Some(indexes) = self.by_session.get_mut(&session) else {
             return Vec::new();
         };

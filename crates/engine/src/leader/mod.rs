@@ -25,9 +25,9 @@ use atomix_session::deliveries::Deliveries;
 use atomix_session::liveness::Liveness;
 use atomix_session::table::Backlog;
 
-use self::divergence::Copies;
+use self::divergence::DivergenceDetector;
 use self::held::HeldReplies;
-use self::readers::Awaited;
+use self::readers::AwaitedEvents;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
 
@@ -50,10 +50,10 @@ pub(crate) struct Leader {
     /// Events sent to sessions, and those acknowledged.
     deliveries: Deliveries,
     held: HeldReplies,
-    awaited: Awaited,
+    awaited: AwaitedEvents,
     /// Queries that have waited for acknowledgements, and can be answered now.
     released_reads: VecDeque<u64>,
-    copies: Copies,
+    divergence: DivergenceDetector,
     duties: Duties,
 }
 
@@ -126,9 +126,9 @@ impl Leader {
             liveness,
             deliveries: Deliveries::new(outbox),
             held: HeldReplies::default(),
-            awaited: Awaited::inherited(&node.table, node.now),
+            awaited: AwaitedEvents::inherited(&node.table, node.now),
             released_reads: VecDeque::new(),
-            copies: Copies::default(),
+            divergence: DivergenceDetector::default(),
             duties: Duties { last_entry: node.now, ..Duties::default() },
         }
     }

@@ -29,9 +29,9 @@ use crate::node::Node;
 /// Indexes with events that writers may wait for, each with the start of its wait on the clock without
 /// stalls. Oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Awaited(VecDeque<(LocalTime, Index)>);
+pub(super) struct AwaitedEvents(VecDeque<(LocalTime, Index)>);
 
-impl Awaited {
+impl AwaitedEvents {
     /// Returns what a new leader waits for. Each event gets a full timeout from `now`.
     pub(super) fn inherited(table: &Table, now: LocalTime) -> Self {
         let owed = |session| {
@@ -39,7 +39,7 @@ impl Awaited {
             core::iter::successors(first, move |index| table.first_atomic(session, *index))
         };
         let indexes: BTreeSet<Index> = table.withheld().flat_map(owed).collect();
-        Awaited(indexes.into_iter().map(|index| (now, index)).collect())
+        AwaitedEvents(indexes.into_iter().map(|index| (now, index)).collect())
     }
 }
 

@@ -1,44 +1,44 @@
 //! What a leader does when copies of a program's own resource differ, or when its code has panicked.
 
 use atomix_protocol::codec::Frame;
+use atomix_protocol::digest::{DIGESTS, DigestKey, DigestReport, Part, Stop};
 use atomix_protocol::session::SessionEntry;
-use atomix_protocol::trace::{AGREEMENT, Part, Stop, TraceKey, TraceReport};
 use atomix_protocol::{Index, LinkId, ServerId};
 use atomix_raft::{Raft, Refused};
 
 use super::Leader;
-use super::divergence::{Diverged, Remedy, Verdict};
-use crate::digests::{Agreement, EVERY};
+use super::divergence::{DivergedFollower, Divergence, Remedy};
+use crate::digests::{DIGEST_INTERVAL, OwnDigests};
 use crate::node::Node;
 use crate::output::Notice;
 
 impl Leader {
     /// Takes the hashes of a follower.
-    pub(crate) fn on_traces(&mut self, id: LinkId, from: ServerId, report: TraceReport) {
-        self.copies.hear(from, id, report);
+    pub(crate) fn on_digest_report(&mut self, id: LinkId, from: ServerId, report: DigestReport) {
+        self.divergence.hear(from, id, report);
     }
 
     /// Compares the hashes of the followers with the own ones, and acts on a difference.
-    pub(crate) fn compare_copies(&mut self, node: &mut Node, agreement: &mut Agreement, can_snapshot: bool) {
-        let later = Some(node.now + EVERY);
-        if agreement.wrong {
-            agreement.next = later;
+    pub(crate) fn check_divergence(&mut self, node: &mut Node, digests: &mut OwnDigests, can_snapshot: bool) {
+        let later = Some(node.now + DIGEST_INTERVAL);
+        if digests.wrong {
+            digests.next = later;
             return self.leave_to_right_state(node);
         }
-        let verdict = node.raft.as_ref().filter(|_| node.options.program != 0).and_then(|raft| {
+        let divergence = node.raft.as_ref().filter(|_| node.options.program != 0).and_then(|raft| {
             let voters: Vec<ServerId> = raft.configuration().voters().collect();
             let program = node.options.program;
             let applied = raft.applied_index();
-            self.copies.judge(&agreement.own, node.now, program, applied, raft.server(), &voters)
+            self.divergence.judge(&digests.own, node.now, program, applied, raft.server(), &voters)
         });
-        if self.copies.is_undecided() || self.copies.diverged().next().is_some() {
-            agreement.next = later;
+        if self.divergence.is_undecided() || self.divergence.diverged().next().is_some() {
+            digests.next = later;
         }
-        if !matches!(&verdict, Some(Verdict { remedy: Remedy::HandOver(_), .. })) {
+        if !matches!(&divergence, Some(Divergence { remedy: Remedy::TransferLeadership(_), .. })) {
             self.replace_diverged(node, can_snapshot);
         }
-        if let Some(verdict) = verdict {
-            agreement.next = if self.carry_out_verdict(node, verdict) { Some(node.now) } else { later };
+        if let Some(divergence) = divergence {
+            digests.next = if self.carry_out_remedy(node, divergence) { Some(node.now) } else { later };
         }
     }
 
@@ -47,18 +47,18 @@ impl Leader {
     fn leave_to_right_state(&mut self, node: &mut Node) {
         let Some(raft) = node.raft.as_mut().filter(|raft| raft.is_established()) else { return };
         let voters: Vec<ServerId> = raft.configuration().voters().collect();
-        let mut others = voters.into_iter().filter(|voter| !self.copies.has_diverged(*voter));
-        let handed_over = others.any(|voter| raft.transfer(node.now, Some(voter)).is_ok());
-        node.stats.odd_leaders += u64::from(handed_over);
+        let mut others = voters.into_iter().filter(|voter| !self.divergence.has_diverged(*voter));
+        let has_transferred = others.any(|voter| raft.transfer(node.now, Some(voter)).is_ok());
+        node.stats.odd_leaders += u64::from(has_transferred);
     }
 
     /// Returns false if the remedy is not possible now.
-    fn carry_out_verdict(&mut self, node: &mut Node, Verdict { key, remedy }: Verdict) -> bool {
+    fn carry_out_remedy(&mut self, node: &mut Node, Divergence { key, remedy }: Divergence) -> bool {
         let path = node.machine.traced().and_then(|traced| traced.path_of(key.resource)).unwrap_or_default();
-        let (TraceKey { index, resource, .. }, mut stopped) = (key, false);
+        let (DigestKey { index, resource, .. }, mut stopped) = (key, false);
         let servers = match remedy {
             Remedy::Replace(diverged) => diverged,
-            Remedy::HandOver(majority) => {
+            Remedy::TransferLeadership(majority) => {
                 let Some(raft) = &mut node.raft else { return false };
                 if !majority.into_iter().any(|server| raft.transfer(node.now, Some(server)).is_ok()) {
                     // None of them can take over now.
@@ -83,10 +83,10 @@ impl Leader {
     /// Has the state of a follower replaced. One at a time, because a follower that waits for a state commits
     /// nothing.
     fn replace_diverged(&self, node: &mut Node, can_snapshot: bool) {
-        let reached = |Diverged { server, .. }: &Diverged| {
-            node.peers.reaches(*server) && node.levels.knows(*server, AGREEMENT)
+        let reached = |DivergedFollower { server, .. }: &DivergedFollower| {
+            node.peers.reaches(*server) && node.levels.knows(*server, DIGESTS)
         };
-        let Some(diverged) = self.copies.diverged().find(reached) else { return };
+        let Some(diverged) = self.divergence.diverged().find(reached) else { return };
         // The follower commits nothing from then on, and its memory may fill up. So the leader must be able
         // to take a snapshot first. It must also have committed the entries of earlier terms, since that may
         // need this follower.
@@ -109,7 +109,7 @@ impl Leader {
 
     /// Returns whether a snapshot is due because a follower needs this leader's state.
     pub(crate) fn needs_snapshot_to_replace(&self, newest: Index, applied: Index) -> bool {
-        let mut behind = self.copies.diverged().filter_map(|diverged| diverged.behind);
+        let mut behind = self.divergence.diverged().filter_map(|diverged| diverged.behind);
         behind.any(|behind| newest <= behind && behind < applied)
     }
 
@@ -137,11 +137,11 @@ impl Leader {
 
 /// Returns whether all connected servers know the entry that stops a resource.
 fn may_log_stops(node: &Node) -> bool {
-    node.table.levels().of(AGREEMENT) != 0 && !node.levels.is_missing(AGREEMENT)
+    node.table.levels().of(DIGESTS) != 0 && !node.levels.is_missing(DIGESTS)
 }
 
 /// Returns the text that clients of a stopped resource receive.
-fn reason(TraceKey { index, part, .. }: TraceKey) -> String {
+fn reason(DigestKey { index, part, .. }: DigestKey) -> String {
     let what = match part {
         Part::Effects => "replies, events or timers",
         Part::State => "state",

@@ -10,15 +10,15 @@ use atomix_protocol::{Configuration, LinkId, Member, MemberKind, ServerId};
 use super::{moved, retired};
 use crate::access;
 use crate::node::Node;
-use crate::node::links::Stage;
+use crate::node::links::LinkStage;
 use crate::output::Notice;
 
 /// Handles a join request: from a server without a cluster, or from a member that wants a higher role or has
 /// moved. Only the leader acts on it. What the leader can't do yet is requested again.
 pub(crate) fn on_join(node: &mut Node, id: LinkId, joining: &NewMember) {
     let (itself, server) = match node.links.stage(id) {
-        Some(Stage::Forming(hello)) => (Some(hello.incarnation), None),
-        Some(Stage::Peer(peer)) => match node.record(peer.server) {
+        Some(LinkStage::Forming(hello)) => (Some(hello.incarnation), None),
+        Some(LinkStage::Peer(peer)) => match node.record(peer.server) {
             Some(record) => (Some(record.incarnation), Some(peer.server)),
             // This server's configuration may be too old to name the member, so the link stays.
             None => return,

@@ -22,11 +22,11 @@ const GRACE: u32 = 10;
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     /// Operators that wait for a change. The change is complete with a configuration of that index.
-    changes: Vec<Waiting<Index>>,
+    changes: Vec<OperatorRequest<Index>>,
     /// Operators that wait for another leader.
-    transfers: Vec<Waiting<()>>,
+    transfers: Vec<OperatorRequest<()>>,
     /// Until when a server that is to be shut down waits for the next leader.
-    hand_over: Option<LocalTime>,
+    shutdown_until: Option<LocalTime>,
     /// Whether this server was removed, and closes its links as soon as it no longer leads.
     leaving: bool,
     /// The configurations for which links were last chosen: the one in use, and the committed one.
@@ -34,12 +34,12 @@ pub(crate) struct Members {
     /// When to report this server's own new address again.
     next_report: Option<LocalTime>,
     /// Whether this server has transferred leadership once, so that another leader can log its new address.
-    handed_over: bool,
+    has_transferred: bool,
 }
 
 /// A request of an operator that is not answered yet.
 #[derive(Debug)]
-struct Waiting<T> {
+struct OperatorRequest<T> {
     link: LinkId,
     ticket: u64,
     /// Term in which the leader accepted the request.
@@ -47,7 +47,7 @@ struct Waiting<T> {
     awaits: T,
 }
 
-impl<T> Waiting<T> {
+impl<T> OperatorRequest<T> {
     fn answer(self, node: &mut Node, outcome: ManageOutcome) {
         node.respond(self.link, ClientResponse::Managed(Managed { ticket: self.ticket, outcome }));
     }
@@ -110,7 +110,7 @@ impl Members {
     /// Does what is due by now: a transfer of leadership is given up, and removed members are disconnected.
     pub(crate) fn on_time(&mut self, node: &mut Node) {
         let now = node.now;
-        self.hand_over.take_if(|until| *until <= now);
+        self.shutdown_until.take_if(|until| *until <= now);
         let gone = node.roster.departed.extract_if(.., |_, (_, until)| *until <= now);
         let gone: Vec<ServerId> = gone.map(|(server, _)| server).collect();
         for server in &gone {
@@ -123,6 +123,6 @@ impl Members {
 
     pub(crate) fn next_deadline(&self, node: &Node) -> Option<LocalTime> {
         let departed = node.roster.departed.values().map(|(_, until)| *until);
-        departed.chain(self.hand_over).chain(self.next_report).min()
+        departed.chain(self.shutdown_until).chain(self.next_report).min()
     }
 }

@@ -60,10 +60,10 @@ impl Members {
         let mut moved = node.roster.moved.keys();
         let waits = moved.any(|server| node.peers.reaches(*server));
         if !waits
-            && !self.handed_over
+            && !self.has_transferred
             && let Some(raft) = &mut node.raft
         {
-            self.handed_over = raft.transfer(node.now, None).is_ok();
+            self.has_transferred = raft.transfer(node.now, None).is_ok();
         }
     }
 }

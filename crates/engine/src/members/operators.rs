@@ -5,14 +5,14 @@ use atomix_protocol::client::{ClientResponse, Manage, ManageAction, ManageOutcom
 use atomix_protocol::{Address, EntryId, LinkId, ServerId, Term};
 use atomix_raft::{Raft, Role};
 
-use super::{Members, Waiting, retired};
+use super::{Members, OperatorRequest, retired};
 use crate::node::Node;
 
 /// Most waiting requests of operators on one link.
 const WAITING: usize = 16;
 /// Longest wait of a server that is to be shut down for the next leader: a multiple of the longest election
 /// timeout.
-const HAND_OVER: u32 = 2;
+const SHUTDOWN_WAIT: u32 = 2;
 
 impl Members {
     /// Handles a request of an operator.
@@ -27,12 +27,14 @@ impl Members {
             ManageAction::Transfer(_) if busy => ManageOutcome::TransferRefused(TransferRefused::Pending),
             ManageAction::Change(change) => match start_change(node, &change) {
                 Ok(EntryId { term, index }) => {
-                    return self.changes.push(Waiting { link: id, ticket, term, awaits: index });
+                    return self.changes.push(OperatorRequest { link: id, ticket, term, awaits: index });
                 }
                 Err(refused) => ManageOutcome::ChangeRefused(refused),
             },
             ManageAction::Transfer(to) => match transfer(node, to) {
-                Ok(term) => return self.transfers.push(Waiting { link: id, ticket, term, awaits: () }),
+                Ok(term) => {
+                    return self.transfers.push(OperatorRequest { link: id, ticket, term, awaits: () });
+                }
                 Err(refused) => ManageOutcome::TransferRefused(refused),
             },
         };
@@ -49,13 +51,14 @@ impl Members {
     /// This server is to be shut down. It transfers its leadership first, so that the cluster does not have
     /// to wait for an election timeout.
     pub(crate) fn on_hand_over(&mut self, node: &mut Node) {
-        let handed = matches!(transfer(node, None), Ok(_) | Err(TransferRefused::Pending));
-        node.stats.handed_over_at_shutdown += u64::from(handed);
-        self.hand_over = handed.then(|| node.now + node.options.raft.election_timeout.1 * HAND_OVER);
+        let is_transferring = matches!(transfer(node, None), Ok(_) | Err(TransferRefused::Pending));
+        node.stats.handed_over_at_shutdown += u64::from(is_transferring);
+        self.shutdown_until =
+            is_transferring.then(|| node.now + node.options.raft.election_timeout.1 * SHUTDOWN_WAIT);
     }
 
     pub(crate) fn is_handing_over(&self) -> bool {
-        self.hand_over.is_some()
+        self.shutdown_until.is_some()
     }
 
     /// Answers operators whose request ended with the leadership.
@@ -66,7 +69,7 @@ impl Members {
         let leader = raft.leader();
         let own = raft.server();
         if !raft.is_handing_over() && (role == Role::Leader || leader.is_some()) {
-            self.hand_over = None;
+            self.shutdown_until = None;
         }
         for waiting in self.changes.extract_if(.., |waiting| role != Role::Leader || term != waiting.term) {
             waiting.answer(node, ManageOutcome::Unknown);
@@ -93,7 +96,7 @@ impl Members {
             waiting.answer(node, ManageOutcome::TransferRefused(refused));
         }
         node.roster.departed.clear();
-        (self.hand_over, self.leaving) = (None, false);
+        (self.shutdown_until, self.leaving) = (None, false);
     }
 
     /// Forgets the requests of a closed link.

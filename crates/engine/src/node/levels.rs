@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use atomix_protocol::codec::Frame;
+use atomix_protocol::digest::DIGESTS;
 use atomix_protocol::oversize::OVERSIZE;
-use atomix_protocol::trace::AGREEMENT;
 use atomix_protocol::{LinkId, ServerId, limits};
 use atomix_session::{EVENT_ROOM, KindLevel, LEADERSHIPS};
 
@@ -28,7 +28,7 @@ impl Levels {
     pub(crate) fn new(kinds: Vec<KindLevel>, further: Vec<KindLevel>) -> Self {
         let all = kinds.into_iter().chain(further);
         let mut own: BTreeMap<_, _> = all.map(|KindLevel { kind, level }| (kind, level)).collect();
-        for optional in [EVENT_ROOM, OVERSIZE, AGREEMENT] {
+        for optional in [EVENT_ROOM, OVERSIZE, DIGESTS] {
             if own.len() >= limits::KINDS {
                 own.remove(optional);
             }

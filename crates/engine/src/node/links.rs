@@ -21,7 +21,7 @@ pub(crate) const CONTEST: Duration = Duration::from_secs(1);
 pub(crate) struct Link {
     /// The dialled address; `None` if the link was accepted.
     pub(crate) dialed: Option<Address>,
-    pub(crate) stage: Stage,
+    pub(crate) stage: LinkStage,
     pub(crate) origin: Origin,
     /// The account for which the link counts. Links of members count for none.
     pub(crate) account: Option<Arc<str>>,
@@ -40,7 +40,7 @@ impl Link {
 
 /// What a link is used for.
 #[derive(Debug)]
-pub(crate) enum Stage {
+pub(crate) enum LinkStage {
     /// Being dialled.
     Dialing,
     /// Open, and waiting for the handshake of the other end.
@@ -111,7 +111,7 @@ pub(crate) struct Links {
     /// Clients' links with a parked request.
     pub(crate) parked: BTreeSet<LinkId>,
     /// Closed links that the parts of the engine have not forgotten yet.
-    pub(crate) closed: VecDeque<(LinkId, Stage)>,
+    pub(crate) closed: VecDeque<(LinkId, LinkStage)>,
 }
 
 impl Links {
@@ -120,7 +120,7 @@ impl Links {
         LinkId(self.last)
     }
 
-    pub(crate) fn insert(&mut self, id: LinkId, dialed: Option<Address>, stage: Stage) {
+    pub(crate) fn insert(&mut self, id: LinkId, dialed: Option<Address>, stage: LinkStage) {
         self.remove(id);
         let (origin, account, feature_level) = Default::default();
         self.map.insert(
@@ -143,7 +143,7 @@ impl Links {
         self.map.get_mut(&id)
     }
 
-    pub(crate) fn stage(&self, id: LinkId) -> Option<&Stage> {
+    pub(crate) fn stage(&self, id: LinkId) -> Option<&LinkStage> {
         self.link(id).map(|link| &link.stage)
     }
 
@@ -154,7 +154,7 @@ impl Links {
 
     pub(crate) fn client(&self, id: LinkId) -> Option<&ClientLink> {
         match self.stage(id)? {
-            Stage::Client(client) => Some(client),
+            LinkStage::Client(client) => Some(client),
             _ => None,
         }
     }
@@ -165,14 +165,14 @@ impl Links {
 
     pub(crate) fn client_mut(&mut self, id: LinkId) -> Option<&mut ClientLink> {
         match self.map.get_mut(&id) {
-            Some(Link { stage: Stage::Client(client), .. }) => Some(client),
+            Some(Link { stage: LinkStage::Client(client), .. }) => Some(client),
             _ => None,
         }
     }
 
     pub(crate) fn peer(&self, id: LinkId) -> Option<PeerLink> {
         match self.map.get(&id) {
-            Some(Link { stage: Stage::Peer(peer), .. }) => Some(*peer),
+            Some(Link { stage: LinkStage::Peer(peer), .. }) => Some(*peer),
             _ => None,
         }
     }

@@ -29,7 +29,7 @@ pub(crate) enum Membership {
     /// The directory has a configuration that does not name it.
     NonMember(NonMember),
     /// The disk has failed.
-    Failed(Failed),
+    Failed(DiskFailure),
 }
 
 /// A configuration on its way to the disk.
@@ -63,7 +63,7 @@ impl NonMember {
 
 /// What remains of a server whose disk has failed. It only answers status requests.
 #[derive(Debug)]
-pub(crate) struct Failed {
+pub(crate) struct DiskFailure {
     /// The status at the time of the failure, with its cause.
     pub(crate) status: Box<Status>,
     /// The configuration in use at that time.

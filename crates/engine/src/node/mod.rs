@@ -25,7 +25,7 @@ use bytes::Bytes;
 use self::accounts::Accounts;
 use self::levels::Levels;
 use self::links::Links;
-use self::membership::{Failed, Membership, Roster};
+use self::membership::{DiskFailure, Membership, Roster};
 use self::peers::Peers;
 use crate::options::Options;
 use crate::output::{Notice, Output, StopReason};
@@ -155,7 +155,7 @@ impl Node {
         configuration.member_by_incarnation(self.identity.incarnation)
     }
 
-    pub(crate) fn failed(&self) -> Option<&Failed> {
+    pub(crate) fn failed(&self) -> Option<&DiskFailure> {
         match &self.membership {
             Membership::Failed(failed) => Some(failed),
             _ => None,

@@ -10,7 +10,7 @@ use atomix_protocol::{GroupId, LinkId, MemberKind, ServerId};
 
 use super::Node;
 use super::accounts::Amounts;
-use super::links::{CONTEST, Stage};
+use super::links::{CONTEST, LinkStage};
 use crate::output::{Notice, Output};
 
 impl Node {
@@ -96,7 +96,7 @@ impl Node {
         if let Some(address) = &link.dialed {
             self.peers.lost(self.now, address, id);
         }
-        if let Stage::Peer(peer) = link.stage {
+        if let LinkStage::Peer(peer) = link.stage {
             self.levels.forget(peer.server, id);
             self.levels.changed();
             if self.peers.forget(peer.server, id) {

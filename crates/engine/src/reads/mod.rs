@@ -14,7 +14,7 @@ use atomix_protocol::question::Delivered;
 use atomix_protocol::{GroupId, Index, LinkId, LocalTime};
 use atomix_session::{Action, QueryContext};
 
-use self::waiting::{READ_OVERHEAD, Read, Waiting, WaitingReads};
+use self::waiting::{READ_OVERHEAD, Read, WaitingRead, WaitingReads};
 use crate::leader::Leader;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
@@ -113,7 +113,7 @@ impl Reads {
     }
 
     fn take_read(&mut self, node: &mut Node, read: u64) -> Option<Read> {
-        let Waiting { read, .. } = self.waiting.remove(read)?;
+        let WaitingRead { read, .. } = self.waiting.remove(read)?;
         if let Some(client) = node.links.client_mut(read.link) {
             let bytes = read.query.len() + READ_OVERHEAD;
             client.reads -= 1;

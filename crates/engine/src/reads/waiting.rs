@@ -21,7 +21,7 @@ pub struct Read {
 
 /// A query that could not be answered at once.
 #[derive(Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct WaitingRead {
     pub(crate) read: Read,
     pub(crate) deadline: LocalTime,
     /// The index that must be applied before the answer, once it is known.
@@ -36,7 +36,7 @@ pub(crate) struct Waiting {
 #[derive(Debug, Default)]
 pub(crate) struct WaitingReads {
     last: u64,
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, WaitingRead>,
     /// Memory that the reads in `waiting` take.
     pub(crate) bytes: usize,
     /// Reads whose index is not applied yet. Invariant: all are in `waiting`.
@@ -47,7 +47,7 @@ pub(crate) struct WaitingReads {
     by_link: BTreeSet<(LinkId, u64)>,
 }
 
-impl Waiting {
+impl WaitingRead {
     fn size(&self) -> usize {
         self.read.query.len() + READ_OVERHEAD
     }
@@ -62,7 +62,7 @@ impl WaitingReads {
 
     pub(crate) fn add(&mut self, read: Read, deadline: LocalTime) -> u64 {
         let number = self.next_number();
-        let waiting = Waiting { read, deadline, index: None, waits_for_sequence: false, lease: false };
+        let waiting = WaitingRead { read, deadline, index: None, waits_for_sequence: false, lease: false };
         self.bytes += waiting.size();
         self.waiting.insert(number, waiting);
         number
@@ -110,7 +110,7 @@ impl WaitingReads {
         }
     }
 
-    pub(crate) fn remove(&mut self, read: u64) -> Option<Waiting> {
+    pub(crate) fn remove(&mut self, read: u64) -> Option<WaitingRead> {
         self.unconfirm(read);
         let waiting = self.waiting.remove(&read)?;
         self.bytes -= waiting.size();
@@ -128,7 +128,7 @@ impl WaitingReads {
         self.waiting.iter().filter(|(_, waiting)| waiting.read.link == link).map(|(read, _)| *read).collect()
     }
 
-    pub(crate) fn get_mut(&mut self, read: u64) -> Option<&mut Waiting> {
+    pub(crate) fn get_mut(&mut self, read: u64) -> Option<&mut WaitingRead> {
         self.waiting.get_mut(&read)
     }
 

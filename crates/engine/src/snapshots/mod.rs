@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crate::leader::Leader;
 use crate::node::Node;
 use crate::output::{Notice, Output, StopReason};
-use crate::restore::{Restored, Restoring, Retired};
+use crate::restore::{LoadedState, RetiredState, StateLoader};
 
 /// On a full disk a snapshot is due when the log has grown by this share of the usual limit.
 const FULL_SHARE: u64 = 8;
@@ -163,7 +163,7 @@ impl Snapshots {
             }
             Work::Installing(meta) if meta.last == last => {
                 node.push(match node.machine.fresh() {
-                    Some(machine) => Output::Restore(meta.clone(), Restoring(machine)),
+                    Some(machine) => Output::Restore(meta.clone(), StateLoader(machine)),
                     None => Output::LoadSnapshot(meta.clone()),
                 });
                 self.work = Work::Loading(meta);
@@ -180,11 +180,11 @@ impl Snapshots {
 
     /// Takes the state that was read from a received snapshot. Returns whether it has replaced the present
     /// one.
-    pub(crate) fn on_restored(&mut self, node: &mut Node, last: EntryId, restored: Restored) -> bool {
+    pub(crate) fn on_restored(&mut self, node: &mut Node, last: EntryId, restored: LoadedState) -> bool {
         self.replace_state(node, last, |node| {
             let (sessions, machine) = restored.0?;
             let retired =
-                Retired(node.table.replace(sessions), core::mem::replace(&mut node.machine, machine));
+                RetiredState(node.table.replace(sessions), core::mem::replace(&mut node.machine, machine));
             node.push(Output::Retire(retired));
             Ok(())
         })

@@ -4,8 +4,8 @@ use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::change::{Change, ChangeRefused, NewMember, Plan, Tolerance, TransferRefused};
 use atomix_protocol::client::{ClientRequest, ClientResponse, Manage, ManageAction, ManageOutcome, Managed};
 use atomix_protocol::codec::Frame;
+use atomix_protocol::digest::{DigestKey, DigestReport, Part};
 use atomix_protocol::peer::{Configure, PeerMessage};
-use atomix_protocol::trace::{Part, TraceKey, TraceReport};
 use atomix_protocol::{Address, Configuration, Incarnation, Index, MemberKind, ResourceId, ServerId, Term};
 
 fn newcomer(kind: MemberKind) -> NewMember {
@@ -94,8 +94,8 @@ fn responses(configuration: &Configuration) -> Vec<(&'static str, Frame)> {
 /// Returns one frame of every kind.
 pub(crate) fn frames(configuration: &Configuration) -> Vec<(&'static str, Frame)> {
     let configure = Configure { term: Term(9), configuration: configuration.clone() };
-    let key = |part| TraceKey { index: Index(21), resource: ResourceId(19), part };
-    let report = TraceReport {
+    let key = |part| DigestKey { index: Index(21), resource: ResourceId(19), part };
+    let report = DigestReport {
         program: 300,
         since: Index(18),
         through: Index(22),

@@ -38,7 +38,7 @@ pub(crate) struct Durability {
     /// Parts that a full disk refused. They wait until there may be free space.
     refused: Parts,
     token: u64,
-    held: VecDeque<Held>,
+    held: VecDeque<HeldMessage>,
 }
 
 /// The write that storage has not completed.
@@ -72,7 +72,7 @@ struct Parts {
 
 /// A message that waits until term and vote are durable.
 #[derive(Debug)]
-struct Held {
+struct HeldMessage {
     term: Term,
     to: ServerId,
     message: PeerMessage,
@@ -251,7 +251,7 @@ impl Durability {
         if self.held.len() == HELD {
             self.held.pop_front();
         }
-        self.held.push_back(Held { term, to, message });
+        self.held.push_back(HeldMessage { term, to, message });
     }
 
     /// Returns the messages that need not wait any longer, without those of earlier terms.

@@ -3,7 +3,7 @@
 use atomix_protocol::change::{Change, ChangeRefused, Tolerance};
 use atomix_protocol::{Configuration, EntryId, EntryKind, LocalTime, codec};
 
-use crate::leader::{Leader, Leading};
+use crate::leader::{Leader, LeaderContext};
 use crate::membership::{completed, joint, promoted};
 use crate::quorum;
 use crate::server::Server;
@@ -23,7 +23,7 @@ impl Leader {
         if server.commit_index < self.first {
             return Err(ChangeRefused::NotEstablished);
         }
-        if self.hand_over.is_some() {
+        if self.transfer.is_some() {
             return Err(ChangeRefused::HandingOver);
         }
         if server.is_change_pending() {
@@ -49,7 +49,7 @@ impl Leader {
     }
 }
 
-impl Leading<'_> {
+impl LeaderContext<'_> {
     /// Appends the first configuration on the way to `target`.
     pub(crate) fn begin_change(
         &mut self,
@@ -99,7 +99,7 @@ impl Leading<'_> {
         let first = !core::mem::replace(&mut self.leader.is_removed, true);
         self.server.stats.leader_removed_itself += u64::from(first);
         let mut ends = false;
-        if self.leader.hand_over.is_none() {
+        if self.leader.transfer.is_none() {
             self.leader.begin_round(self.now);
             self.replicate();
             ends = !first || self.transfer(None).is_err();

@@ -6,7 +6,7 @@ use core::time::Duration;
 use atomix_protocol::change::ChangeRefused;
 use atomix_protocol::{Index, LocalTime, Round, ServerId};
 
-use crate::leader::{Heartbeat, Leader, Leading};
+use crate::leader::{Heartbeat, Leader, LeaderContext};
 use crate::progress::{Progress, Removal};
 use crate::quorum;
 use crate::server::Server;
@@ -67,7 +67,7 @@ impl Leader {
     }
 }
 
-impl Leading<'_> {
+impl LeaderContext<'_> {
     /// Adds and removes followers after a change of the configuration in use.
     pub(super) fn follow_members(&mut self) {
         let index = self.server.log.configuration().index;

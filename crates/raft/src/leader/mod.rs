@@ -19,7 +19,7 @@ use crate::progress::Progress;
 use crate::server::Server;
 use crate::{Output, quorum};
 use read_index::Reads;
-use transfer::HandOver;
+use transfer::Transfer;
 
 /// Volatile state of a leader (Figure 3.1).
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(crate) struct Leader {
     /// The leader that handed over to this one (§3.10).
     predecessor: Option<ServerId>,
     /// The transfer of leadership under way.
-    pub(crate) hand_over: Option<HandOver>,
+    pub(crate) transfer: Option<Transfer>,
     /// When its disk was found not to respond.
     stalled: Option<LocalTime>,
     /// Earliest time for the next hand-over to a server of higher priority.
@@ -51,7 +51,7 @@ pub(crate) struct Leader {
 
 /// A server that leads, while it processes one input.
 #[derive(Debug)]
-pub(crate) struct Leading<'a> {
+pub(crate) struct LeaderContext<'a> {
     pub(crate) leader: &'a mut Leader,
     pub(crate) server: &'a mut Server,
     pub(crate) now: LocalTime,
@@ -75,8 +75,8 @@ impl Leader {
         let followers =
             quorum::log_holders(server.log.configuration()).into_iter().filter(|id| *id != server.id);
         let progress = followers.map(|id| (id, Progress::new(last, now))).collect();
-        server.following.leader = Some(server.id);
-        server.following.lost = false;
+        server.leader_view.leader = Some(server.id);
+        server.leader_view.lost = false;
         server.timers.stop_fast();
         server.timers.heartbeat = now + server.config.heartbeat;
         let first = last.next();
@@ -91,7 +91,7 @@ impl Leader {
             is_removed: false,
             since: now,
             predecessor,
-            hand_over: None,
+            transfer: None,
             stalled: None,
             yield_at: now,
         };
@@ -117,7 +117,7 @@ impl Leader {
         if !reads.is_empty() {
             server.outputs.push(Output::ReadsFailed { reads });
         }
-        server.following.lost = true;
+        server.leader_view.lost = true;
         server.clock.follow(&server.log, now);
         server.restart_election(now);
         server.log.compact(server.snapshots.tail);
@@ -162,7 +162,7 @@ impl Leader {
     }
 }
 
-impl Leading<'_> {
+impl LeaderContext<'_> {
     /// Does what is due with every heartbeat, and begins a round. Returns whether the leader steps down.
     pub(crate) fn on_heartbeat(&mut self) -> bool {
         // Rounds begun by reads do not delay the heartbeat: a steady stream of reads would starve the work
@@ -175,14 +175,14 @@ impl Leading<'_> {
         }
         self.resend_chunks();
         self.update_members();
-        self.end_late_hand_over();
+        self.end_late_transfer();
         if self.check_disk() {
             return true;
         }
         self.yield_to_priority();
         self.server.stats.read_round_repeated += u64::from(self.leader.reads.are_pending());
         self.leader.begin_round(self.now);
-        self.pursue_hand_over();
+        self.pursue_transfer();
         false
     }
 

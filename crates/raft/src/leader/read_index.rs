@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use atomix_protocol::{Index, LocalTime, Round};
 
 use crate::Output;
-use crate::leader::{Leader, Leading};
+use crate::leader::{Leader, LeaderContext};
 use crate::server::Server;
 
 /// A leader's rounds, and the reads that wait for one.
@@ -90,17 +90,17 @@ impl Leader {
     /// Whether heartbeats request promises. After a TimeoutNow they don't: its receiver could not win against
     /// new promises.
     pub(super) fn requests_promises(&self) -> bool {
-        self.hand_over.as_ref().is_none_or(|hand_over| !hand_over.sent)
+        self.transfer.as_ref().is_none_or(|transfer| !transfer.sent)
     }
 
     /// Returns until when this leader may answer reads without a round, if it has a lease.
     pub(crate) fn lease_until(&self, server: &Server) -> Option<LocalTime> {
-        let valid = self.lease.configuration == server.log.configuration().index && self.hand_over.is_none();
+        let valid = self.lease.configuration == server.log.configuration().index && self.transfer.is_none();
         self.lease.until.filter(|_| valid)
     }
 }
 
-impl Leading<'_> {
+impl LeaderContext<'_> {
     /// Begins one round for all reads since the last drain, except those that the lease confirms.
     ///
     /// The reads wait until an entry of this term is committed. Before that, the commit index may lie behind

@@ -6,7 +6,7 @@ use atomix_protocol::peer::{AppendEntries, AppendEntriesReply, AppendOutcome, Pe
 use atomix_protocol::{Entry, EntryId, Index, LocalTime, Round, ServerId};
 
 use crate::Output;
-use crate::leader::{Leader, Leading};
+use crate::leader::{Leader, LeaderContext};
 use crate::lease::promise_ms;
 use crate::progress::{Mode, Progress};
 
@@ -29,7 +29,7 @@ impl Leader {
     }
 }
 
-impl Leading<'_> {
+impl LeaderContext<'_> {
     /// Sends every follower the entries that it lacks, as far as its window allows, and the round that was
     /// begun, if any.
     pub(crate) fn replicate(&mut self) {
@@ -173,7 +173,7 @@ impl Leading<'_> {
                 if progress.durable(index) {
                     self.advance_commit();
                     self.compact_log();
-                    self.pursue_hand_over();
+                    self.pursue_transfer();
                 }
             }
             AppendOutcome::Mismatch { prev, hint } => {

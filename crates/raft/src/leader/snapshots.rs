@@ -7,8 +7,8 @@ use atomix_protocol::{EntryId, Index, LocalTime, ServerId};
 use bytes::Bytes;
 
 use crate::Output;
-use crate::chunks::{Reaction, SnapshotTransfer};
-use crate::leader::{Leader, Leading};
+use crate::chunks::{Reaction, SnapshotSender};
+use crate::leader::{Leader, LeaderContext};
 use crate::progress::Progress;
 use crate::server::Server;
 
@@ -18,8 +18,8 @@ const SILENCE: u32 = 10;
 const STUCK: u32 = 10;
 
 impl Leader {
-    fn transfer_to(&mut self, to: ServerId) -> Option<&mut SnapshotTransfer> {
-        self.progress.get_mut(&to)?.transfer_mut()
+    fn sender_to(&mut self, to: ServerId) -> Option<&mut SnapshotSender> {
+        self.progress.get_mut(&to)?.sender_mut()
     }
 
     /// Returns the index through which the log may be compacted. Followers that receive or just received a
@@ -29,16 +29,16 @@ impl Leader {
     }
 }
 
-impl Leading<'_> {
+impl LeaderContext<'_> {
     /// Begins to send the newest snapshot to a follower that needs entries which are gone.
     ///
     /// If the follower already has everything in that snapshot, storage has lost entries. The next heartbeat
     /// then tries again.
     pub(super) fn send_snapshot(&mut self, to: ServerId) {
-        let transfer = self.new_transfer();
-        let Some((progress, transfer)) = self.leader.progress.get_mut(&to).zip(transfer) else { return };
-        if progress.match_index() < transfer.meta.last.index {
-            progress.begin_transfer(transfer);
+        let sender = self.new_sender();
+        let Some((progress, sender)) = self.leader.progress.get_mut(&to).zip(sender) else { return };
+        if progress.match_index() < sender.meta.last.index {
+            progress.begin_snapshot(sender);
             self.read_chunk(to);
         }
     }
@@ -46,21 +46,21 @@ impl Leading<'_> {
     /// Begins to send the newest snapshot to a follower whose state is wrong. Returns false if a snapshot is
     /// on its way already.
     pub(crate) fn replace_state(&mut self, to: ServerId) -> bool {
-        let transfer = self.new_transfer();
-        let Some((progress, transfer)) = self.leader.progress.get_mut(&to).zip(transfer) else {
+        let sender = self.new_sender();
+        let Some((progress, sender)) = self.leader.progress.get_mut(&to).zip(sender) else {
             return false;
         };
-        let begins = progress.transfer().is_none();
+        let begins = progress.sender().is_none();
         if begins {
-            progress.replace(transfer);
+            progress.replace(sender);
             self.read_chunk(to);
         }
         begins
     }
 
-    fn new_transfer(&self) -> Option<SnapshotTransfer> {
+    fn new_sender(&self) -> Option<SnapshotSender> {
         let meta = self.server.snapshots.published.clone()?;
-        Some(SnapshotTransfer::new(meta, self.leader.reads.round, self.now, self.retry()))
+        Some(SnapshotSender::new(meta, self.leader.reads.round, self.now, self.retry()))
     }
 
     /// Returns when a chunk that is sent now counts as lost.
@@ -70,9 +70,9 @@ impl Leading<'_> {
 
     /// Requests the next chunk from storage, if the window has room for it.
     fn read_chunk(&mut self, to: ServerId) {
-        let Some(transfer) = self.leader.transfer_to(to) else { return };
-        if let Some(offset) = transfer.next_read(self.server.config.snapshot_bytes_in_flight) {
-            let meta = transfer.meta.clone();
+        let Some(sender) = self.leader.sender_to(to) else { return };
+        if let Some(offset) = sender.next_read(self.server.config.snapshot_bytes_in_flight) {
+            let meta = sender.meta.clone();
             let bytes = self.server.config.snapshot_chunk_bytes;
             self.server.outputs.push(Output::ReadChunk { to, meta, offset, bytes });
         }
@@ -81,8 +81,8 @@ impl Leading<'_> {
     /// Sends again the chunks that a follower has not acknowledged.
     pub(super) fn resend_chunks_to(&mut self, to: ServerId) {
         let retry = self.retry();
-        if let Some(transfer) = self.leader.transfer_to(to) {
-            transfer.rewind(retry);
+        if let Some(sender) = self.leader.sender_to(to) {
+            sender.rewind(retry);
             self.read_chunk(to);
         }
     }
@@ -101,10 +101,10 @@ impl Leading<'_> {
             if silent || progress.match_index().next() >= first {
                 progress.caught_up();
             }
-            if let Some(transfer) = progress.transfer() {
-                if silent || transfer.is_stuck(self.now, longest * STUCK) {
-                    progress.give_up_transfer();
-                } else if transfer.retry <= self.now {
+            if let Some(sender) = progress.sender() {
+                if silent || sender.is_stuck(self.now, longest * STUCK) {
+                    progress.give_up_snapshot();
+                } else if sender.retry <= self.now {
                     late.push(*to);
                 }
             }
@@ -118,13 +118,13 @@ impl Leading<'_> {
         let round = self.leader.reads.round;
         let retry = self.retry();
         let term = self.server.hard_state.term;
-        let Some(transfer) = self.leader.transfer_to(to).filter(|t| t.meta.last == last) else { return };
-        if transfer.read(offset) {
+        let Some(sender) = self.leader.sender_to(to).filter(|t| t.meta.last == last) else { return };
+        if sender.read(offset) {
             // An empty chunk would be sent again without end.
-            let data = data.filter(|data| !data.is_empty() || transfer.meta.size == 0);
-            let Some(data) = data else { return self.restart_transfer(to) };
-            let done = transfer.send(data.len() as u64, retry);
-            let meta = transfer.meta.clone();
+            let data = data.filter(|data| !data.is_empty() || sender.meta.size == 0);
+            let Some(data) = data else { return self.restart_snapshot(to) };
+            let done = sender.send(data.len() as u64, retry);
+            let meta = sender.meta.clone();
             let time = self.server.cluster_time(self.now);
             let message = InstallSnapshot { term, meta, offset, data, done, time, round };
             self.server.send(to, PeerMessage::InstallSnapshot(message));
@@ -134,15 +134,15 @@ impl Leading<'_> {
 
     /// Restarts a transfer with the newest snapshot. If that is the same one, it is sent again after a
     /// timeout.
-    fn restart_transfer(&mut self, to: ServerId) {
+    fn restart_snapshot(&mut self, to: ServerId) {
         let retry = self.retry();
         let Some(progress) = self.leader.progress.get_mut(&to) else { return };
         let replaces = progress.is_replaced();
-        let Some(transfer) = progress.transfer_mut() else { return };
-        if self.server.snapshots.published_index() <= transfer.meta.last.index {
-            transfer.rewind(retry);
+        let Some(sender) = progress.sender_mut() else { return };
+        if self.server.snapshots.published_index() <= sender.meta.last.index {
+            sender.rewind(retry);
         } else if replaces {
-            progress.give_up_transfer();
+            progress.give_up_snapshot();
             self.replace_state(to);
         } else {
             self.send_snapshot(to);
@@ -157,15 +157,15 @@ impl Leading<'_> {
         }
         self.confirm_rounds();
         if reply.outcome == InstallOutcome::Installed {
-            return self.finish_transfer(from, reply.last);
+            return self.finish_snapshot(from, reply.last);
         }
         let retry = self.retry();
-        let Some(transfer) = self.leader.transfer_to(from).filter(|t| t.meta.last == reply.last) else {
+        let Some(sender) = self.leader.sender_to(from).filter(|t| t.meta.last == reply.last) else {
             return;
         };
         let reaction = match reply.outcome {
-            InstallOutcome::Next(next) => transfer.on_reply(next, reply.round, self.now, retry),
-            InstallOutcome::Restart => transfer.restart(reply.round, self.now, retry),
+            InstallOutcome::Next(next) => sender.on_reply(next, reply.round, self.now, retry),
+            InstallOutcome::Restart => sender.restart(reply.round, self.now, retry),
             InstallOutcome::Installed | InstallOutcome::StaleTerm => return,
         };
         self.server.stats.transfer_resumed += u64::from(reaction == Reaction::Resumed);
@@ -176,7 +176,7 @@ impl Leading<'_> {
     ///
     /// A newer transfer may have begun meanwhile. What counts is that this log contains the snapshot's last
     /// entry.
-    fn finish_transfer(&mut self, from: ServerId, last: EntryId) {
+    fn finish_snapshot(&mut self, from: ServerId, last: EntryId) {
         let ours = self.server.log.contains(last);
         if let Some(progress) = self.leader.progress.get_mut(&from).filter(|_| ours) {
             progress.installed(last.index);

@@ -10,7 +10,7 @@ use atomix_protocol::peer::{PeerMessage, TimeoutNow};
 use atomix_protocol::{Index, LocalTime, MemberKind, ServerId};
 
 use crate::Output;
-use crate::leader::{Leader, Leading};
+use crate::leader::{Leader, LeaderContext};
 
 /// Shortest leadership before a hand-over to a higher priority, in multiples of the longest election timeout.
 ///
@@ -21,7 +21,7 @@ const PAUSE: u32 = 20;
 
 /// A transfer of leadership under way.
 #[derive(Debug)]
-pub(crate) struct HandOver {
+pub(crate) struct Transfer {
     to: ServerId,
     /// When the leader gives up the transfer.
     until: LocalTime,
@@ -55,14 +55,14 @@ impl Successor {
 
 impl Leader {
     pub(super) fn has_sent_timeout_now(&self) -> bool {
-        self.hand_over.as_ref().is_some_and(|hand_over| hand_over.sent)
+        self.transfer.as_ref().is_some_and(|transfer| transfer.sent)
     }
 }
 
-impl Leading<'_> {
+impl LeaderContext<'_> {
     /// Begins a transfer to `to`, or to the most suitable voter. Returns the successor.
     pub(crate) fn transfer(&mut self, to: Option<ServerId>) -> Result<ServerId, TransferRefused> {
-        if self.leader.hand_over.is_some() {
+        if self.leader.transfer.is_some() {
             return Err(TransferRefused::Pending);
         }
         // The leader of a change must complete it.
@@ -75,7 +75,7 @@ impl Leading<'_> {
         }
         let eligible = self.successors().filter(|other| to.is_none_or(|to| to == other.id));
         let best = eligible.max_by_key(Successor::for_long).ok_or(TransferRefused::Nobody)?;
-        self.hand_over(best.id, true);
+        self.begin_transfer(best.id, true);
         Ok(best.id)
     }
 
@@ -91,20 +91,20 @@ impl Leading<'_> {
         })
     }
 
-    fn hand_over(&mut self, to: ServerId, requested: bool) {
+    fn begin_transfer(&mut self, to: ServerId, requested: bool) {
         let until = self.now + self.server.config.election_timeout.1;
-        self.leader.hand_over = Some(HandOver { to, until, requested, sent: false });
+        self.leader.transfer = Some(Transfer { to, until, requested, sent: false });
         self.server.stats.hand_over_begun += 1;
-        self.pursue_hand_over();
+        self.pursue_transfer();
     }
 
     /// Sends the successor a TimeoutNow once it holds the whole log durably. Before that it could not win.
-    pub(super) fn pursue_hand_over(&mut self) {
-        let Some(hand_over) = &mut self.leader.hand_over else { return };
-        let to = hand_over.to;
+    pub(super) fn pursue_transfer(&mut self) {
+        let Some(transfer) = &mut self.leader.transfer else { return };
+        let to = transfer.to;
         let last = self.server.log.last().index;
         if self.leader.progress.get(&to).is_some_and(|progress| progress.match_index() >= last) {
-            hand_over.sent = true;
+            transfer.sent = true;
             let message = self.timeout_now();
             self.server.send(to, message);
         }
@@ -119,8 +119,8 @@ impl Leading<'_> {
     }
 
     /// Ends a transfer whose successor was not elected in time.
-    pub(super) fn end_late_hand_over(&mut self) {
-        let Some(late) = self.leader.hand_over.take_if(|late| self.now >= late.until) else { return };
+    pub(super) fn end_late_transfer(&mut self) {
+        let Some(late) = self.leader.transfer.take_if(|late| self.now >= late.until) else { return };
         self.server.stats.hand_over_failed += 1;
         if late.requested {
             self.server.outputs.push(Output::TransferFailed { to: late.to });
@@ -144,9 +144,9 @@ impl Leading<'_> {
             return true;
         }
         let best = self.successors().max_by_key(Successor::at_once);
-        if let Some(best) = best.filter(|_| self.leader.hand_over.is_none()) {
+        if let Some(best) = best.filter(|_| self.leader.transfer.is_none()) {
             self.server.stats.stalled_hand_over += 1;
-            self.hand_over(best.id, false);
+            self.begin_transfer(best.id, false);
         }
         false
     }
@@ -167,12 +167,12 @@ impl Leading<'_> {
         let Some(best) = roomy.max_by_key(Successor::for_long) else { return };
         self.server.yield_full_at = self.now + self.server.config.election_timeout.1 * PAUSE;
         self.server.stats.full_hand_over += 1;
-        self.hand_over(best.id, false);
+        self.begin_transfer(best.id, false);
     }
 
     /// Whether nothing else is under way that a hand-over would disturb.
     fn may_yield(&self) -> bool {
-        self.leader.hand_over.is_none() && self.leader.stalled.is_none() && !self.server.is_change_pending()
+        self.leader.transfer.is_none() && self.leader.stalled.is_none() && !self.server.is_change_pending()
     }
 
     /// Hands over to a caught-up voter of higher priority, except to the one that handed over to this leader
@@ -192,7 +192,7 @@ impl Leading<'_> {
         let Some(best) = caught_up.max_by_key(Successor::for_long) else { return };
         self.leader.yield_at = self.now + longest * PAUSE;
         self.server.stats.priority_hand_over += 1;
-        self.hand_over(best.id, false);
+        self.begin_transfer(best.id, false);
     }
 
     /// Returns a last TimeoutNow for the most suitable voter, after the own disk has failed.

@@ -20,7 +20,7 @@ pub(crate) struct Log {
     /// First index of each run of entries with the same term, behind `base`, ascending.
     terms: Vec<(Index, Term)>,
     /// The newest entries. Invariant: consecutive, behind `base`, ending with `last`.
-    entries: VecDeque<Stored>,
+    entries: VecDeque<StoredEntry>,
     last: EntryId,
     /// Total bytes of all entries appended before the first one in memory.
     start: u64,
@@ -34,7 +34,7 @@ pub(crate) struct Log {
 
 /// An entry in memory.
 #[derive(Debug)]
-struct Stored {
+struct StoredEntry {
     entry: Entry,
     /// Total bytes of all entries appended through this one. Differences give the bytes between two entries.
     end: u64,
@@ -97,7 +97,7 @@ impl Log {
         self.entries.back().map_or(self.start, |stored| stored.end)
     }
 
-    fn stored(&self, index: Index) -> Option<&Stored> {
+    fn stored(&self, index: Index) -> Option<&StoredEntry> {
         let offset = index.0.checked_sub(self.first_in_memory().0)?;
         self.entries.get(usize::try_from(offset).ok()?)
     }
@@ -136,7 +136,7 @@ impl Log {
     pub(crate) fn slice(&self, from: Index, through: Index, bytes: u64) -> Vec<Entry> {
         let Some(first) = self.stored(from).filter(|_| from <= through) else { return Vec::new() };
         let limit = (first.end - first.entry.weight()).saturating_add(bytes);
-        let fits = |stored: &&Stored| stored.entry.id.index <= through && stored.end <= limit;
+        let fits = |stored: &&StoredEntry| stored.entry.id.index <= through && stored.end <= limit;
         let offset = from.since(self.first_in_memory()) as usize;
         // Counting first lets the vector allocate once.
         let count = self.entries.range(offset..).take_while(fits).count().max(1);
@@ -163,7 +163,7 @@ impl Log {
         }
         self.last = id;
         let end = self.end() + entry.weight();
-        self.entries.push_back(Stored { entry, end });
+        self.entries.push_back(StoredEntry { entry, end });
     }
 
     /// Removes the entries behind `index`, and the configurations in them (§4.1).

@@ -30,9 +30,9 @@ impl Server {
     fn follow_log(&mut self, now: LocalTime, leader: ServerId, message: AppendEntries) {
         let end = message.prev.index.plus(message.entries.len() as u64);
         self.record_leaders_last(message.last_index.max(end));
-        self.following.fresh = Some((now, message.leader_commit));
+        self.leader_view.fresh = Some((now, message.leader_commit));
         self.make_promise(now, leader, message.round, message.promise_ms);
-        let prompt = message.entries.is_empty() || message.round > self.following.answered;
+        let prompt = message.entries.is_empty() || message.round > self.leader_view.answered;
         let prev = message.prev;
         if !self.agrees_at(prev) {
             let below = EntryId::new(prev.term, prev.index.previous());
@@ -40,7 +40,7 @@ impl Server {
             return self.reply_append(leader, AppendOutcome::Mismatch { prev, hint });
         }
         let through = self.take_entries(prev, message.entries);
-        self.following.matched = self.following.matched.max(through);
+        self.leader_view.matched = self.leader_view.matched.max(through);
         self.snapshots.outrun(through);
         self.follow_commit(message.leader_commit, through);
         self.acknowledge(prompt);
@@ -55,12 +55,12 @@ impl Server {
         let requested = Duration::from_millis(millis.into());
         if requested > self.config.election_timeout.0 {
             self.stats.promise_too_long += 1;
-            if round > self.following.answered {
+            if round > self.leader_view.answered {
                 self.reply_append(leader, AppendOutcome::Unpromised);
             }
             return;
         }
-        self.following.promised = self.following.promised.max(round);
+        self.leader_view.promised = self.leader_view.promised.max(round);
         if !requested.is_zero() {
             self.promise.make(now, now + requested, (self.hard_state.term, round));
         }
@@ -116,7 +116,7 @@ impl Server {
         self.stats.configuration_rolled_back += u64::from(self.log.configuration().index > after);
         self.log.truncate_after(after);
         self.durability.truncated(self.log.last());
-        self.following.matched = self.following.matched.min(after);
+        self.leader_view.matched = self.leader_view.matched.min(after);
     }
 
     /// Acknowledges the entries that agree with the leader's log and are durable.
@@ -124,10 +124,10 @@ impl Server {
     /// The reply waits for the disk if more entries are about to be durable. A `prompt` reply does not wait:
     /// the leader needs it to confirm a round.
     fn acknowledge(&mut self, prompt: bool) {
-        let Some(leader) = self.following.leader else { return };
-        let matched = self.following.matched;
+        let Some(leader) = self.leader_view.leader else { return };
+        let matched = self.leader_view.matched;
         let durable = matched.min(self.durability.index());
-        self.following.ack_due = durable < matched;
+        self.leader_view.ack_due = durable < matched;
         if prompt || durable == matched {
             self.reply_append(leader, AppendOutcome::Durable(durable));
         }
@@ -135,7 +135,7 @@ impl Server {
 
     /// Sends the acknowledgement that waited for the disk.
     pub(crate) fn acknowledge_durable(&mut self) {
-        if self.following.ack_due {
+        if self.leader_view.ack_due {
             self.acknowledge(true);
         }
     }
@@ -143,10 +143,10 @@ impl Server {
     fn reply_append(&mut self, to: ServerId, outcome: AppendOutcome) {
         let round = match outcome {
             AppendOutcome::StaleTerm => Round::ZERO,
-            AppendOutcome::Unpromised | AppendOutcome::Mismatch { .. } => self.following.round,
-            AppendOutcome::Durable(_) => self.following.promised,
+            AppendOutcome::Unpromised | AppendOutcome::Mismatch { .. } => self.leader_view.round,
+            AppendOutcome::Durable(_) => self.leader_view.promised,
         };
-        self.following.answered = self.following.answered.max(round);
+        self.leader_view.answered = self.leader_view.answered.max(round);
         let term = self.hard_state.term;
         let room = self.room;
         let abstains = self.is_repairing();

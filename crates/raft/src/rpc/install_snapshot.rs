@@ -5,7 +5,7 @@ use atomix_protocol::{ClusterTime, EntryId, LocalTime, Round, ServerId, Term};
 
 use crate::rpc::configure::could_be_configuration;
 use crate::server::Server;
-use crate::snapshot::{Receiving, Stage};
+use crate::snapshot::{ReceiveStage, SnapshotReceiver};
 use crate::{Output, Raft};
 
 /// Limit on the bytes that wait for this disk, in multiples of the own window. A leader's window may be
@@ -49,7 +49,7 @@ impl Server {
         self.snapshots.outrun(self.commit_index);
         // Without a reply the leader sends the chunk again. By then these entries may be durable.
         if last.index <= self.durability.index() {
-            self.following.matched = self.following.matched.max(last.index);
+            self.leader_view.matched = self.leader_view.matched.max(last.index);
             self.reply_install(from, term, last, InstallOutcome::Installed);
         }
     }
@@ -64,14 +64,14 @@ impl Server {
     fn take_chunk(&mut self, from: ServerId, message: InstallSnapshot) {
         let InstallSnapshot { term, meta, offset, data, done, .. } = message;
         let last = meta.last;
-        let mut held = self.snapshots.receiving.as_mut().filter(|receiving| receiving.meta == meta);
+        let mut held = self.snapshots.receiver.as_mut().filter(|receiver| receiver.meta == meta);
         if held.is_none() && self.snapshots.writing > 0 {
             return; // Storage still writes chunks of another snapshot. The leader sends this one again.
         }
         if let Some(held) = &mut held {
             // This also applies during verification: the new sender then gets the reply.
             self.stats.install_taken_over += u64::from(held.from != from);
-            (held.from, held.term, held.stage) = (from, term, Stage::Gathering);
+            (held.from, held.term, held.stage) = (from, term, ReceiveStage::Gathering);
         }
         let (next, written, ended) = held.map_or((0, 0, false), |held| (held.next, held.written, held.ended));
         if ended {
@@ -88,9 +88,9 @@ impl Server {
             return; // No correct leader sends so far ahead.
         }
         let next = next + data.len() as u64;
-        let stage = Stage::Gathering;
-        let receiving = Receiving { from, term, meta: meta.clone(), next, written, ended: done, stage };
-        self.snapshots.receiving = Some(receiving);
+        let stage = ReceiveStage::Gathering;
+        let receiver = SnapshotReceiver { from, term, meta: meta.clone(), next, written, ended: done, stage };
+        self.snapshots.receiver = Some(receiver);
         self.snapshots.writing += 1;
         self.outputs.push(Output::WriteChunk { meta, offset, data, done });
     }
@@ -108,7 +108,7 @@ impl Server {
         if asked != self.hard_state.term && !stale {
             return;
         }
-        let round = if stale { Round::ZERO } else { self.following.round };
+        let round = if stale { Round::ZERO } else { self.leader_view.round };
         let reply = InstallSnapshotReply { term: self.hard_state.term, round, last, outcome };
         self.send(to, PeerMessage::InstallSnapshotReply(reply));
     }

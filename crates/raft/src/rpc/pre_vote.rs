@@ -24,7 +24,7 @@ impl Server {
 impl Raft {
     /// Requests pre-votes from all voters.
     pub(crate) fn start_pre_vote(&mut self, now: LocalTime) {
-        self.server.following.lost = true;
+        self.server.leader_view.lost = true;
         self.server.abandon_snapshot();
         let refused = match &mut self.state {
             State::PreCandidate(before) => core::mem::take(&mut before.refused),

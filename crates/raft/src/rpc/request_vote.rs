@@ -6,7 +6,7 @@ use atomix_protocol::peer::{PeerMessage, RequestVote, RequestVoteReply};
 use atomix_protocol::{EntryId, HardState, LocalTime, Round, ServerId};
 
 use crate::leader::Leader;
-use crate::server::{Following, Server};
+use crate::server::{LeaderView, Server};
 use crate::state::{Ballot, State};
 use crate::{Raft, quorum};
 
@@ -40,7 +40,7 @@ impl Raft {
         }
         server.counters.elections += 1;
         server.hard_state = HardState { term, voted_for: Some(server.id) };
-        server.following = Following::default();
+        server.leader_view = LeaderView::default();
         server.snapshots.abandon();
         server.timers.stop_fast();
         server.restart_election(now);

@@ -12,7 +12,7 @@ impl Raft {
     /// if it is from an earlier term, if this server leads, or if it is not eligible.
     pub(crate) fn on_timeout_now(&mut self, now: LocalTime, from: ServerId, message: &TimeoutNow) {
         let from_leader =
-            message.term == self.server.hard_state.term && self.server.following.leader == Some(from);
+            message.term == self.server.hard_state.term && self.server.leader_view.leader == Some(from);
         let bound = self.is_bound(now, Some((message.term, message.round)));
         if from_leader && !bound && self.as_leader().is_none() && self.server.is_eligible(now) {
             self.start_election(now, Some((from, message.round)));

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use tokio::sync::oneshot;
 
 use crate::client::outcome::{NotDone, Outcome, SessionError};
-use crate::client::recovery::{PatientCall, Sessions};
+use crate::client::recovery::{RecoverableCall, RecoveringSession};
 use crate::client::session::Subscription;
 
 /// Future of the result of a command or query. Dropping it does not cancel the command.
@@ -15,7 +15,7 @@ use crate::client::session::Subscription;
 pub struct Completion {
     source: Source,
     /// The client, if it can open further sessions.
-    client: Option<Arc<Sessions>>,
+    client: Option<Arc<RecoveringSession>>,
     /// Withdraws a query that still waits for its turn.
     _queued: Option<Subscription>,
 }
@@ -25,7 +25,7 @@ enum Source {
     /// A call in one session.
     Session(oneshot::Receiver<Result<Outcome, SessionError>>),
     /// A call that may wait for the next session.
-    Patient(PatientCall),
+    Recoverable(RecoverableCall),
 }
 
 impl Completion {
@@ -47,12 +47,12 @@ impl Completion {
     /// Adds the client that submitted the command. If the session has ended, the error then shows whether a
     /// retry may succeed.
     #[must_use]
-    pub fn of(self, client: Option<Arc<Sessions>>) -> Self {
+    pub fn of(self, client: Option<Arc<RecoveringSession>>) -> Self {
         Completion { client, ..self }
     }
 
-    pub(crate) fn patient(call: PatientCall) -> Self {
-        Completion { source: Source::Patient(call), client: None, _queued: None }
+    pub(crate) fn recoverable(call: RecoverableCall) -> Self {
+        Completion { source: Source::Recoverable(call), client: None, _queued: None }
     }
 
     pub(crate) fn withdrawn_by(self, queued: Subscription) -> Self {
@@ -83,7 +83,7 @@ impl Future for Completion {
             Source::Session(receiver) => {
                 ready!(Pin::new(receiver).poll(cx)).unwrap_or_else(|_| Err(driver_stopped()))
             }
-            Source::Patient(call) => ready!(call.poll(cx)),
+            Source::Recoverable(call) => ready!(call.poll(cx)),
         };
         Poll::Ready(match (result, &self.client) {
             (Err(SessionError::NotDone(NotDone::SessionEnded)), Some(client)) => {

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::client::completion::Completion;
 use crate::client::locals::Locals;
-use crate::client::recovery::Sessions;
+use crate::client::recovery::RecoveringSession;
 
 /// An open session, as resource handles use it. The client implements it over a cluster, and testkit without
 /// one.
@@ -22,7 +22,7 @@ use crate::client::recovery::Sessions;
 /// once.
 #[async_trait]
 pub trait Session: Send + Sync + 'static {
-    /// Returns the session's id. A `Session` object stands for one session and never opens another.
+    /// Returns the session's id. The id of a [`RecoveringSession`] changes with each recovery.
     fn id(&self) -> SessionId;
 
     /// Submits a command. It takes its sequence during the call, so commands take effect in the order of the
@@ -96,7 +96,7 @@ pub trait Session: Send + Sync + 'static {
 
     /// Returns the client if this object stands for its successive sessions. `None` if it is a single
     /// session.
-    fn client(&self) -> Option<Arc<Sessions>> {
+    fn client(&self) -> Option<Arc<RecoveringSession>> {
         None
     }
 

@@ -1,16 +1,18 @@
-//! The part of a state machine that servers compare with each other.
+//! The part of a state machine that makes digests. Servers compare them to find a divergence.
 
-use atomix_protocol::trace::{Stop, Trace};
+use atomix_protocol::digest::{Digest, Stop};
 use atomix_protocol::{ClusterTime, Index, ResourceId};
 
 use crate::server::state_machine::Context;
 
 /// Resources whose code comes from the user's program, so that their copies may differ between servers by
 /// mistake.
+///
+/// *Trace* in the names of this trait means a [`Digest`].
 pub trait Traced {
     /// Takes the hashes made since the last call. Also returns whether more will follow without a further
     /// entry.
-    fn take_traces(&mut self, time: ClusterTime) -> (Vec<Trace>, bool);
+    fn take_traces(&mut self, time: ClusterTime) -> (Vec<Digest>, bool);
 
     /// Returns the path of a resource.
     fn path_of(&self, resource: ResourceId) -> Option<String>;

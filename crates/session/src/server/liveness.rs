@@ -23,7 +23,7 @@ pub struct Liveness {
     heartbeat: Duration,
     /// `None` while this server is not the leader.
     clock: Option<Clock>,
-    sessions: BTreeMap<SessionId, Watched>,
+    sessions: BTreeMap<SessionId, SessionContacts>,
     /// When to check each session again. Sessions whose expiry was proposed are not in it. An entry is never
     /// later than the session's deadline. It moves when it is reached, not with every contact.
     checks: BTreeSet<(LocalTime, SessionId)>,
@@ -39,7 +39,7 @@ struct Clock {
 }
 
 #[derive(Debug)]
-struct Watched {
+struct SessionContacts {
     timeout: Duration,
     /// Time of the last contact, on the clock without stalls.
     last_contact: LocalTime,
@@ -48,19 +48,19 @@ struct Watched {
     /// Unconfirmed keep-alives in ascending order: the last round begun when each arrived, and its number.
     /// Empty while the session's contacts don't count.
     contacts: VecDeque<(Round, u64)>,
-    withheld: Option<Withheld>,
+    withheld: Option<Withholding>,
 }
 
 /// State of a session whose contacts don't count, because it leaves events unacknowledged or was given up.
 #[derive(Clone, Copy, Debug)]
-struct Withheld {
+struct Withholding {
     /// Since when, on the clock without stalls.
     since: LocalTime,
     /// Whether the client has been in contact since then.
     seen: bool,
 }
 
-impl Watched {
+impl SessionContacts {
     /// Returns when the session has been silent for its timeout. If the client is in contact but its contacts
     /// don't count, it gets a full timeout from the moment at which they stopped counting.
     fn deadline(&self) -> LocalTime {
@@ -115,20 +115,20 @@ impl Liveness {
         }
         let check = last_contact + timeout;
         let contacts = VecDeque::new();
-        let watched = Watched { timeout, last_contact, check: Some(check), contacts, withheld: None };
-        self.sessions.insert(session, watched);
+        let record = SessionContacts { timeout, last_contact, check: Some(check), contacts, withheld: None };
+        self.sessions.insert(session, record);
         self.checks.insert((check, session));
     }
 
     /// Removes a session that an applied entry has ended.
     pub fn ended(&mut self, session: SessionId) {
-        let Some(watched) = self.sessions.remove(&session) else {
+        let Some(record) = self.sessions.remove(&session) else {
             return;
         };
-        if let Some(check) = watched.check {
+        if let Some(check) = record.check {
             self.checks.remove(&(check, session));
         }
-        if let Some((round, _)) = watched.contacts.front() {
+        if let Some((round, _)) = record.contacts.front() {
             self.unconfirmed.remove(&(*round, session));
         }
     }
@@ -141,24 +141,24 @@ impl Liveness {
         };
         // Once an expiry has been proposed, the session may end in spite of new contacts. So none of them is
         // confirmed.
-        let Some(watched) = self.sessions.get_mut(&session).filter(|watched| watched.check.is_some()) else {
+        let Some(record) = self.sessions.get_mut(&session).filter(|record| record.check.is_some()) else {
             return;
         };
-        if let Some(withheld) = &mut watched.withheld {
+        if let Some(withheld) = &mut record.withheld {
             withheld.seen = true;
             return;
         }
-        watched.last_contact = now;
+        record.last_contact = now;
         let Some(contact) = contact else {
             return;
         };
-        let waiting = watched.contacts.len();
-        match watched.contacts.back_mut() {
+        let waiting = record.contacts.len();
+        match record.contacts.back_mut() {
             // `unconfirmed` refers to the first one by its round, so that round must not change.
             Some(last) if last.0 == round || waiting >= CONTACTS_WAITING => {
                 *last = (round, last.1.max(contact))
             }
-            _ => watched.contacts.push_back((round, contact)),
+            _ => record.contacts.push_back((round, contact)),
         }
         if waiting == 0 {
             self.unconfirmed.insert((round, session));
@@ -172,14 +172,13 @@ impl Liveness {
         let Some(since) = self.read_clock(now) else {
             return;
         };
-        let Some(watched) = self.sessions.get_mut(&session).filter(|watched| watched.withheld.is_none())
-        else {
+        let Some(record) = self.sessions.get_mut(&session).filter(|record| record.withheld.is_none()) else {
             return;
         };
-        watched.withheld = Some(Withheld { since, seen: false });
-        if let Some((round, _)) = watched.contacts.front() {
+        record.withheld = Some(Withholding { since, seen: false });
+        if let Some((round, _)) = record.contacts.front() {
             self.unconfirmed.remove(&(*round, session));
-            watched.contacts.clear();
+            record.contacts.clear();
         }
     }
 
@@ -188,10 +187,10 @@ impl Liveness {
         let Some(now) = self.read_clock(now) else {
             return;
         };
-        if let Some(watched) = self.sessions.get_mut(&session)
-            && watched.withheld.take().is_some()
+        if let Some(record) = self.sessions.get_mut(&session)
+            && record.withheld.take().is_some()
         {
-            watched.last_contact = now;
+            record.last_contact = now;
         }
     }
 
@@ -203,17 +202,17 @@ impl Liveness {
             self.unconfirmed.first().copied().filter(|(first, _)| *first < round)
         {
             self.unconfirmed.remove(&(first, session));
-            let Some(watched) = self.sessions.get_mut(&session) else {
+            let Some(record) = self.sessions.get_mut(&session) else {
                 continue;
             };
             let mut last = 0;
-            while let Some((_, contact)) = watched.contacts.pop_front_if(|(begun, _)| *begun < round) {
+            while let Some((_, contact)) = record.contacts.pop_front_if(|(begun, _)| *begun < round) {
                 last = last.max(contact);
             }
-            if let Some((next, _)) = watched.contacts.front() {
+            if let Some((next, _)) = record.contacts.front() {
                 self.unconfirmed.insert((*next, session));
             }
-            if watched.check.is_some() {
+            if record.check.is_some() {
                 confirmed.push((session, last));
             }
         }
@@ -229,11 +228,11 @@ impl Liveness {
         let mut due = Vec::new();
         while let Some((check, session)) = self.checks.first().copied().filter(|(check, _)| *check <= now) {
             self.checks.remove(&(check, session));
-            let Some(watched) = self.sessions.get_mut(&session) else {
+            let Some(record) = self.sessions.get_mut(&session) else {
                 continue;
             };
-            let deadline = watched.deadline();
-            watched.check = (deadline > now).then_some(deadline);
+            let deadline = record.deadline();
+            record.check = (deadline > now).then_some(deadline);
             if deadline > now {
                 self.checks.insert((deadline, session));
             } else {

@@ -14,7 +14,7 @@ use crate::client::outcome::NotDone;
 
 /// Longest time that commands wait for the client's log rate without progress. A rate that an operator has
 /// set so low refuses calls.
-const RATE_PATIENCE: Duration = Duration::from_secs(2);
+const THROTTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the bytes that a call counts while it waits.
 pub(crate) fn waiting_size(body_bytes: usize) -> usize {
@@ -108,7 +108,7 @@ impl Core {
             _ if self.waiting_bytes == 0 => false,
             NotLogged::Busy | NotLogged::Limit(Limit::BytesInFlight) => true,
             NotLogged::Limit(Limit::LogRate) => {
-                now.since(*self.throttled_since.get_or_insert(now)) < RATE_PATIENCE
+                now.since(*self.throttled_since.get_or_insert(now)) < THROTTLE_TIMEOUT
             }
             _ => false,
         }

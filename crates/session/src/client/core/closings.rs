@@ -42,7 +42,7 @@ pub(super) struct Closings {
 
 impl Closings {
     /// Returns the number of closings at which the client gives up.
-    pub(super) fn patience(&self) -> u8 {
+    pub(super) fn limit(&self) -> u8 {
         if self.replaces_replies { GIVE_UP_LATE } else { GIVE_UP_SOON }
     }
 }
@@ -76,17 +76,17 @@ impl Core {
     pub(super) fn give_up_reply(&mut self, now: LocalTime, applied: Sequence) {
         self.closings.applied = applied;
         let Closings { first, at_reply, .. } = self.closings;
-        if at_reply >= self.closings.patience() && first <= applied && !self.window.is_skipped(first) {
+        if at_reply >= self.closings.limit() && first <= applied && !self.window.is_skipped(first) {
             self.end_command(now, first, Err(SessionError::Unknown(REPLY_LOST.into())), self.events.last());
         }
     }
 
     /// Notes that the server has closed a link with queries in flight, and ends a query that has met
-    /// `patience` closings.
-    pub(super) fn count_closing_of_queries(&mut self, link: LinkId, patience: u8) {
+    /// `limit` closings.
+    pub(super) fn count_closing_of_queries(&mut self, link: LinkId, limit: u8) {
         // The reply to a command may have been the cause.
         let is_only_cause = self.sole_command().is_none();
-        if let Some(number) = self.queries.count_closing(link, is_only_cause, patience) {
+        if let Some(number) = self.queries.count_closing(link, is_only_cause, limit) {
             self.outputs.push(Output::Answered(number, Err(SessionError::NotDone(NotDone::AnswerLost))));
         }
     }

@@ -10,8 +10,8 @@ use atomix_protocol::text::brief;
 use atomix_protocol::{Address, GroupId, LinkId, LocalTime, Sequence};
 use bytes::Bytes;
 
-use super::handshake::{self, Verdict};
-use super::link::{Link, Stage};
+use super::handshake::{self, HandshakeOutcome};
+use super::link::{Link, LinkStage};
 use super::{Core, LONGEST_RESEND_PAUSE, Output, RESEND_PAUSE, Resend};
 use crate::client::session::SessionEnd;
 
@@ -97,8 +97,8 @@ impl Core {
             return;
         };
         let give_up = self.handshake_deadline(now, role);
-        if let Some(link) = self.link_mut(role).filter(|link| link.stage == Stage::Dialing) {
-            link.stage = Stage::Handshake;
+        if let Some(link) = self.link_mut(role).filter(|link| link.stage == LinkStage::Dialing) {
+            link.stage = LinkStage::Handshake;
             link.give_up = give_up;
             let link = link.id;
             self.send(link, &handshake::hello(self.cluster, self.options.attempt));
@@ -110,11 +110,11 @@ impl Core {
             Some(LinkRole::Main) => {
                 let next = self.router.failed(now);
                 self.count_closing();
-                self.count_closing_of_queries(link, self.closings.patience());
+                self.count_closing_of_queries(link, self.closings.limit());
                 self.main_link_gone(now, next);
             }
             Some(LinkRole::Reader) => {
-                self.count_closing_of_queries(link, self.closings.patience());
+                self.count_closing_of_queries(link, self.closings.limit());
                 self.read_link_gone(now);
             }
             None => {}
@@ -127,12 +127,12 @@ impl Core {
         };
         let stage = self.link_mut(role).map(|link| link.stage);
         match (stage, Frame::decode(bytes)) {
-            (Some(Stage::Handshake), Ok(frame)) => self.on_handshake(now, role, &frame),
-            (Some(Stage::Binding | Stage::Bound), Ok(Frame::Response(response))) => {
+            (Some(LinkStage::Handshake), Ok(frame)) => self.on_handshake(now, role, &frame),
+            (Some(LinkStage::Binding | LinkStage::Bound), Ok(Frame::Response(response))) => {
                 self.on_response(now, role, response);
                 self.note_heard(now, role);
             }
-            (Some(Stage::Binding | Stage::Bound), Ok(Frame::Ping(token))) => {
+            (Some(LinkStage::Binding | LinkStage::Bound), Ok(Frame::Ping(token))) => {
                 self.send(link, &Frame::Pong(token));
             }
             _ => self.leave(now, role),
@@ -157,7 +157,7 @@ impl Core {
             return;
         };
         match (handshake::evaluate(frame, expected), role) {
-            (Verdict::Accepted { cluster, compares }, _) => {
+            (HandshakeOutcome::Accepted { cluster, compares }, _) => {
                 link.cluster = cluster;
                 if compares {
                     let id = link.id;
@@ -166,7 +166,7 @@ impl Core {
                 }
                 self.bind(now, role);
             }
-            (Verdict::Foreign, LinkRole::Main) => {
+            (HandshakeOutcome::Foreign, LinkRole::Main) => {
                 let server = link.to.clone();
                 if self.router.is_lost(&server) {
                     self.gave_up = true;
@@ -175,7 +175,9 @@ impl Core {
                     self.leave(now, role);
                 }
             }
-            (Verdict::Foreign, LinkRole::Reader) | (Verdict::Rejected, _) => self.leave(now, role),
+            (HandshakeOutcome::Foreign, LinkRole::Reader) | (HandshakeOutcome::Rejected, _) => {
+                self.leave(now, role)
+            }
         }
     }
 
@@ -185,7 +187,7 @@ impl Core {
         let Some(link) = self.link_mut(role) else {
             return;
         };
-        link.stage = Stage::Binding;
+        link.stage = LinkStage::Binding;
         link.give_up = give_up;
         let id = link.id;
         if role == LinkRole::Main {
@@ -217,7 +219,7 @@ impl Core {
         let Some(link) = &mut self.link else {
             return;
         };
-        link.stage = Stage::Bound;
+        link.stage = LinkStage::Bound;
         self.denied = None;
         self.cluster = self.cluster.or(link.cluster);
         self.keep_alive(now);
@@ -306,7 +308,7 @@ impl Core {
     }
 
     pub(super) fn send_status_request(&mut self, now: LocalTime) {
-        let greeted = |link: &&Link| matches!(link.stage, Stage::Binding | Stage::Bound);
+        let greeted = |link: &&Link| matches!(link.stage, LinkStage::Binding | LinkStage::Bound);
         if let Some(link) = self.link.as_ref().filter(greeted).filter(|_| self.status_wanted) {
             let link = link.id;
             self.request(now, link, ClientRequest::Status);

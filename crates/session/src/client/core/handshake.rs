@@ -6,7 +6,7 @@ use atomix_protocol::{BootNonce, ClusterId, GroupId};
 
 /// What the first frame of a server means for the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum HandshakeOutcome {
     /// The server belongs to the expected cluster, or the client does not expect any yet.
     Accepted {
         cluster: Option<ClusterId>,
@@ -25,31 +25,31 @@ pub(super) fn hello(cluster: Option<ClusterId>, nonce: u64) -> Frame {
 }
 
 /// Evaluates a server's first frame. `cluster` is the expected one, once known.
-pub(super) fn evaluate(frame: &Frame, cluster: Option<ClusterId>) -> Verdict {
+pub(super) fn evaluate(frame: &Frame, cluster: Option<ClusterId>) -> HandshakeOutcome {
     match frame {
         Frame::Hello(hello) => evaluate_hello(hello, cluster),
         // Without an expected cluster in the client's handshake, the server can't know that the client is
         // foreign.
         Frame::Refusal(refusal) if refusal.reason == RefusalReason::ForeignCluster && cluster.is_some() => {
-            Verdict::Foreign
+            HandshakeOutcome::Foreign
         }
-        _ => Verdict::Rejected,
+        _ => HandshakeOutcome::Rejected,
     }
 }
 
-fn evaluate_hello(hello: &Hello, cluster: Option<ClusterId>) -> Verdict {
+fn evaluate_hello(hello: &Hello, cluster: Option<ClusterId>) -> HandshakeOutcome {
     let versions_overlap = hello.versions.0 <= VERSIONS.1 && VERSIONS.0 <= hello.versions.1;
     if hello.magic != MAGIC
         || !versions_overlap
         || hello.role != Role::Server
         || hello.group != GroupId::DEFAULT
     {
-        return Verdict::Rejected;
+        return HandshakeOutcome::Rejected;
     }
     match (cluster, hello.cluster) {
-        (Some(expected), Some(found)) if expected != found => Verdict::Foreign,
-        (Some(_), None) => Verdict::Rejected,
-        (_, cluster) => Verdict::Accepted { cluster, compares: hello.feature_level >= LEADERSHIPS },
+        (Some(expected), Some(found)) if expected != found => HandshakeOutcome::Foreign,
+        (Some(_), None) => HandshakeOutcome::Rejected,
+        (_, cluster) => HandshakeOutcome::Accepted { cluster, compares: hello.feature_level >= LEADERSHIPS },
     }
 }
 
@@ -62,7 +62,7 @@ mod tests {
     const OURS: ClusterId = ClusterId(1);
     const THEIRS: ClusterId = ClusterId(2);
 
-    fn check(expected: Verdict, wanted: Option<ClusterId>, change: impl FnOnce(&mut Hello)) {
+    fn check(expected: HandshakeOutcome, wanted: Option<ClusterId>, change: impl FnOnce(&mut Hello)) {
         let Frame::Hello(mut hello) = hello(Some(OURS), 1) else { panic!("a hello") };
         hello.role = Role::Server;
         change(&mut hello);
@@ -75,17 +75,17 @@ mod tests {
 
     #[test]
     fn i5_the_first_frame_is_judged() {
-        let accepted = |cluster, compares| Verdict::Accepted { cluster, compares };
+        let accepted = |cluster, compares| HandshakeOutcome::Accepted { cluster, compares };
         check(accepted(Some(OURS), true), Some(OURS), |_| ());
         check(accepted(Some(OURS), true), None, |_| ());
         check(accepted(None, true), None, |hello| hello.cluster = None);
         check(accepted(Some(OURS), false), None, |hello| hello.feature_level = 1);
-        check(Verdict::Rejected, Some(OURS), |hello| hello.cluster = None);
-        check(Verdict::Foreign, Some(THEIRS), |_| ());
-        check(Verdict::Rejected, Some(THEIRS), |hello| hello.magic = 0);
-        check(Verdict::Rejected, None, |hello| hello.role = Role::Peer);
-        check(Verdict::Rejected, None, |hello| hello.group = GroupId(1));
-        check(Verdict::Rejected, None, |hello| hello.versions = (VERSIONS.1 + 1, VERSIONS.1 + 2));
+        check(HandshakeOutcome::Rejected, Some(OURS), |hello| hello.cluster = None);
+        check(HandshakeOutcome::Foreign, Some(THEIRS), |_| ());
+        check(HandshakeOutcome::Rejected, Some(THEIRS), |hello| hello.magic = 0);
+        check(HandshakeOutcome::Rejected, None, |hello| hello.role = Role::Peer);
+        check(HandshakeOutcome::Rejected, None, |hello| hello.group = GroupId(1));
+        check(HandshakeOutcome::Rejected, None, |hello| hello.versions = (VERSIONS.1 + 1, VERSIONS.1 + 2));
         check(accepted(Some(OURS), true), None, |hello| hello.versions = (0, u16::MAX));
     }
 
@@ -93,9 +93,9 @@ mod tests {
     fn i5_refusals_and_strangers() {
         let refusal = |reason| Frame::Refusal(Refusal { reason, detail: String::new() });
         let foreign = refusal(RefusalReason::ForeignCluster);
-        assert_eq!(evaluate(&foreign, Some(OURS)), Verdict::Foreign);
-        assert_eq!(evaluate(&foreign, None), Verdict::Rejected);
-        assert_eq!(evaluate(&refusal(RefusalReason::Busy), Some(OURS)), Verdict::Rejected);
-        assert_eq!(evaluate(&Frame::Ping(1), None), Verdict::Rejected);
+        assert_eq!(evaluate(&foreign, Some(OURS)), HandshakeOutcome::Foreign);
+        assert_eq!(evaluate(&foreign, None), HandshakeOutcome::Rejected);
+        assert_eq!(evaluate(&refusal(RefusalReason::Busy), Some(OURS)), HandshakeOutcome::Rejected);
+        assert_eq!(evaluate(&Frame::Ping(1), None), HandshakeOutcome::Rejected);
     }
 }

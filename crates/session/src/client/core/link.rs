@@ -6,7 +6,7 @@ use atomix_protocol::{Address, ClusterId, LinkId, LocalTime};
 
 /// Progress of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum LinkStage {
     /// The driver is connecting.
     #[default]
     Dialing,
@@ -23,7 +23,7 @@ pub(super) enum Stage {
 pub(super) struct Link {
     pub(super) id: LinkId,
     pub(super) to: Address,
-    pub(super) stage: Stage,
+    pub(super) stage: LinkStage,
     /// Cluster that the server reported in its handshake.
     pub(super) cluster: Option<ClusterId>,
     /// Time limit of the current stage, until the link is in use.
@@ -43,7 +43,7 @@ impl Link {
     }
 
     pub(super) fn is_bound(&self) -> bool {
-        self.stage == Stage::Bound
+        self.stage == LinkStage::Bound
     }
 
     /// Notes that a request was sent that needs an answer.
@@ -72,7 +72,7 @@ impl Link {
     /// Returns when the link is given up if no further frame arrives.
     pub(super) fn deadline(&self, response_timeout: Duration) -> Option<LocalTime> {
         match self.stage {
-            Stage::Bound => self.silent_since.map(|since| since + response_timeout),
+            LinkStage::Bound => self.silent_since.map(|since| since + response_timeout),
             _ => Some(self.give_up),
         }
     }

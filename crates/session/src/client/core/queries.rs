@@ -233,12 +233,12 @@ impl Queries {
     /// Notes that the server has closed a link. Ends the query that was sent one by one, if that has happened
     /// too often, and returns its number. Unless `is_only_cause`, the closing does not count against that
     /// query.
-    pub(super) fn count_closing(&mut self, link: LinkId, is_only_cause: bool, patience: u8) -> Option<u64> {
+    pub(super) fn count_closing(&mut self, link: LinkId, is_only_cause: bool, limit: u8) -> Option<u64> {
         let mut given_up = None;
         for number in self.sent_over(link).collect::<Vec<_>>() {
             let Some(query) = self.waiting.get_mut(&number) else { continue };
             query.closings += u8::from(query.closings < ONE_BY_ONE || is_only_cause);
-            given_up = given_up.or((query.closings >= patience).then_some(number));
+            given_up = given_up.or((query.closings >= limit).then_some(number));
         }
         given_up.inspect(|number| self.remove(*number))
     }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::closings::GIVE_UP_SOON;
 use super::connection::LinkRole;
-use super::link::Stage;
+use super::link::LinkStage;
 use super::window::{self, Ending};
 use super::{Core, Output};
 use crate::client::outcome::{NotDone, Outcome, SessionError};
@@ -25,7 +25,8 @@ const DENIED_FOR: Duration = Duration::from_millis(500);
 
 impl Core {
     pub(super) fn on_response(&mut self, now: LocalTime, role: LinkRole, response: ClientResponse) {
-        let Some((id, bound)) = self.link_mut(role).map(|link| (link.id, link.stage == Stage::Bound)) else {
+        let Some((id, bound)) = self.link_mut(role).map(|link| (link.id, link.stage == LinkStage::Bound))
+        else {
             return;
         };
         match (response, role, bound) {
@@ -110,7 +111,7 @@ impl Core {
             ClientResponse::Attached(attached) if self.session == Some(attached.session) => {
                 self.reader_failures = 0;
                 if let Some(reader) = &mut self.reader {
-                    reader.stage = Stage::Bound;
+                    reader.stage = LinkStage::Bound;
                 }
             }
             // Events are taken from the main link only, where they are in order.

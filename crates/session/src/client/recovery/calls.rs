@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Waker};
 
 use atomix_protocol::LocalTime;
 
-use super::{Sessions, locked};
+use super::{RecoveringSession, locked};
 use crate::client::completion::Completion;
 use crate::client::outcome::{NotDone, Outcome, SessionError};
 use crate::client::session::{Session, Subscription};
@@ -61,13 +61,13 @@ struct Call {
 }
 
 struct State {
-    stage: Stage,
+    stage: CallStage,
     waker: Option<Waker>,
     /// Set once the call has had to wait for a session.
     wait: Option<Wait>,
 }
 
-enum Stage {
+enum CallStage {
     Waiting,
     Submitted(Completion),
     Ended(Result<Outcome, SessionError>),
@@ -88,34 +88,34 @@ impl Drop for Wait {
     }
 }
 
-fn not_done(reason: NotDone) -> Stage {
-    Stage::Ended(Err(SessionError::NotDone(reason)))
+fn not_done(reason: NotDone) -> CallStage {
+    CallStage::Ended(Err(SessionError::NotDone(reason)))
 }
 
 impl Calls {
     pub(super) fn begin(
         &self,
-        client: &Arc<Sessions>,
+        client: &Arc<RecoveringSession>,
         kind: CallKind,
         bytes: usize,
         submit: Submit,
-    ) -> PatientCall {
-        let deadline = client.patience.calls.map(|limit| client.now() + limit);
+    ) -> RecoverableCall {
+        let deadline = client.policy.calls.map(|limit| client.now() + limit);
         let is_guarded = kind == CallKind::Command && client.holds_guards();
         let mut table = locked(&self.table);
         table.last += 1;
-        let state = Mutex::new(State { stage: Stage::Taken, waker: None, wait: None });
+        let state = Mutex::new(State { stage: CallStage::Taken, waker: None, wait: None });
         let call = Arc::new(Call { number: table.last, kind, is_guarded, bytes, deadline, submit, state });
         table.calls.insert(call.number, call.clone());
         let mut state = locked(&call.state);
         if table.is_reopening && !is_guarded {
             call.wait(&mut state, client);
         } else {
-            state.stage = Stage::Submitted((call.submit)());
+            state.stage = CallStage::Submitted((call.submit)());
             call.settle(&mut state, client);
         }
         drop(state);
-        PatientCall { call, client: client.clone(), has_caller: true }
+        RecoverableCall { call, client: client.clone(), has_caller: true }
     }
 
     /// Makes new calls wait, until [`Calls::resume`].
@@ -128,14 +128,14 @@ impl Calls {
     }
 
     /// Submits the waiting calls in their order, because their resources are open again.
-    pub(super) fn resume(&self, client: &Arc<Sessions>) {
+    pub(super) fn resume(&self, client: &Arc<RecoveringSession>) {
         let mut table = locked(&self.table);
         table.is_reopening = false;
-        table.decide(client, |call| Stage::Submitted((call.submit)()));
+        table.decide(client, |call| CallStage::Submitted((call.submit)()));
     }
 
     /// Ends the waiting calls, because no session will open soon.
-    pub(super) fn refuse(&self, client: &Arc<Sessions>) {
+    pub(super) fn refuse(&self, client: &Arc<RecoveringSession>) {
         locked(&self.table).decide(client, |_| not_done(NotDone::SessionEnded));
     }
 
@@ -147,11 +147,11 @@ impl Calls {
 
 impl Table {
     /// Gives each waiting call its next stage.
-    fn decide(&self, client: &Arc<Sessions>, next: impl Fn(&Call) -> Stage) {
+    fn decide(&self, client: &Arc<RecoveringSession>, next: impl Fn(&Call) -> CallStage) {
         for call in self.calls.values() {
             let mut state = locked(&call.state);
             call.settle(&mut state, client);
-            if matches!(state.stage, Stage::Waiting) {
+            if matches!(state.stage, CallStage::Waiting) {
                 state.stage = next(call);
             }
             if let Some(waker) = state.waker.take() {
@@ -163,8 +163,8 @@ impl Table {
 
 impl Call {
     /// Takes the result of the session, if it is there.
-    fn settle(self: &Arc<Self>, state: &mut State, client: &Arc<Sessions>) {
-        if let Stage::Submitted(completion) = &mut state.stage
+    fn settle(self: &Arc<Self>, state: &mut State, client: &Arc<RecoveringSession>) {
+        if let CallStage::Submitted(completion) = &mut state.stage
             && let Some(result) = completion.try_take()
         {
             self.take_result(state, client, result);
@@ -174,21 +174,21 @@ impl Call {
     fn take_result(
         self: &Arc<Self>,
         state: &mut State,
-        client: &Arc<Sessions>,
+        client: &Arc<RecoveringSession>,
         result: Result<Outcome, SessionError>,
     ) {
         match result {
             Err(SessionError::NotDone(NotDone::SessionEnded)) => self.wait(state, client),
-            result => state.stage = Stage::Ended(result),
+            result => state.stage = CallStage::Ended(result),
         }
     }
 
     /// Lets the call wait for the next session, if one may come and the call has room.
-    fn wait(self: &Arc<Self>, state: &mut State, client: &Arc<Sessions>) {
+    fn wait(self: &Arc<Self>, state: &mut State, client: &Arc<RecoveringSession>) {
         state.stage = if self.is_guarded || !client.is_worth_waiting() {
             not_done(NotDone::SessionEnded)
         } else if self.begin_wait(state, client) {
-            Stage::Waiting
+            CallStage::Waiting
         } else {
             not_done(NotDone::Busy)
         };
@@ -196,19 +196,19 @@ impl Call {
 
     /// Counts the call's bytes and starts its timer, unless that was done before. Returns whether the call
     /// has room.
-    fn begin_wait(self: &Arc<Self>, state: &mut State, client: &Arc<Sessions>) -> bool {
+    fn begin_wait(self: &Arc<Self>, state: &mut State, client: &Arc<RecoveringSession>) -> bool {
         if state.wait.is_none() {
             let waiting_bytes = client.calls.waiting_bytes.clone();
             let before = waiting_bytes.fetch_add(self.bytes, Ordering::Relaxed);
             let wait = Wait { _timer: self.start_timer(client), bytes: self.bytes, waiting_bytes };
-            state.wait = (before + self.bytes <= client.patience.waiting_bytes).then_some(wait);
+            state.wait = (before + self.bytes <= client.policy.waiting_bytes).then_some(wait);
         }
         state.wait.is_some()
     }
 
-    fn start_timer(self: &Arc<Self>, client: &Arc<Sessions>) -> Option<Subscription> {
+    fn start_timer(self: &Arc<Self>, client: &Arc<RecoveringSession>) -> Option<Subscription> {
         let deadline = self.deadline?;
-        let session = client.present();
+        let session = client.current();
         let call = Arc::downgrade(self);
         let weak_client = Arc::downgrade(client);
         Some(client.spawn(Box::pin(async move {
@@ -219,17 +219,17 @@ impl Call {
         })))
     }
 
-    fn time_out(self: &Arc<Self>, client: &Arc<Sessions>) {
+    fn time_out(self: &Arc<Self>, client: &Arc<RecoveringSession>) {
         let mut state = locked(&self.state);
         self.settle(&mut state, client);
         match (&state.stage, self.kind) {
-            (Stage::Waiting, _) => state.stage = not_done(NotDone::Recovering),
-            (Stage::Submitted(_), CallKind::Query) => state.stage = not_done(NotDone::TimedOut),
-            (Stage::Submitted(_), CallKind::Command) => {
+            (CallStage::Waiting, _) => state.stage = not_done(NotDone::Recovering),
+            (CallStage::Submitted(_), CallKind::Query) => state.stage = not_done(NotDone::TimedOut),
+            (CallStage::Submitted(_), CallKind::Command) => {
                 state.stage =
-                    Stage::Ended(Err(SessionError::Unknown("no answer before the deadline".into())));
+                    CallStage::Ended(Err(SessionError::Unknown("no answer before the deadline".into())));
             }
-            (Stage::Ended(_) | Stage::Taken, _) => {}
+            (CallStage::Ended(_) | CallStage::Taken, _) => {}
         }
         if let Some(waker) = state.waker.take() {
             waker.wake();
@@ -238,23 +238,23 @@ impl Call {
 }
 
 /// The caller's end of a call.
-pub(crate) struct PatientCall {
+pub(crate) struct RecoverableCall {
     call: Arc<Call>,
-    client: Arc<Sessions>,
+    client: Arc<RecoveringSession>,
     /// False if a background task stands in for a caller that has dropped its future.
     has_caller: bool,
 }
 
-impl PatientCall {
+impl RecoverableCall {
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Outcome, SessionError>> {
         let mut state = locked(&self.call.state);
-        if let Stage::Submitted(completion) = &mut state.stage
+        if let CallStage::Submitted(completion) = &mut state.stage
             && let Poll::Ready(result) = Pin::new(completion).poll(cx)
         {
             self.call.take_result(&mut state, &self.client, result);
         }
-        match std::mem::replace(&mut state.stage, Stage::Taken) {
-            Stage::Ended(result) => Poll::Ready(result),
+        match std::mem::replace(&mut state.stage, CallStage::Taken) {
+            CallStage::Ended(result) => Poll::Ready(result),
             stage => {
                 state.stage = stage;
                 state.waker = Some(cx.waker().clone());
@@ -264,17 +264,17 @@ impl PatientCall {
     }
 }
 
-impl Drop for PatientCall {
+impl Drop for RecoverableCall {
     /// A command that waits for a session, or may have to, must still take effect. So a background task
     /// awaits it.
     fn drop(&mut self) {
         let mut state = locked(&self.call.state);
         self.call.settle(&mut state, &self.client);
-        let may_wait = matches!(state.stage, Stage::Waiting | Stage::Submitted(_));
+        let may_wait = matches!(state.stage, CallStage::Waiting | CallStage::Submitted(_));
         drop(state);
         if may_wait && self.has_caller && self.call.kind == CallKind::Command {
             let mut call =
-                PatientCall { call: self.call.clone(), client: self.client.clone(), has_caller: false };
+                RecoverableCall { call: self.call.clone(), client: self.client.clone(), has_caller: false };
             self.client.spawn(Box::pin(async move { drop(poll_fn(|cx| call.poll(cx)).await) })).detach();
         } else {
             self.client.calls.remove(&self.call);
@@ -282,8 +282,8 @@ impl Drop for PatientCall {
     }
 }
 
-impl fmt::Debug for PatientCall {
+impl fmt::Debug for RecoverableCall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PatientCall").field("kind", &self.call.kind).finish_non_exhaustive()
+        f.debug_struct("RecoverableCall").field("kind", &self.call.kind).finish_non_exhaustive()
     }
 }

@@ -50,11 +50,11 @@ impl fmt::Display for GuardOrigin {
 #[derive(Debug, Default)]
 pub(super) struct Guards {
     pub(super) count: watch::Sender<usize>,
-    held: Mutex<Held>,
+    held: Mutex<GuardTable>,
 }
 
 #[derive(Debug, Default)]
-struct Held {
+struct GuardTable {
     /// The last number of a guard.
     last: u64,
     origins: BTreeMap<u64, GuardOrigin>,

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 
 pub use self::calls::CallKind;
 use self::calls::Calls;
-pub(crate) use self::calls::PatientCall;
+pub(crate) use self::calls::RecoverableCall;
 use self::guards::Guards;
 pub(crate) use self::guards::HeldUp;
 pub use self::guards::{Guard, GuardOrigin};
@@ -68,7 +68,7 @@ pub trait Renewal: Send + Sync {
 /// nothing.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
-pub struct Patience {
+pub struct RecoveryPolicy {
     /// Whether the next session opens while the program holds guards of the last one.
     pub ignores_guards: bool,
     /// How long a call waits for the next session, counted from the call. `None`: it ends at once.
@@ -83,15 +83,18 @@ pub type Renewing = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// Most renewals that run at the same time.
 const RENEWED_AT_ONCE: usize = 64;
 
+/// Earlier name of [`RecoveringSession`].
+pub type Sessions = RecoveringSession;
+
 /// The successive sessions of one client. As a [`Session`], it stands for the current one, which may have
 /// ended.
 ///
 /// Commands of an ended session are not sent again in a later one, because the cluster could not recognise
 /// them as duplicates.
-pub struct Sessions {
-    myself: Weak<Sessions>,
+pub struct RecoveringSession {
+    myself: Weak<RecoveringSession>,
     inner: Mutex<Inner>,
-    patience: Patience,
+    policy: RecoveryPolicy,
     guards: Arc<Guards>,
     /// Whether guards have held up the recovery for so long that calls wait for it no more.
     is_overdue: AtomicBool,
@@ -103,22 +106,22 @@ pub struct Sessions {
 }
 
 struct Inner {
-    present: Arc<dyn Session>,
+    current: Arc<dyn Session>,
     renewals: Vec<Weak<dyn Renewal>>,
 }
 
-impl Sessions {
+impl RecoveringSession {
     /// Creates a client with its first session.
     pub fn new(first: Arc<dyn Session>) -> Arc<Self> {
-        Self::with_patience(first, Patience::default())
+        Self::with_policy(first, RecoveryPolicy::default())
     }
 
     /// Creates a client with its first session, and with other rules for a recovery.
-    pub fn with_patience(first: Arc<dyn Session>, patience: Patience) -> Arc<Self> {
-        Arc::new_cyclic(|myself| Sessions {
+    pub fn with_policy(first: Arc<dyn Session>, policy: RecoveryPolicy) -> Arc<Self> {
+        Arc::new_cyclic(|myself| RecoveringSession {
             myself: myself.clone(),
-            inner: Mutex::new(Inner { present: first, renewals: Vec::new() }),
-            patience,
+            inner: Mutex::new(Inner { current: first, renewals: Vec::new() }),
+            policy,
             guards: Arc::default(),
             is_overdue: AtomicBool::new(false),
             calls: Calls::default(),
@@ -129,22 +132,28 @@ impl Sessions {
 
     /// Returns the current session, or the last one if it has ended.
     #[must_use]
+    pub fn current(&self) -> Arc<dyn Session> {
+        self.lock().current.clone()
+    }
+
+    /// Earlier name of [`RecoveringSession::current`].
+    #[must_use]
     pub fn present(&self) -> Arc<dyn Session> {
-        self.lock().present.clone()
+        self.current()
     }
 
     /// Registers `renewal` for each session after `since`. Returns `false` without doing so if a later
     /// session exists already.
     pub fn renew(&self, since: &Arc<dyn Session>, renewal: Weak<dyn Renewal>) -> bool {
         let mut inner = self.lock();
-        let is_present = Arc::ptr_eq(&inner.present, since);
-        if is_present {
+        let is_current = Arc::ptr_eq(&inner.current, since);
+        if is_current {
             if inner.renewals.len() == inner.renewals.capacity() {
                 inner.renewals.retain(|renewal| renewal.strong_count() > 0);
             }
             inner.renewals.push(renewal);
         }
-        is_present
+        is_current
     }
 
     /// Makes `next` the current session. The returned future ends when all renewals are done or the session
@@ -154,7 +163,7 @@ impl Sessions {
         self.calls.suspend();
         let (last, renewals) = {
             let mut inner = self.lock();
-            (std::mem::replace(&mut inner.present, next.clone()), inner.renewals.clone())
+            (std::mem::replace(&mut inner.current, next.clone()), inner.renewals.clone())
         };
         drop(last);
         self.wake();
@@ -175,26 +184,26 @@ impl Sessions {
 
     /// Returns whether calls wait for the next session.
     #[must_use]
-    pub fn is_patient(&self) -> bool {
-        self.patience.calls.is_some()
+    pub fn lets_calls_wait(&self) -> bool {
+        self.policy.calls.is_some()
     }
 
     /// Immediately calls `submit`, which submits a call of `bytes` in the session in which its resource is
     /// open. If that session has ended without doing the call, `submit` is called again in the next one,
-    /// within the time of [`Patience::calls`].
-    pub fn submit_patiently(
+    /// within the time of [`RecoveryPolicy::calls`].
+    pub fn submit_across_sessions(
         self: &Arc<Self>,
         kind: CallKind,
         bytes: usize,
         submit: impl Fn() -> Completion + Send + Sync + 'static,
     ) -> Completion {
-        Completion::patient(self.calls.begin(self, kind, waiting_size(bytes), Box::new(submit)))
+        Completion::recoverable(self.calls.begin(self, kind, waiting_size(bytes), Box::new(submit)))
     }
 
     /// Waits until the resources are open in a session that goes on. Returns `false` if a call that began at
-    /// `since` should wait no longer: see [`Patience::calls`].
+    /// `since` should wait no longer: see [`RecoveryPolicy::calls`].
     pub async fn reopened(&self, since: LocalTime) -> bool {
-        let Some(limit) = self.patience.calls else { return false };
+        let Some(limit) = self.policy.calls else { return false };
         let is_open = || !self.calls.is_reopening() && !self.state().is_final();
         let mut decided = std::pin::pin!(self.recovered(|| is_open() || !self.is_worth_waiting()));
         let mut time_up = self.sleep_until(since + limit);
@@ -206,11 +215,11 @@ impl Sessions {
     }
 
     fn is_worth_waiting(&self) -> bool {
-        self.is_patient() && !self.is_overdue() && *self.goes_on.borrow()
+        self.lets_calls_wait() && !self.is_overdue() && *self.goes_on.borrow()
     }
 
     /// Returns whether guards have held up the recovery for too long, and still do: see
-    /// [`Sessions::set_overdue`].
+    /// [`RecoveringSession::set_overdue`].
     #[must_use]
     pub fn is_overdue(&self) -> bool {
         self.is_overdue.load(Ordering::Acquire) && self.holds_guards()
@@ -242,7 +251,7 @@ impl Sessions {
         }
     }
 
-    /// Wakes tasks that wait in [`Sessions::recovered`], so that they check their condition again.
+    /// Wakes tasks that wait in [`RecoveringSession::recovered`], so that they check their condition again.
     fn wake(&self) {
         self.goes_on.send_modify(|_| ());
     }
@@ -282,10 +291,10 @@ impl Sessions {
         self.guard_from(GuardOrigin::at(Location::caller()))
     }
 
-    /// As [`Sessions::guard`], with the name that logs and errors give the guard.
+    /// As [`RecoveringSession::guard`], with the name that logs and errors give the guard.
     #[must_use]
     pub fn guard_from(&self, origin: GuardOrigin) -> Guard {
-        if self.patience.ignores_guards { Guard(None) } else { self.guards.add(origin) }
+        if self.policy.ignores_guards { Guard(None) } else { self.guards.add(origin) }
     }
 
     /// Returns the number of guards that the program holds.
@@ -324,7 +333,11 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Runs renewals in `session`, some at a time. The future does not keep the client alive.
-async fn renew_all(client: &Weak<Sessions>, renewals: Vec<Weak<dyn Renewal>>, session: &Arc<dyn Session>) {
+async fn renew_all(
+    client: &Weak<RecoveringSession>,
+    renewals: Vec<Weak<dyn Renewal>>,
+    session: &Arc<dyn Session>,
+) {
     let mut renewals = renewals.into_iter();
     let mut running: Vec<Renewing> = Vec::new();
     poll_fn(|cx| {
@@ -349,73 +362,73 @@ async fn renew_all(client: &Weak<Sessions>, renewals: Vec<Weak<dyn Renewal>>, se
 }
 
 #[async_trait]
-impl Session for Sessions {
+impl Session for RecoveringSession {
     fn id(&self) -> SessionId {
-        self.present().id()
+        self.current().id()
     }
 
     fn submit(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion {
-        self.present().submit(command, numbered).of(self.client())
+        self.current().submit(command, numbered).of(self.client())
     }
 
     fn submit_reserved(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion {
-        self.present().submit_reserved(command, numbered).of(self.client())
+        self.current().submit_reserved(command, numbered).of(self.client())
     }
 
     fn command_bytes(&self) -> usize {
-        self.present().command_bytes()
+        self.current().command_bytes()
     }
 
     fn submit_detached(&self, command: Bytes) {
-        self.present().submit_detached(command);
+        self.current().submit_detached(command);
     }
 
     fn query(&self, query: Bytes, consistency: Consistency) -> Completion {
-        self.present().query(query, consistency).of(self.client())
+        self.current().query(query, consistency).of(self.client())
     }
 
     fn events(&self, instance: InstanceId, sink: EventSink) -> Subscription {
-        self.present().events(instance, sink)
+        self.current().events(instance, sink)
     }
 
     fn state(&self) -> SessionState {
-        self.present().state()
+        self.current().state()
     }
 
     fn states(&self) -> watch::Receiver<SessionState> {
-        self.present().states()
+        self.current().states()
     }
 
     fn end(&self) -> Option<SessionEnd> {
-        self.present().end()
+        self.current().end()
     }
 
     fn now(&self) -> LocalTime {
-        self.present().now()
+        self.current().now()
     }
 
     fn valid_until(&self) -> LocalTime {
-        self.present().valid_until()
+        self.current().valid_until()
     }
 
     fn settled_at(&self) -> LocalTime {
-        self.present().settled_at()
+        self.current().settled_at()
     }
 
     async fn sleep_until(&self, deadline: LocalTime) {
-        self.present().sleep_until(deadline).await;
+        self.current().sleep_until(deadline).await;
     }
 
-    fn client(&self) -> Option<Arc<Sessions>> {
+    fn client(&self) -> Option<Arc<RecoveringSession>> {
         self.myself.upgrade()
     }
 
     fn spawn(&self, task: Task) -> Subscription {
-        self.present().spawn(task)
+        self.current().spawn(task)
     }
 
     fn spawn_apart(&self, task: Task) -> Subscription {
-        self.present().spawn_apart(task)
+        self.current().spawn_apart(task)
     }
 
     fn locals(&self) -> Option<&Locals> {
@@ -423,11 +436,30 @@ impl Session for Sessions {
     }
 }
 
-impl fmt::Debug for Sessions {
+impl fmt::Debug for RecoveringSession {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sessions")
-            .field("present", &self.id())
+        f.debug_struct("RecoveringSession")
+            .field("current", &self.id())
             .field("guards", &*self.guards.count.borrow())
             .finish_non_exhaustive()
+    }
+}
+
+/// Temporary aliases.
+impl RecoveringSession {
+    /// See [`RecoveringSession::lets_calls_wait`].
+    #[must_use]
+    pub fn is_patient(&self) -> bool {
+        self.lets_calls_wait()
+    }
+
+    /// See [`RecoveringSession::submit_across_sessions`].
+    pub fn submit_patiently(
+        self: &Arc<Self>,
+        kind: CallKind,
+        bytes: usize,
+        submit: impl Fn() -> Completion + Send + Sync + 'static,
+    ) -> Completion {
+        self.submit_across_sessions(kind, bytes, submit)
     }
 }

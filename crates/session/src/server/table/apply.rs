@@ -5,7 +5,7 @@ use atomix_protocol::session::{CommandHeader, Open, SessionEntry};
 use atomix_protocol::{Entry, EntryKind, Sequence, SessionId, Term};
 use bytes::Bytes;
 
-use super::record::{KeptReply, Place, Record};
+use super::record::{KeptReply, Record, SequenceOrder};
 use super::{Effect, State, Table};
 use crate::server::levels::LEADERSHIPS;
 use crate::server::state_machine::{Context, Slice, StateMachine};
@@ -141,17 +141,17 @@ impl Table {
             effects.push(unknown(session));
             return;
         };
-        match record.place(header.sequence, self.limits.window) {
-            Place::Consumed => {
+        match record.order_of(header.sequence, self.limits.window) {
+            SequenceOrder::Consumed => {
                 let (header, body, atomic) = record.answer(header.sequence);
                 effects.push(Effect::Reply { session, header, body, kept: true, atomic });
                 return;
             }
-            Place::Beyond => {
+            SequenceOrder::Beyond => {
                 effects.push(Effect::Gap { session, expected: record.last_sequence.next() });
                 return;
             }
-            Place::Next => {}
+            SequenceOrder::Next => {}
         }
         // Timers and clean-ups of this entry may have requested confirmations too. They have no reply, so
         // their requests are dropped.

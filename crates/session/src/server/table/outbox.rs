@@ -28,14 +28,14 @@ pub(super) struct Outbox {
     /// are meaningful.
     trimmed_total: Backlog,
     /// The events. Each names the index of the one before, and the first names `trimmed`.
-    events: OrdMap<Index, Arc<Stored>>,
+    events: OrdMap<Index, Arc<StoredEvent>>,
     /// Indexes of the events that the client must acknowledge at once.
     atomic: OrdSet<Index>,
 }
 
 /// The events of one index.
 #[derive(Debug)]
-pub(super) struct Stored {
+pub(super) struct StoredEvent {
     pub(super) event: Event,
     /// The number of each body among all bodies of that index. Outboxes that share a body have the same
     /// number for it.
@@ -120,14 +120,14 @@ impl Outbox {
         let event = Event { previous: self.last, atomic, bodies, parts };
         let before = self.total_through(self.last);
         let total = Backlog { events: before.events + 1, bytes: before.bytes + event.size() };
-        self.events.insert(index, Arc::new(Stored { event, numbers, total }));
+        self.events.insert(index, Arc::new(StoredEvent { event, numbers, total }));
         if atomic {
             self.atomic.insert(index);
         }
         self.last = index;
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Index, &Stored)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Index, &StoredEvent)> {
         self.events.iter().map(|(index, stored)| (*index, &**stored))
     }
 

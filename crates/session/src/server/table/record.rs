@@ -72,7 +72,7 @@ pub(super) struct KeptReply {
 
 /// Relation of a sequence to those that were consumed.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum SequenceOrder {
     /// It is the next one, to be applied now.
     Next,
     /// It was consumed before.
@@ -102,14 +102,14 @@ impl Record {
         Duration::from_millis(self.timeout_ms)
     }
 
-    /// Returns the place of `sequence`. `window` bounds how many replies are kept.
-    pub(super) fn place(&self, sequence: Sequence, window: u64) -> Place {
+    /// Returns how `sequence` relates to the consumed ones. `window` bounds how many replies are kept.
+    pub(super) fn order_of(&self, sequence: Sequence, window: u64) -> SequenceOrder {
         if sequence <= self.last_sequence {
-            Place::Consumed
+            SequenceOrder::Consumed
         } else if sequence == self.last_sequence.next() && sequence.since(self.lowest_unanswered) < window {
-            Place::Next
+            SequenceOrder::Next
         } else {
-            Place::Beyond
+            SequenceOrder::Beyond
         }
     }
 
@@ -217,12 +217,12 @@ mod tests {
     #[test]
     fn places() {
         let table = [
-            (0, 9, Place::Consumed),
-            (4, 9, Place::Consumed),
-            (5, 5, Place::Next),
-            (5, 4, Place::Beyond),
-            (6, 9, Place::Beyond),
-            (u64::MAX, 9, Place::Beyond),
+            (0, 9, SequenceOrder::Consumed),
+            (4, 9, SequenceOrder::Consumed),
+            (5, 5, SequenceOrder::Next),
+            (5, 4, SequenceOrder::Beyond),
+            (6, 9, SequenceOrder::Beyond),
+            (u64::MAX, 9, SequenceOrder::Beyond),
         ];
         for (sequence, window, place) in table {
             assert_eq!(

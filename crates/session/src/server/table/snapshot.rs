@@ -25,7 +25,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::leaderships::Leaderships;
-use super::outbox::{Draft, Outbox, Stored};
+use super::outbox::{Draft, Outbox, StoredEvent};
 use super::record::{KeptReply, Record};
 use super::{State, Table};
 use crate::server::levels::KindLevel;
@@ -158,7 +158,7 @@ impl SnapshotSource for Source {
     fn write_to(&mut self, out: &mut dyn Write) -> io::Result<()> {
         // The sessions are encoded twice, first to get their length. To hold the encoded bytes could almost
         // double the memory.
-        let mut length = Counted { out: &mut io::sink(), count: 0 };
+        let mut length = CountingWriter { out: &mut io::sink(), count: 0 };
         self.state.write(&mut length)?;
         begin_part(out, SESSIONS, length.count)?;
         self.state.write(out)?;
@@ -168,7 +168,7 @@ impl SnapshotSource for Source {
             out.write_all(&leaderships)?;
         }
         begin_part(out, MACHINE, TO_THE_TRAILER)?;
-        let mut counted = Counted { out, count: 0 };
+        let mut counted = CountingWriter { out, count: 0 };
         self.machine.write_to(&mut counted)?;
         let length = counted.count;
         out.write_all(&length.to_le_bytes())
@@ -372,7 +372,7 @@ impl SessionImage {
 }
 
 impl EventImage {
-    fn of(index: Index, stored: &Stored) -> Self {
+    fn of(index: Index, stored: &StoredEvent) -> Self {
         let event = &stored.event;
         EventImage { index, atomic: event.atomic, bodies: stored.numbers.clone(), parts: event.parts.clone() }
     }
@@ -402,12 +402,12 @@ impl EventImage {
 }
 
 /// Passes bytes on, and counts them.
-struct Counted<'a> {
+struct CountingWriter<'a> {
     out: &'a mut dyn Write,
     count: u64,
 }
 
-impl Write for Counted<'_> {
+impl Write for CountingWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.out.write(bytes)?;
         self.count += written as u64;

@@ -641,7 +641,7 @@ fn s7_in_an_outage_of_an_hour_the_client_dials_within_each_session_timeout() {
 
 #[test]
 fn a_client_leaves_a_silent_leader_sooner_if_it_is_near() {
-    for (round_trip, patience) in [(1, 364), (20, 440), (200, 500)] {
+    for (round_trip, expected_ms) in [(1, 364), (20, 440), (200, 500)] {
         let mut rig = Rig::connected();
         rig.core.keep_alive(rig.now);
         rig.now = rig.now + Duration::from_millis(round_trip);
@@ -651,6 +651,6 @@ fn a_client_leaves_a_silent_leader_sooner_if_it_is_near() {
         while !rig.drain().iter().any(|output| matches!(output, Output::Close(MAIN))) {
             rig.pass();
         }
-        assert_eq!(rig.now.since(sent), Duration::from_millis(patience));
+        assert_eq!(rig.now.since(sent), Duration::from_millis(expected_ms));
     }
 }
