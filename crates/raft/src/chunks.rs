@@ -75,7 +75,8 @@ impl SnapshotSender {
     /// time.
     pub(crate) fn is_stuck(&self, now: LocalTime, timeout: Duration) -> bool {
         let installs = self.last_chunk == Some(self.acknowledged) && !self.refused;
-        now.since(self.moved) > if installs { timeout * INSTALLS } else { timeout }
+        let limit = if installs { timeout * INSTALLS } else { timeout };
+        now.since(self.moved) > limit
     }
 
     /// Returns the offset of the chunk that storage should read now, if the window has room for it.
@@ -83,19 +84,29 @@ impl SnapshotSender {
         let room = if self.answered {
             self.sent - self.acknowledged < window.max(1)
         } else {
+            // Until the follower has reported its position, only one chunk is in flight.
             self.sent == self.acknowledged
         };
-        let wanted = self.reading.is_none() && !self.ended && room;
-        wanted.then(|| *self.reading.insert(self.sent))
+        if self.reading.is_some() || self.ended || !room {
+            return None;
+        }
+        self.reading = Some(self.sent);
+        self.reading
     }
 
     /// Records that storage has finished a read. Returns whether its chunk is still the next one to send.
     pub(crate) fn read(&mut self, offset: u64) -> bool {
-        self.reading.take_if(|reading| *reading == offset).is_some() && offset == self.sent && !self.ended
+        if self.reading != Some(offset) {
+            return false;
+        }
+        self.reading = None;
+        // A reply or a timeout may have moved the position during the read.
+        offset == self.sent && !self.ended
     }
 
     /// Records that a chunk of that length is sent. Returns whether it is the last.
     pub(crate) fn send(&mut self, length: u64, retry: LocalTime) -> bool {
+        // The timeout runs for the oldest chunk in flight, so later chunks do not renew it.
         if self.sent == self.acknowledged {
             self.retry = retry;
         }
@@ -128,6 +139,7 @@ impl SnapshotSender {
         let reaction = if next > self.acknowledged && next <= self.sent {
             Reaction::More
         } else if next > self.sent && next < self.meta.size && round >= self.accepted {
+            // The follower has bytes beyond those in flight, from an earlier sending.
             if self.known { Reaction::More } else { Reaction::Resumed }
         } else if next < self.acknowledged && round > self.accepted {
             Reaction::Less

@@ -93,12 +93,15 @@ impl Raft {
             server.hard_state.term,
         );
         if last > server.snapshots.published_index() {
+            // Entries that were applied while the snapshot was written count towards the next one.
             server.snapshots.bytes_since = server.log.bytes_behind(last) - server.log.bytes_behind(applied);
             let tail = server.log.tail(last, server.config.log_tail_bytes);
             server.snapshots.tail = tail.max(server.snapshots.tail);
             server.snapshots.published = Some(meta);
             if let State::Leader(leader) = &mut self.state {
-                leader.progress.values_mut().for_each(Progress::on_snapshot_published);
+                for progress in leader.progress.values_mut() {
+                    progress.on_snapshot_published();
+                }
             }
             self.server.log.compact(self.compactable_index());
         }

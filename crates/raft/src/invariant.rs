@@ -68,16 +68,17 @@ impl Raft {
         let Some(leader) = self.as_leader() else { return true };
         let log = &self.server.log;
         let latest = log.configuration();
-        let Some(before) = log.configuration_before().filter(|_| latest.index >= leader.first) else {
+        if latest.index < leader.first {
+            // An earlier leader has appended it.
             return true;
+        }
+        let Some(before) = log.configuration_before() else { return true };
+        let is_valid_step = match (&before.outgoing_voters, &latest.outgoing_voters) {
+            (None, Some(outgoing)) => before.voters().eq(outgoing.iter().copied()),
+            (_, None) => latest.voters().eq(before.voters()),
+            (Some(_), Some(_)) => false,
         };
-        let same = latest.voters().eq(before.voters());
-        before.index <= self.server.commit_index
-            && match (&before.outgoing_voters, &latest.outgoing_voters) {
-                (None, Some(outgoing)) => before.voters().eq(outgoing.iter().copied()),
-                (_, None) => same,
-                (Some(_), Some(_)) => false,
-            }
+        before.index <= self.server.commit_index && is_valid_step
     }
 
     fn matches_within(&self, last: Index) -> bool {

@@ -57,6 +57,7 @@ impl Promise {
 
     /// Makes a new promise. An earlier one that ends later still holds.
     pub(crate) fn make(&mut self, now: LocalTime, until: LocalTime, round: RoundId) {
+        // The round of an expired promise no longer matters.
         if !self.made.binds(now, None) {
             self.made = PromiseSpan { until, round };
         }
@@ -120,6 +121,7 @@ impl Lease {
     /// Extends the lease: a quorum of `configuration` has made the promise of `round`.
     pub(crate) fn promised(&mut self, round: Round, configuration: Index) {
         let known = self.begun.iter().take_while(|(begun, _)| *begun <= round).count();
+        // The latest of these rounds began last, so it gives the longest lease.
         let Some((begun, at)) = self.begun.drain(..known).next_back() else { return };
         if begun > self.given_up {
             // Promises of an earlier configuration's quorum do not bind the current one.

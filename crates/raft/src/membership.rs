@@ -21,6 +21,7 @@ pub(crate) fn target(current: &Configuration, change: &Change) -> Result<Configu
         next.members.retain(|member| member.id != *id);
     }
     for (id, kind) in &change.set_kind {
+        // A reserve member has no log, so it must catch up as a learner before it votes.
         if *kind == MemberKind::Voter
             && !matches!(known(current, *id)?.kind, MemberKind::Voter | MemberKind::Learner)
         {
@@ -32,6 +33,7 @@ pub(crate) fn target(current: &Configuration, change: &Change) -> Result<Configu
         edit(&mut next, *id, |member| member.priority = *priority)?;
     }
     for new in &change.add {
+        // The same holds for a new member.
         if new.kind == MemberKind::Voter {
             return Err(ChangeRefused::NotALearner);
         }
@@ -144,8 +146,11 @@ fn known(configuration: &Configuration, id: ServerId) -> Result<&Member, ChangeR
 }
 
 fn edit(next: &mut Configuration, id: ServerId, how: impl FnOnce(&mut Member)) -> Result<(), ChangeRefused> {
-    let member = next.members.iter_mut().find(|member| member.id == id);
-    member.map(how).ok_or(ChangeRefused::UnknownMember(id))
+    let Some(member) = next.members.iter_mut().find(|member| member.id == id) else {
+        return Err(ChangeRefused::UnknownMember(id));
+    };
+    how(member);
+    Ok(())
 }
 
 /// Whether a change names a server twice, or uses a kind that only a joint configuration may contain.
@@ -156,12 +161,14 @@ fn contradicts_itself(change: &Change) -> bool {
     let mut priorities = BTreeSet::new();
     let mut incarnations = BTreeSet::new();
     let mut addresses = BTreeSet::new();
+    // `insert` returns false for a repetition.
     let twice = !remove.iter().all(|id| leaves.insert(*id))
         || !set_kind.iter().all(|(id, _)| kinds.insert(*id) && !leaves.contains(id))
         || !set_priority.iter().all(|(id, _)| priorities.insert(*id) && !leaves.contains(id))
         || !add.iter().all(|new| incarnations.insert(new.incarnation) && addresses.insert(&new.peer_address));
-    let leaving = set_kind.iter().map(|(_, kind)| kind).chain(add.iter().map(|new| &new.kind));
-    twice || leaving.into_iter().any(|kind| *kind == MemberKind::Leaving)
+    let sets_leaving = set_kind.iter().any(|(_, kind)| *kind == MemberKind::Leaving);
+    let adds_leaving = add.iter().any(|new| new.kind == MemberKind::Leaving);
+    twice || sets_leaving || adds_leaving
 }
 
 /// Returns a remaining member with the same address as a server that is promoted to voter.
@@ -170,8 +177,12 @@ fn contradicts_itself(change: &Change) -> bool {
 /// Before it votes, its old id must be removed.
 fn address_conflict(current: &Configuration, next: &Configuration) -> Option<ServerId> {
     let promoted: Vec<ServerId> = promoted(current, next).collect();
-    let new = next.members.iter().filter(|member| promoted.contains(&member.id));
-    new.flat_map(|new| next.members.iter().filter(|m| m.id != new.id && m.peer_address == new.peer_address))
-        .map(|other| other.id)
-        .next()
+    for voter in next.members.iter().filter(|member| promoted.contains(&member.id)) {
+        let shares_address =
+            |other: &&Member| other.id != voter.id && other.peer_address == voter.peer_address;
+        if let Some(other) = next.members.iter().find(shares_address) {
+            return Some(other.id);
+        }
+    }
+    None
 }

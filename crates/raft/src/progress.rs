@@ -127,13 +127,14 @@ impl Progress {
     /// `None` during a snapshot.
     pub(crate) fn heartbeat_prev(&mut self) -> Option<Index> {
         let snapshot = matches!(self.mode, Mode::Snapshot(_));
-        self.heartbeat_prev = (!snapshot).then(|| self.next_index.previous());
+        self.heartbeat_prev = if snapshot { None } else { Some(self.next_index.previous()) };
         self.heartbeat_prev
     }
 
     /// Records that the follower holds everything through `index` durably. Returns whether `match_index`
     /// increased.
     pub(crate) fn durable(&mut self, index: Index) -> bool {
+        // No correct follower acknowledges an entry that this leader never named.
         if index > self.highest_sent {
             return false;
         }
@@ -142,7 +143,9 @@ impl Progress {
         self.in_flight.acknowledge(self.match_index);
         self.next_index = self.next_index.max(self.match_index.next());
         match &self.mode {
+            // The logs agree right before the oldest entry in flight, so the probe has succeeded.
             Mode::Probe if self.oldest_sent() <= self.match_index.next() => self.mode = Mode::Replicate,
+            // The follower has everything that the snapshot covers.
             Mode::Snapshot(sender) if sender.meta.last.index <= self.match_index => self.probe(),
             _ => {}
         }
@@ -159,12 +162,13 @@ impl Progress {
     pub(crate) fn mismatch(&mut self, prev: EntryId, hint: EntryId, round: Round, log: &Log) -> bool {
         let outstanding = self.heartbeat_prev == Some(prev.index) || self.in_flight.follows(prev.index);
         let plausible = hint.index < prev.index && log.contains(prev);
-        let less = prev.index <= self.match_index || hint.index < self.match_index;
-        let late = less && round <= self.promised;
+        let has_less = prev.index <= self.match_index || hint.index < self.match_index;
+        // Only a reply to a later round than every acknowledgement shows a loss. Others may be older.
+        let late = has_less && round <= self.promised;
         if !outstanding || !plausible || late || matches!(self.mode, Mode::Snapshot(_)) {
             return false;
         }
-        if less {
+        if has_less {
             self.match_index = Index::ZERO;
         }
         self.clear_pipeline();
@@ -215,6 +219,7 @@ impl Progress {
 
     /// Stops sending a snapshot.
     pub(crate) fn give_up_snapshot(&mut self) {
+        // Entries flow beside a replacement, so only the other kind of snapshot needs a probe afterwards.
         if self.replacement.take().is_none() {
             self.probe();
         }
@@ -235,6 +240,7 @@ impl Progress {
     pub(crate) fn installed(&mut self, index: Index) {
         self.replacement.take_if(|sender| sender.meta.last.index <= index);
         if self.durable(index) {
+            // A newer snapshot is on its way, but the entries behind the installed one may be enough.
             if matches!(self.mode, Mode::Snapshot(_)) {
                 self.clear_pipeline();
                 self.mode = Mode::Probe;
@@ -257,8 +263,11 @@ impl Progress {
 
     /// Returns the index behind which the log must stay for this follower.
     pub(crate) fn held_back(&self) -> Option<Index> {
-        let sent = self.sender().map(|sender| sender.meta.last.index);
-        sent.or_else(|| (self.catching_up > 0).then_some(self.match_index))
+        match self.sender() {
+            Some(sender) => Some(sender.meta.last.index),
+            None if self.catching_up > 0 => Some(self.match_index),
+            None => None,
+        }
     }
 
     fn oldest_sent(&self) -> Index {

@@ -45,6 +45,7 @@ pub(crate) fn reached<T: Ord + Copy>(
 
 /// Whether `of` holds for a quorum.
 pub(crate) fn holds(configuration: &Configuration, of: impl Fn(ServerId) -> bool) -> bool {
+    // `true` is greater than `false`, so a quorum has reached it only if `of` holds for that quorum.
     reached(configuration, of).unwrap_or(false)
 }
 
@@ -55,11 +56,11 @@ pub(crate) fn tolerance(configuration: &Configuration, answers: impl Fn(ServerId
     let outgoing = configuration.outgoing_voters.as_ref().map_or(incoming, Vec::len);
     // A server among the old and the new voters counts twice. The smallest quorum contains as many such
     // servers as possible.
-    let both =
-        incoming + outgoing - if configuration.outgoing_voters.is_some() { all.len() } else { incoming };
-    let one = incoming / 2 + 1;
-    let other = outgoing / 2 + 1;
-    let quorum = one + other - both.min(one).min(other);
+    let distinct = if configuration.outgoing_voters.is_some() { all.len() } else { incoming };
+    let in_both = incoming + outgoing - distinct;
+    let new_majority = incoming / 2 + 1;
+    let old_majority = outgoing / 2 + 1;
+    let quorum = new_majority + old_majority - in_both.min(new_majority).min(old_majority);
     let failures = incoming.min(outgoing).saturating_sub(1) / 2;
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     Tolerance {
@@ -85,6 +86,7 @@ fn outgoing(configuration: &Configuration) -> &[ServerId] {
 
 fn majority<T: Ord>(mut values: Vec<T>) -> Option<T> {
     values.sort_unstable_by(|a, b| b.cmp(a));
+    // In descending order, this value and those before it are a majority.
     let place = values.len() / 2;
     values.into_iter().nth(place)
 }

@@ -73,8 +73,11 @@ impl Raft {
                 }
             }
         }
-        if self.leader_context(now).is_some_and(|mut leader| leader.after_input()) {
-            self.follow(now);
+        if let Some(mut leader) = self.leader_context(now) {
+            let steps_down = leader.after_input();
+            if steps_down {
+                self.follow(now);
+            }
         }
         self.report_role();
         self.check_invariants();
@@ -128,7 +131,11 @@ impl Raft {
 
     fn on_tick(&mut self, now: LocalTime) {
         if let Some(mut leader) = self.leader_context(now) {
-            if now >= leader.server.timers.heartbeat && leader.on_heartbeat() {
+            if now < leader.server.timers.heartbeat {
+                return;
+            }
+            let steps_down = leader.on_heartbeat();
+            if steps_down {
                 self.follow(now);
             }
         } else if self.server.timers.take_fast(now, &mut self.server.rng) && self.server.may_campaign(now) {
@@ -142,6 +149,7 @@ impl Raft {
     fn on_message(&mut self, now: LocalTime, from: ServerId, message: PeerMessage) {
         let term = named_term(&message);
         let own = self.server.hard_state.term;
+        // A huge term would use up the terms that later elections need.
         let believable = term.0 <= own.0.saturating_add(TERM_JUMP) && term.0 < u64::MAX;
         if from == self.server.id || !believable {
             self.server.stats.hostile_refused += 1;
@@ -187,11 +195,10 @@ impl Raft {
         let replies =
             matches!(message, PeerMessage::AppendEntriesReply(_) | PeerMessage::InstallSnapshotReply(_));
         let informed = self.as_leader().is_some_and(|leader| leader.progress.contains_key(&from));
-        from.0 >= committed.next_server_id
-            || committed.member(from).is_some()
-            || latest.member(from).is_some()
-            || self.server.leader_view.leader == Some(from)
-            || (replies && informed)
+        let may_be_new = from.0 >= committed.next_server_id;
+        let is_member = committed.member(from).is_some() || latest.member(from).is_some();
+        let is_leader = self.server.leader_view.leader == Some(from);
+        may_be_new || is_member || is_leader || (replies && informed)
     }
 
     /// Continues what waited for a write that is now durable: messages, the own vote, acknowledgements,

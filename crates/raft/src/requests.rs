@@ -33,6 +33,7 @@ impl Raft {
         if self.is_handing_over() {
             return Err(Refused::HandingOver);
         }
+        // The leader's own entries have a reserve, so that commands can't keep it from its duties.
         let own = decided_in.is_some() || kind != EntryKind::Session;
         let server = &mut self.server;
         let bound = if own { server.own_entries_bound() } else { server.config.log_memory_bytes };
@@ -172,7 +173,8 @@ impl Raft {
     ///
     /// Returns false if this server does not lead, or a snapshot is on its way already.
     pub fn replace_state(&mut self, now: LocalTime, to: ServerId) -> bool {
-        self.leader_context(now).is_some_and(|mut leader| leader.replace_state(to))
+        let Some(mut leader) = self.leader_context(now) else { return false };
+        leader.replace_state(to)
     }
 
     /// Returns a follower that lost entries it had acknowledged in this term, without noticing the damage.

@@ -82,14 +82,20 @@ impl Snapshots {
     /// there was one.
     pub(crate) fn abandon(&mut self) -> bool {
         self.waits = false;
-        let gathering = self.receiver.as_mut().filter(|receiver| receiver.stage == ReceiveStage::Gathering);
-        gathering.map(|receiver| receiver.stage = ReceiveStage::Left).is_some()
+        match &mut self.receiver {
+            Some(receiver) if receiver.stage == ReceiveStage::Gathering => {
+                receiver.stage = ReceiveStage::Left;
+                true
+            }
+            _ => false,
+        }
     }
 
     /// Drops a snapshot that covers no more than `index`, through which the log agrees with the leader's.
     ///
     /// The leader may never send the rest of it, and while a snapshot is received nothing is committed.
     pub(crate) fn outrun(&mut self, index: Index) {
+        // A snapshot that replaces a wrong state is needed however far the log reaches.
         if self.waits {
             return;
         }
@@ -108,7 +114,9 @@ impl Snapshots {
 impl Server {
     /// Stops waiting for the sender of a snapshot.
     pub(crate) fn abandon_snapshot(&mut self) {
-        self.stats.install_aborted += u64::from(self.snapshots.abandon());
+        if self.snapshots.abandon() {
+            self.stats.install_aborted += 1;
+        }
     }
 
     /// Answers the leader after storage has processed a chunk.
@@ -155,6 +163,7 @@ impl Server {
         );
         let configuration = meta.configuration.clone();
         if self.log.contains(last) {
+            // The log agrees with the snapshot, so the entries behind it stay.
             self.log.rebase_configuration(last.index, configuration);
             self.durability.covered(last);
         } else {

@@ -59,6 +59,7 @@ impl Raft {
         round: Round,
     ) -> bool {
         self.adopt_term(now, term);
+        // A term has at most one leader.
         let other = self.server.leader_view.leader.is_some_and(|leader| leader != from);
         if other || self.as_leader().is_some() {
             self.server.stats.hostile_refused += 1;
@@ -130,9 +131,11 @@ impl Raft {
             self.server.leader_view.lifted = true;
             // A server with a full disk lets others campaign first.
             if self.server.room {
+                // All followers see the link close at once. One of them goes first, so that the votes don't split.
                 let first = self.server.log.configuration().voters().find(|voter| *voter != from);
-                let from = now.max(self.server.promise.until());
-                self.server.timers.start_fast(from, first == Some(self.server.id), &mut self.server.rng);
+                let is_first = first == Some(self.server.id);
+                let earliest = now.max(self.server.promise.until());
+                self.server.timers.start_fast(earliest, is_first, &mut self.server.rng);
             }
         }
     }

@@ -8,8 +8,10 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use crate::Config;
 
-/// Range of the delay before each early pre-vote after a closed link, in microseconds.
-const FAST_DELAY: (u64, u64) = (5_000, 30_000);
+/// Shortest delay before each early pre-vote after a closed link, in microseconds.
+const MIN_FAST_DELAY: u64 = 5_000;
+/// Longest such delay, in microseconds.
+const MAX_FAST_DELAY: u64 = 30_000;
 /// Delay of one voter, which begins before the others. They must have noticed the closed link by then.
 const FIRST_DELAY: Duration = Duration::from_millis(1);
 /// Time after the closed link in which early pre-votes may start.
@@ -51,7 +53,8 @@ impl Timers {
     /// If that election splits the votes, the next one uses the whole range.
     pub(crate) fn await_leader(&mut self, now: LocalTime, config: &Config, rng: &mut Xoshiro256PlusPlus) {
         let (shortest, longest) = config.election_timeout;
-        self.election = now + between((shortest, longest.min(shortest.saturating_add(shortest / 3))), rng);
+        let longest = longest.min(shortest.saturating_add(shortest / 3));
+        self.election = now + between((shortest, longest), rng);
     }
 
     /// Schedules early pre-votes, because the link to the leader closed.
@@ -75,7 +78,8 @@ impl Timers {
     pub(crate) fn take_fast(&mut self, now: LocalTime, rng: &mut Xoshiro256PlusPlus) -> bool {
         let Some(fast) = self.fast.filter(|fast| fast.at <= now) else { return false };
         let next = EarlyPreVotes { at: now + fast_delay(rng), until: fast.until, tries: fast.tries - 1 };
-        self.fast = (next.tries > 0 && next.at <= next.until).then_some(next);
+        let goes_on = next.tries > 0 && next.at <= next.until;
+        self.fast = goes_on.then_some(next);
         true
     }
 
@@ -95,7 +99,7 @@ fn between((shortest, longest): (Duration, Duration), rng: &mut Xoshiro256PlusPl
 }
 
 fn fast_delay(rng: &mut Xoshiro256PlusPlus) -> Duration {
-    Duration::from_micros(rng.random_range(FAST_DELAY.0..=FAST_DELAY.1))
+    Duration::from_micros(rng.random_range(MIN_FAST_DELAY..=MAX_FAST_DELAY))
 }
 
 #[cfg(test)]

@@ -66,7 +66,8 @@ impl Raft {
     /// Returns the known leader.
     #[must_use]
     pub fn leader(&self) -> Option<ServerId> {
-        self.server.leader_view.leader.filter(|_| !self.server.leader_view.lost)
+        let view = &self.server.leader_view;
+        if view.lost { None } else { view.leader }
     }
 
     /// Returns the last entry of the log.
@@ -219,8 +220,10 @@ impl Raft {
     #[must_use]
     pub fn is_fresh(&self, now: LocalTime, age: Duration) -> bool {
         let fresh = |(at, commit)| now.since(at) <= age && commit <= self.applied_index();
-        self.is_established()
-            || (self.as_leader().is_none() && self.server.leader_view.fresh.is_some_and(fresh))
+        if self.as_leader().is_some() {
+            return self.is_established();
+        }
+        self.server.leader_view.fresh.is_some_and(fresh)
     }
 
     /// Returns until when this leader may answer linearizable reads without a round, if it has a lease.

@@ -153,9 +153,16 @@ impl Durability {
         let configuration = self.configuration;
         let mut batch = WriteBatch::default();
         if !self.refused.fields {
-            batch.abstention = repaired.then_some(None);
-            batch.hard_state = (hard_state != self.handed).then_some(hard_state);
-            batch.configuration = (committed.index > configuration).then(|| committed.clone());
+            if repaired {
+                // `Some(None)` clears the stored index before which the server must not vote.
+                batch.abstention = Some(None);
+            }
+            if hard_state != self.handed {
+                batch.hard_state = Some(hard_state);
+            }
+            if committed.index > configuration {
+                batch.configuration = Some(committed.clone());
+            }
         }
         let fields = !batch.is_empty();
         // Entries must not become durable before their term, so they also wait if term and vote do.
@@ -197,8 +204,7 @@ impl Durability {
     /// Records that a write is durable. Returns its number of entries, or `None` for a token that is not
     /// outstanding.
     pub(crate) fn complete(&mut self, token: u64) -> Option<u64> {
-        let in_flight = self.in_flight.filter(|in_flight| in_flight.token == token)?;
-        self.in_flight = None;
+        let in_flight = self.in_flight.take_if(|in_flight| in_flight.token == token)?;
         self.hard_state = in_flight.hard_state;
         self.repaired |= in_flight.repaired;
         // `written` no longer counts entries that were truncated during the write.
@@ -228,9 +234,13 @@ impl Durability {
         let (written, truncate) = in_flight.before;
         if self.truncate.is_none_or(|id| id.index >= written) {
             // The entries truncated since were never stored.
-            (self.written, self.truncate) = (written, truncate);
+            self.written = written;
+            self.truncate = truncate;
         }
-        if let Some(id) = in_flight.covered.filter(|id| self.written < id.index) {
+        // Without the refused entries, the stored log may end before a snapshot that arrived meanwhile.
+        if let Some(id) = in_flight.covered
+            && self.written < id.index
+        {
             self.reset(id);
         }
         true

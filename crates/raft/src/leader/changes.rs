@@ -58,6 +58,7 @@ impl LeaderContext<'_> {
     ) -> Result<EntryId, ChangeRefused> {
         self.leader.check_change(self.server, self.now, change, target.as_ref())?;
         let target = target?;
+        // A change that leaves the voters alone needs no joint configuration.
         let next = joint(self.server.log.configuration(), &target).unwrap_or(target);
         Ok(self.append_configuration(next))
     }
@@ -78,7 +79,10 @@ impl LeaderContext<'_> {
             return false;
         }
         let Some(outgoing) = &configuration.outgoing_voters else {
-            return !configuration.is_voter(self.server.id) && self.leave();
+            if configuration.is_voter(self.server.id) {
+                return false;
+            }
+            return self.leave();
         };
         let adopted = self.server.log.term(configuration.index) != Some(self.server.hard_state.term);
         self.server.stats.change_completed_by_another += u64::from(adopted);
@@ -98,12 +102,14 @@ impl LeaderContext<'_> {
     fn leave(&mut self) -> bool {
         let first = !core::mem::replace(&mut self.leader.is_removed, true);
         self.server.stats.leader_removed_itself += u64::from(first);
-        let mut ends = false;
         if self.leader.transfer.is_none() {
             self.leader.begin_round(self.now);
             self.replicate();
-            ends = !first || self.transfer(None).is_err();
+            // The leader tries one transfer. If that has failed or can't begin, it steps down without one.
+            if !first || self.transfer(None).is_err() {
+                return true;
+            }
         }
-        ends || self.leader.has_sent_timeout_now()
+        self.leader.has_sent_timeout_now()
     }
 }

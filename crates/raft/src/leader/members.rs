@@ -32,13 +32,17 @@ impl Leader {
     fn last_before(&self, age: Duration) -> Index {
         let newest = self.recent.back().map_or(LocalTime::ZERO, |heartbeat| heartbeat.at);
         let before = self.recent.iter().take_while(|heartbeat| newest.since(heartbeat.at) >= age);
-        before.last().or(self.recent.front()).map_or(Index(u64::MAX), |heartbeat| heartbeat.last)
+        match before.last().or(self.recent.front()) {
+            Some(heartbeat) => heartbeat.last,
+            // Without a record, no server counts as caught up.
+            None => Index(u64::MAX),
+        }
     }
 
     /// Whether a round began less than `age` ago.
     fn is_recent(&self, now: LocalTime, round: Round, age: Duration) -> bool {
-        let mut recent = self.recent.iter().filter(|heartbeat| now.since(heartbeat.at) < age);
-        recent.next().is_some_and(|heartbeat| round >= heartbeat.round)
+        let oldest_recent = self.recent.iter().find(|heartbeat| now.since(heartbeat.at) < age);
+        oldest_recent.is_some_and(|heartbeat| round >= heartbeat.round)
     }
 
     /// Refuses a change that makes a server a voter before it has caught up (§4.2.1).
@@ -75,11 +79,14 @@ impl LeaderContext<'_> {
         let holders = quorum::log_holders(self.server.log.configuration());
         for (id, progress) in &mut self.leader.progress {
             if !holders.contains(id) {
+                // The server stays a follower until it has learned of its removal.
                 progress.removal.get_or_insert(Removal { index, since: self.now, informed_by: None });
             }
         }
         for id in holders.into_iter().filter(|id| *id != self.server.id) {
-            self.leader.progress.entry(id).or_insert_with(|| Progress::new(last, self.now)).removal = None;
+            let progress = self.leader.progress.entry(id).or_insert_with(|| Progress::new(last, self.now));
+            // A server that lost its log by an earlier change may hold one again.
+            progress.removal = None;
         }
     }
 
@@ -94,11 +101,14 @@ impl LeaderContext<'_> {
             let matched = progress.match_index();
             let answered = progress.round;
             let Some(removal) = &mut progress.removal else { return true };
-            if removal.informed_by.is_none() && matched >= removal.index && commit >= removal.index {
+            let holds_committed_removal = matched >= removal.index && commit >= removal.index;
+            if removal.informed_by.is_none() && holds_committed_removal {
+                // The next heartbeat carries that commit index.
                 removal.informed_by = Some(next);
             }
             let knows = removal.informed_by.is_some_and(|round| answered >= round);
-            !knows && self.now.since(removal.since) < longest * INFORM
+            let is_given_up = self.now.since(removal.since) >= longest * INFORM;
+            !knows && !is_given_up
         });
         let due = self.leader.heartbeats.is_multiple_of(RESERVE_HEARTBEATS);
         self.leader.heartbeats = self.leader.heartbeats.wrapping_add(1);

@@ -12,7 +12,7 @@ mod transfer;
 
 use alloc::collections::{BTreeMap, VecDeque};
 
-use atomix_protocol::{EntryKind, Index, LocalTime, Round, ServerId};
+use atomix_protocol::{Entry, EntryKind, Index, LocalTime, Round, ServerId};
 
 use crate::lease::Lease;
 use crate::progress::Progress;
@@ -107,11 +107,10 @@ impl Leader {
             server.promise.make(now, until, (server.hard_state.term, self.reads.round));
         }
         let reads = self.reads.into_all();
-        let mut own =
-            server.log.slice(server.commit_index.next(), server.log.last().index, u64::MAX).into_iter();
-        if !reads.is_empty()
-            || own.any(|e| e.kind == EntryKind::Session && e.id.term == server.hard_state.term)
-        {
+        let uncommitted = server.log.slice(server.commit_index.next(), server.log.last().index, u64::MAX);
+        let is_own_command =
+            |entry: &Entry| entry.kind == EntryKind::Session && entry.id.term == server.hard_state.term;
+        if !reads.is_empty() || uncommitted.iter().any(is_own_command) {
             server.stats.leader_deposed_with_requests += 1;
         }
         if !reads.is_empty() {
@@ -120,6 +119,7 @@ impl Leader {
         server.leader_view.lost = true;
         server.clock.follow(&server.log, now);
         server.restart_election(now);
+        // Only a leader keeps entries for followers that receive a snapshot.
         server.log.compact(server.snapshots.tail);
     }
 
@@ -168,7 +168,9 @@ impl LeaderContext<'_> {
         // Rounds begun by reads do not delay the heartbeat: a steady stream of reads would starve the work
         // below.
         self.server.timers.heartbeat = self.now + self.server.config.heartbeat;
-        self.leader.progress.values_mut().for_each(Progress::retry_fetch);
+        for progress in self.leader.progress.values_mut() {
+            progress.retry_fetch();
+        }
         if self.leader.has_lost_quorum(self.server, self.now) {
             self.server.stats.check_quorum_step_down += 1;
             return true;

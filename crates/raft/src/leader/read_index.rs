@@ -90,13 +90,16 @@ impl Leader {
     /// Whether heartbeats request promises. After a TimeoutNow they don't: its receiver could not win against
     /// new promises.
     pub(super) fn requests_promises(&self) -> bool {
-        self.transfer.as_ref().is_none_or(|transfer| !transfer.sent)
+        !self.has_sent_timeout_now()
     }
 
     /// Returns until when this leader may answer reads without a round, if it has a lease.
     pub(crate) fn lease_until(&self, server: &Server) -> Option<LocalTime> {
-        let valid = self.lease.configuration == server.log.configuration().index && self.transfer.is_none();
-        self.lease.until.filter(|_| valid)
+        let is_of_current_quorum = self.lease.configuration == server.log.configuration().index;
+        if !is_of_current_quorum || self.transfer.is_some() {
+            return None;
+        }
+        self.lease.until
     }
 }
 
@@ -106,7 +109,7 @@ impl LeaderContext<'_> {
     /// The reads wait until an entry of this term is committed. Before that, the commit index may lie behind
     /// what an earlier leader answered (§6.4).
     pub(crate) fn begin_read_round(&mut self) {
-        let leases = self.leader.lease_until(self.server).is_some_and(|until| self.now <= until);
+        let has_lease = self.leader.lease_until(self.server).is_some_and(|until| self.now <= until);
         let reads = &mut self.leader.reads;
         if reads.waiting.is_empty() && reads.need_round.is_empty() {
             return;
@@ -118,7 +121,7 @@ impl LeaderContext<'_> {
         }
         reads.counted = 0;
         let index = self.server.commit_index;
-        if leases && !reads.waiting.is_empty() {
+        if has_lease && !reads.waiting.is_empty() {
             let reads = core::mem::take(&mut reads.waiting);
             self.server.counters.reads_confirmed += reads.len() as u64;
             self.server.stats.read_by_lease += reads.len() as u64;

@@ -22,6 +22,7 @@ impl Leader {
         let progress = self.progress.get_mut(&from)?;
         progress.contact = now;
         progress.answered = true;
+        // An answer to a round that was not begun is invalid, and must confirm no read.
         if round <= self.reads.round {
             progress.round = progress.round.max(round);
         }
@@ -37,10 +38,12 @@ impl LeaderContext<'_> {
         let followers: Vec<ServerId> = self.leader.progress.keys().copied().collect();
         for to in followers {
             let sent = self.replicate_to(to);
+            // Entries carry the round too, so only a follower that got none needs a heartbeat.
             if begun && !sent {
                 self.send_heartbeat(to);
             }
         }
+        // A leader that is a quorum by itself needs no answer.
         if begun {
             self.confirm_rounds();
         }
@@ -63,11 +66,13 @@ impl LeaderContext<'_> {
                 return sent;
             }
             let Some(prev) = self.server.log.id(next.previous()) else {
+                // The log is compacted beyond the entry that the follower needs.
                 self.send_snapshot(to);
                 return sent;
             };
             let first = self.server.log.first_in_memory();
             if next < first {
+                // Only storage still has these entries. `on_fetched` sends them.
                 progress.fetching = Some(next);
                 self.server.outputs.push(Output::Fetch { to, from: next, through: first.previous(), bytes });
                 return sent;
@@ -131,8 +136,11 @@ impl LeaderContext<'_> {
             return;
         }
         let mut entries = entries.unwrap_or_default();
-        let own = |(e, index): &(&Entry, u64)| e.id.index.0 == *index && self.server.log.contains(e.id);
-        entries.truncate(entries.iter().zip(from.0..).take_while(own).count());
+        // Only the prefix is sent whose indexes and terms match this log.
+        let is_expected =
+            |(entry, index): &(&Entry, u64)| entry.id.index.0 == *index && self.server.log.contains(entry.id);
+        let usable = entries.iter().zip(from.0..).take_while(is_expected).count();
+        entries.truncate(usable);
         match self.server.log.id(from.previous()) {
             Some(prev) if !entries.is_empty() => {
                 progress.fetching = None;
@@ -147,7 +155,10 @@ impl LeaderContext<'_> {
 
     /// Sends again what the closed link before a new one may have lost.
     pub(crate) fn on_link_opened(&mut self, to: ServerId) {
-        let Some(progress) = self.leader.progress.get_mut(&to) else { return self.server.send_configure(to) };
+        let Some(progress) = self.leader.progress.get_mut(&to) else {
+            // The server holds no log, so it may be a reserve member.
+            return self.server.send_configure(to);
+        };
         if matches!(progress.mode, Mode::Snapshot(_)) {
             self.resend_chunks_to(to);
         } else {
@@ -162,7 +173,8 @@ impl LeaderContext<'_> {
     pub(crate) fn on_append_entries_reply(&mut self, from: ServerId, reply: &AppendEntriesReply) {
         let current = self.leader.reads.round;
         let Some(progress) = self.leader.on_answer(self.now, from, reply.round) else { return };
-        (progress.room, progress.repairing) = (reply.room, reply.abstains);
+        progress.room = reply.room;
+        progress.repairing = reply.abstains;
         let durable = matches!(reply.outcome, AppendOutcome::Durable(_));
         // A reply to a round that was not begun is invalid.
         if durable && reply.round <= current {
@@ -181,7 +193,10 @@ impl LeaderContext<'_> {
                 progress.mismatch(prev, hint, reply.round, &self.server.log);
                 let lost = progress.match_index() < before;
                 self.server.stats.match_went_back += u64::from(lost);
-                self.leader.forgetful = self.leader.forgetful.or((lost && !reply.abstains).then_some(from));
+                // A follower that abstains knows of its loss, and does not vote.
+                if lost && !reply.abstains {
+                    self.leader.forgetful.get_or_insert(from);
+                }
             }
             AppendOutcome::StaleTerm | AppendOutcome::Unpromised => {}
         }

@@ -35,8 +35,8 @@ impl LeaderContext<'_> {
     /// If the follower already has everything in that snapshot, storage has lost entries. The next heartbeat
     /// then tries again.
     pub(super) fn send_snapshot(&mut self, to: ServerId) {
-        let sender = self.new_sender();
-        let Some((progress, sender)) = self.leader.progress.get_mut(&to).zip(sender) else { return };
+        let Some(sender) = self.new_sender() else { return };
+        let Some(progress) = self.leader.progress.get_mut(&to) else { return };
         if progress.match_index() < sender.meta.last.index {
             progress.begin_snapshot(sender);
             self.read_chunk(to);
@@ -46,16 +46,14 @@ impl LeaderContext<'_> {
     /// Begins to send the newest snapshot to a follower whose state is wrong. Returns false if a snapshot is
     /// on its way already.
     pub(crate) fn replace_state(&mut self, to: ServerId) -> bool {
-        let sender = self.new_sender();
-        let Some((progress, sender)) = self.leader.progress.get_mut(&to).zip(sender) else {
+        let Some(sender) = self.new_sender() else { return false };
+        let Some(progress) = self.leader.progress.get_mut(&to) else { return false };
+        if progress.sender().is_some() {
             return false;
-        };
-        let begins = progress.sender().is_none();
-        if begins {
-            progress.replace(sender);
-            self.read_chunk(to);
         }
-        begins
+        progress.replace(sender);
+        self.read_chunk(to);
+        true
     }
 
     fn new_sender(&self) -> Option<SnapshotSender> {
@@ -109,7 +107,9 @@ impl LeaderContext<'_> {
                 }
             }
         }
-        late.into_iter().for_each(|to| self.resend_chunks_to(to));
+        for to in late {
+            self.resend_chunks_to(to);
+        }
     }
 
     /// Sends a chunk that storage has read. Without data, a newer snapshot has replaced the one that is being
@@ -177,8 +177,9 @@ impl LeaderContext<'_> {
     /// A newer transfer may have begun meanwhile. What counts is that this log contains the snapshot's last
     /// entry.
     fn finish_snapshot(&mut self, from: ServerId, last: EntryId) {
-        let ours = self.server.log.contains(last);
-        if let Some(progress) = self.leader.progress.get_mut(&from).filter(|_| ours) {
+        if self.server.log.contains(last)
+            && let Some(progress) = self.leader.progress.get_mut(&from)
+        {
             progress.installed(last.index);
         }
         self.advance_commit();

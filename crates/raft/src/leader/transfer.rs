@@ -69,8 +69,10 @@ impl LeaderContext<'_> {
         if self.server.is_change_pending() {
             return Err(TransferRefused::Changing);
         }
-        let voter = |id| id != self.server.id && self.server.log.configuration().is_voter(id);
-        if let Some(to) = to.filter(|to| !voter(*to)) {
+        let is_other_voter = |id| id != self.server.id && self.server.log.configuration().is_voter(id);
+        if let Some(to) = to
+            && !is_other_voter(to)
+        {
             return Err(TransferRefused::NotATarget(to));
         }
         let eligible = self.successors().filter(|other| to.is_none_or(|to| to == other.id));
@@ -143,8 +145,9 @@ impl LeaderContext<'_> {
             self.server.stats.stalled_step_down += 1;
             return true;
         }
-        let best = self.successors().max_by_key(Successor::at_once);
-        if let Some(best) = best.filter(|_| self.leader.transfer.is_none()) {
+        if self.leader.transfer.is_none()
+            && let Some(best) = self.successors().max_by_key(Successor::at_once)
+        {
             self.server.stats.stalled_hand_over += 1;
             self.begin_transfer(best.id, false);
         }
@@ -157,10 +160,9 @@ impl LeaderContext<'_> {
     /// The pause before the next such hand-over holds across terms. Otherwise disks that fill up in turn
     /// would keep moving the leadership.
     pub(super) fn yield_for_room(&mut self) {
-        let server = &mut *self.server;
-        let first = self.leader.first;
-        if server.room || self.now < server.yield_full_at || server.commit_index < first || !self.may_yield()
-        {
+        let is_pausing = self.now < self.server.yield_full_at;
+        let has_committed_no_op = self.server.commit_index >= self.leader.first;
+        if self.server.room || is_pausing || !has_committed_no_op || !self.may_yield() {
             return;
         }
         let roomy = self.successors().filter(|other| other.room && other.durable >= self.server.commit_index);
@@ -185,11 +187,12 @@ impl LeaderContext<'_> {
         }
         let own = self.server.log.configuration().member(self.server.id).map(|m| m.priority);
         let Some(own) = own else { return };
-        let caught_up = self.successors().filter(|other| {
-            let caught_up = other.durable >= self.server.commit_index && other.room;
-            other.priority > own && caught_up && Some(other.id) != self.leader.predecessor
+        let preferred = self.successors().filter(|other| {
+            let is_ready = other.durable >= self.server.commit_index && other.room;
+            let is_predecessor = Some(other.id) == self.leader.predecessor;
+            other.priority > own && is_ready && !is_predecessor
         });
-        let Some(best) = caught_up.max_by_key(Successor::for_long) else { return };
+        let Some(best) = preferred.max_by_key(Successor::for_long) else { return };
         self.leader.yield_at = self.now + longest * PAUSE;
         self.server.stats.priority_hand_over += 1;
         self.begin_transfer(best.id, false);
@@ -199,6 +202,10 @@ impl LeaderContext<'_> {
     pub(crate) fn abdicate(&mut self) -> Option<(ServerId, PeerMessage)> {
         let caught_up = self.successors().filter(|other| other.durable >= self.server.commit_index);
         let best = caught_up.max_by_key(Successor::at_once)?;
-        (!self.leader.has_sent_timeout_now()).then(|| (best.id, self.timeout_now()))
+        if self.leader.has_sent_timeout_now() {
+            // A second candidate would compete with the successor that campaigns already.
+            return None;
+        }
+        Some((best.id, self.timeout_now()))
     }
 }

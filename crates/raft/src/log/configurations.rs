@@ -68,6 +68,7 @@ impl Configurations {
 
     /// Returns the committed configurations behind index `known`, if the log is committed through `commit`.
     pub(super) fn committed(&self, known: Index, commit: Index) -> impl Iterator<Item = &Configuration> {
+        // The first one is committed even if the log does not reach it.
         let committed = move |(at, c): &(usize, &Configuration)| *at == 0 || c.index <= commit;
         let configurations = self.known.iter().enumerate().filter(committed);
         configurations.map(|(_, configuration)| configuration).filter(move |c| c.index > known)
@@ -123,8 +124,10 @@ impl Log {
 
 /// Returns the configuration in an entry.
 pub(super) fn carried(entry: &Entry) -> Option<Configuration> {
-    let payload = (entry.kind == EntryKind::Configuration).then_some(&entry.payload)?;
-    let configuration = codec::from_bytes::<Configuration>(payload).ok()?;
+    if entry.kind != EntryKind::Configuration {
+        return None;
+    }
+    let configuration = codec::from_bytes::<Configuration>(&entry.payload).ok()?;
     Some(Configuration { index: entry.id.index, ..configuration })
 }
 

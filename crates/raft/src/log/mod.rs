@@ -58,7 +58,9 @@ impl Log {
             released: base.index,
             configurations: Configurations::new(configuration),
         };
-        entries.into_iter().for_each(|entry| log.append(entry));
+        for entry in entries {
+            log.append(entry);
+        }
         log
     }
 
@@ -78,8 +80,12 @@ impl Log {
 
     /// Returns the bytes of the entries in memory behind an index.
     pub(crate) fn bytes_behind(&self, index: Index) -> u64 {
+        if index >= self.last.index {
+            return 0;
+        }
+        // An index before the entries in memory has all of them behind it.
         let before = self.stored(index).map_or(self.start, |stored| stored.end);
-        if index >= self.last.index { 0 } else { self.end() - before }
+        self.end() - before
     }
 
     /// Returns the index before the last entries through `through` that are in memory and have at most
@@ -134,7 +140,10 @@ impl Log {
 
     /// Returns entries in memory from `from` through `through`: as many as fit in `bytes`, but at least one.
     pub(crate) fn slice(&self, from: Index, through: Index, bytes: u64) -> Vec<Entry> {
-        let Some(first) = self.stored(from).filter(|_| from <= through) else { return Vec::new() };
+        if from > through {
+            return Vec::new();
+        }
+        let Some(first) = self.stored(from) else { return Vec::new() };
         let limit = (first.end - first.entry.weight()).saturating_add(bytes);
         let fits = |stored: &&StoredEntry| stored.entry.id.index <= through && stored.end <= limit;
         let offset = from.since(self.first_in_memory()) as usize;
@@ -173,7 +182,7 @@ impl Log {
             self.last.index = self.last.index.previous();
         }
         self.terms.retain(|(first, _)| *first <= index);
-        self.last = EntryId::new(self.terms.last().map_or(self.base.term, |run| run.1), self.last.index);
+        self.last.term = self.terms.last().map_or(self.base.term, |(_, term)| *term);
         self.configurations.truncate_after(index);
     }
 
@@ -210,9 +219,9 @@ impl Log {
         let through = through.min(self.first_in_memory().previous());
         let Some(base) = self.id(through).filter(|id| id.index > self.base.index) else { return };
         let run = self.terms.partition_point(|(first, _)| *first <= through);
-        let continues =
-            through < self.last.index && self.terms.get(run).is_none_or(|(first, _)| *first > through.next());
-        if continues {
+        let next_begins_run = self.terms.get(run).is_some_and(|(first, _)| *first <= through.next());
+        if through < self.last.index && !next_begins_run {
+            // The run of `through` goes on behind it, so that run is only shortened.
             self.terms[run - 1].0 = through.next();
             self.terms.drain(..run - 1);
         } else {
@@ -238,6 +247,7 @@ impl Log {
             }
             end = first.previous();
         }
+        // All runs through `index` have later terms, so only the base is left.
         if self.base.term <= id.term { self.base.index } else { self.base.index.previous() }
     }
 }

@@ -32,9 +32,11 @@ impl Server {
         self.record_leaders_last(message.last_index.max(end));
         self.leader_view.fresh = Some((now, message.leader_commit));
         self.make_promise(now, leader, message.round, message.promise_ms);
+        // The leader waits for the answer to a heartbeat or to a new round, so that answer skips the disk.
         let prompt = message.entries.is_empty() || message.round > self.leader_view.answered;
         let prev = message.prev;
         if !self.agrees_at(prev) {
+            // The hint lets the leader skip whole terms, instead of going back entry by entry.
             let below = EntryId::new(prev.term, prev.index.previous());
             let hint = self.log.id(self.log.could_match(below)).unwrap_or(EntryId::ZERO);
             return self.reply_append(leader, AppendOutcome::Mismatch { prev, hint });
@@ -68,9 +70,11 @@ impl Server {
 
     /// Whether this log contains `prev`. Every leader's log contains what is committed here.
     fn agrees_at(&self, prev: EntryId) -> bool {
-        self.log.contains(prev)
-            || (prev.index <= self.commit_index && self.log.term(prev.index).is_none())
-            || prev == EntryId::ZERO
+        if self.log.contains(prev) {
+            return true;
+        }
+        let is_compacted = prev.index <= self.commit_index && self.log.term(prev.index).is_none();
+        is_compacted || prev == EntryId::ZERO
     }
 
     /// Appends new entries. Only an entry that conflicts is removed, with all behind it (§3.5).
@@ -144,6 +148,7 @@ impl Server {
         let round = match outcome {
             AppendOutcome::StaleTerm => Round::ZERO,
             AppendOutcome::Unpromised | AppendOutcome::Mismatch { .. } => self.leader_view.round,
+            // The leader takes an acknowledgement as the promise of its round.
             AppendOutcome::Durable(_) => self.leader_view.promised,
         };
         self.leader_view.answered = self.leader_view.answered.max(round);
@@ -159,11 +164,17 @@ impl Server {
 fn is_well_formed(message: &AppendEntries) -> bool {
     let mut last = message.prev;
     let prev_exists = last.index.0 > 0 && last.term.0 > 0;
-    let mut holds = last == EntryId::ZERO || prev_exists;
+    if last != EntryId::ZERO && !prev_exists {
+        return false;
+    }
     for entry in &message.entries {
-        holds &=
-            last.index.0.checked_add(1) == Some(entry.id.index.0) && entry.id.term >= last.term.max(Term(1));
+        let is_next = last.index.0.checked_add(1) == Some(entry.id.index.0);
+        let has_possible_term = entry.id.term >= last.term.max(Term(1));
+        if !is_next || !has_possible_term {
+            return false;
+        }
         last = entry.id;
     }
-    holds && last.term <= message.term && last.index.0 < u64::MAX && message.time < ClusterTime(u64::MAX)
+    let would_overflow = last.index.0 == u64::MAX || message.time == ClusterTime(u64::MAX);
+    last.term <= message.term && !would_overflow
 }

@@ -14,7 +14,9 @@ impl Server {
     pub(crate) fn configure_reserves(&mut self) {
         let members = self.committed_configuration.members.iter().map(|member| member.id);
         let others: Vec<ServerId> = members.filter(|id| *id != self.id).collect();
-        others.into_iter().for_each(|to| self.send_configure(to));
+        for to in others {
+            self.send_configure(to);
+        }
     }
 
     /// Leader: sends a server the committed configuration, if it is a reserve member.
@@ -42,6 +44,7 @@ impl Raft {
         // The newer of the two ends every change behind it that the log contradicts and that was never
         // committed.
         self.server.log.learn_committed(later(configuration, self.server.committed_configuration.clone()));
+        // A candidate that has lost its vote ends its campaign.
         if !self.server.is_eligible(now) {
             self.follow(now);
         }
@@ -53,5 +56,6 @@ pub(super) fn could_be_configuration(configuration: &Configuration) -> bool {
     let ids = || configuration.members.iter().map(|member| member.id);
     let ascending = ids().zip(ids().skip(1)).all(|(id, next)| id < next);
     let given = ids().all(|id| id.0 < configuration.next_server_id);
-    ascending && given && configuration.voters().next().is_some() && configuration.index.0 < u64::MAX
+    let has_voter = configuration.voters().next().is_some();
+    ascending && given && has_voter && configuration.index.0 < u64::MAX
 }

@@ -71,9 +71,15 @@ impl Server {
         if let Some(held) = &mut held {
             // This also applies during verification: the new sender then gets the reply.
             self.stats.install_taken_over += u64::from(held.from != from);
-            (held.from, held.term, held.stage) = (from, term, ReceiveStage::Gathering);
+            held.from = from;
+            held.term = term;
+            held.stage = ReceiveStage::Gathering;
         }
-        let (next, written, ended) = held.map_or((0, 0, false), |held| (held.next, held.written, held.ended));
+        let (next, written, ended) = match held {
+            Some(held) => (held.next, held.written, held.ended),
+            // A new snapshot begins at offset zero.
+            None => (0, 0, false),
+        };
         if ended {
             return; // The reply follows the verification.
         }
@@ -118,8 +124,9 @@ fn is_well_formed(message: &InstallSnapshot) -> bool {
     let InstallSnapshot { meta, offset, data, done, .. } = message;
     let end = offset.checked_add(data.len() as u64);
     let inside = end.is_some_and(|end| end <= meta.size && (end == meta.size) == *done);
-    let something = *done || !data.is_empty();
-    let real = meta.last.index.0 > 0 && meta.last.index.0 < u64::MAX && meta.last.term.0 > 0;
+    // Only the last chunk may be empty. Any other would be sent again without end.
+    let advances = *done || !data.is_empty();
+    let ends_with_entry = meta.last.index.0 > 0 && meta.last.index.0 < u64::MAX && meta.last.term.0 > 0;
     let ordered = meta.last.term <= message.term && message.time < ClusterTime(u64::MAX);
-    inside && something && real && ordered && could_be_configuration(&meta.configuration)
+    inside && advances && ends_with_entry && ordered && could_be_configuration(&meta.configuration)
 }

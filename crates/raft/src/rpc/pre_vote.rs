@@ -35,6 +35,7 @@ impl Raft {
         for to in quorum::log_holders(self.server.log.configuration()) {
             self.server.send_pre_vote(to);
         }
+        // The own pre-vote may be a quorum.
         self.count_pre_votes(now);
     }
 
@@ -47,9 +48,11 @@ impl Raft {
             server.stats.prevote_refused_sticky += 1;
             server.stats.promise_kept += u64::from(bound);
         }
-        let granted = eligible && !sticky && !server.is_repairing();
-        server.stats.vote_abstained += u64::from(eligible && !sticky && !granted);
+        let deserves_vote = eligible && !sticky;
+        let granted = deserves_vote && !server.is_repairing();
+        server.stats.vote_abstained += u64::from(deserves_vote && !granted);
         if granted {
+            // An own pre-vote right now could split the votes.
             server.timers.postpone_fast(now, &mut server.rng);
         }
         let current = server.hard_state.term;
@@ -64,7 +67,9 @@ impl Raft {
             _ => None,
         };
         if !reply.granted {
-            if let Some(ballot) = ballot.filter(|_| !reply.sticky) {
+            if !reply.sticky
+                && let Some(ballot) = ballot
+            {
                 ballot.refused.insert(from);
             }
             // A refusal also conveys a later term. Otherwise a server that is behind in term could never win.

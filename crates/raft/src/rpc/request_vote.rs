@@ -65,16 +65,20 @@ impl Raft {
             self.adopt_term(now, message.term);
         }
         let server = &mut self.server;
-        let free = server.hard_state.voted_for.is_none_or(|candidate| candidate == from) && !bound;
-        let would = message.term == server.hard_state.term && free && server.is_up_to_date(message.last);
-        let granted = would && !server.is_repairing();
-        server.stats.vote_abstained += u64::from(would && !granted);
+        let same_term = message.term == server.hard_state.term;
+        let vote_is_free = server.hard_state.voted_for.is_none_or(|candidate| candidate == from);
+        let log_is_current = server.is_up_to_date(message.last);
+        let deserves_vote = same_term && vote_is_free && log_is_current && !bound;
+        // A damaged log may have held entries that the candidate lacks, so the comparison proves nothing.
+        let granted = deserves_vote && !server.is_repairing();
+        server.stats.vote_abstained += u64::from(deserves_vote && !granted);
         if granted {
             server.hard_state.voted_for = Some(from);
             server.timers.stop_fast();
             server.restart_election(now);
         }
         let reply = RequestVoteReply { term: server.hard_state.term, asked: message.term, granted };
+        // `send` holds the reply back until the vote is durable.
         server.send(from, PeerMessage::RequestVoteReply(reply));
     }
 
