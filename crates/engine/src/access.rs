@@ -46,6 +46,7 @@ pub(crate) fn authorize(node: &mut Node, id: LinkId, action: Action<'_>) -> Resu
         (Proof::Server(_), _) => Denial::NotAMember,
         (_, Some(name)) if allows(name) => return Ok(()),
         (_, Some(_)) => Denial::Forbidden,
+        // A client with an unknown token does not fall back to the rights of anonymous clients.
         (_, None) if origin.token.is_some() => Denial::UnknownToken,
         (Proof::Plain, None) if allows(ANONYMOUS) => return Ok(()),
         (_, None) => Denial::Anonymous,
@@ -56,7 +57,8 @@ pub(crate) fn authorize(node: &mut Node, id: LinkId, action: Action<'_>) -> Resu
 }
 
 fn allows(node: &Node, client: &str, action: Action<'_>) -> bool {
-    node.rules().is_none_or(|rules| rules.allows(client, action)) || is_superuser(node, client)
+    let Some(rules) = node.rules() else { return true };
+    rules.allows(client, action) || is_superuser(node, client)
 }
 
 fn is_superuser(node: &Node, client: &str) -> bool {
@@ -65,7 +67,9 @@ fn is_superuser(node: &Node, client: &str) -> bool {
 
 /// Returns the rules, unless there are none, or the client of this name may do everything in spite of them.
 pub(crate) fn rules_for<'a>(node: &'a Node, client: &str) -> Option<&'a dyn Access> {
-    node.rules().filter(|_| !client.starts_with(SERVER) && !is_superuser(node, client))
+    let rules = node.rules()?;
+    let is_exempt = client.starts_with(SERVER) || is_superuser(node, client);
+    if is_exempt { None } else { Some(rules) }
 }
 
 /// Returns the name under which rules know the client at a link.
@@ -113,13 +117,13 @@ pub(crate) fn authorize_owner(
     has_key: bool,
 ) -> Result<(), Denial> {
     let name = node.links.link(id).and_then(|link| link.origin.name());
-    let is_own = node.table.principal(client).is_none_or(|owner| {
-        if owner.is_empty() || owner.starts_with('@') {
-            has_key || name.is_none()
-        } else {
-            name == Some(owner)
-        }
-    });
+    let is_own = match node.table.principal(client) {
+        None => true,
+        // The session was opened without a name. `@` begins the name of a host.
+        Some(owner) if owner.is_empty() || owner.starts_with('@') => has_key || name.is_none(),
+        Some(owner) => name == Some(owner),
+    };
+    // Only a manager may use or replace the session of another client.
     authorize(node, id, if is_own { Action::Connect } else { Action::Manage })
 }
 
@@ -180,18 +184,25 @@ pub(crate) fn admits_joiner(
     joining: &NewMember,
 ) -> bool {
     // Only the leader changes the configuration. Other servers may have old rules and ids.
-    let Some(configuration) = node.configuration().filter(|_| node.is_established()) else { return true };
+    if !node.is_established() {
+        return true;
+    }
+    let Some(configuration) = node.configuration() else { return true };
     let added = configuration.member_by_incarnation(joining.incarnation).map(|member| member.id);
     let next = server.or(added).unwrap_or(ServerId(configuration.next_server_id));
     let address = &joining.peer_address;
-    if node.links.link(id).is_none_or(|link| !link.origin.fits(Some(next), Some(address))) {
+    let certificate_fits =
+        node.links.link(id).is_some_and(|link| link.origin.fits(Some(next), Some(address)));
+    if !certificate_fits {
         let detail = format!("the certificate names neither {address} nor the server id {next}");
         refuse_certificate(node, id, &detail);
         return false;
     }
-    let Some(origin) = node.links.link(id).map(|link| &link.origin).filter(|_| server.is_none()) else {
+    if server.is_some() {
+        // A server with an id was admitted when it got that id.
         return true;
-    };
+    }
+    let Some(origin) = node.links.link(id).map(|link| &link.origin) else { return true };
     if let Some(detail) = retirement(node, origin) {
         refuse_certificate(node, id, &detail);
         return false;
@@ -224,6 +235,7 @@ pub(crate) fn deny(node: &mut Node, id: LinkId, denial: Denial) {
     let Some(link) = node.links.link(id) else { return };
     let is_greeting = matches!(link.stage, LinkStage::Greeting);
     let is_sure = matches!(denial, Denial::Limit(_)) || node.is_current();
+    // A client of an earlier version can't decode a denial, or not each of them.
     let is_typed = is_sure && link.feature_level >= ACCESS;
     let is_known = denial != Denial::NotAMember || link.feature_level >= NON_MEMBERS;
     let detail = format!("{denial}{}", if is_sure { "" } else { "; this server may have old rules" });
@@ -239,5 +251,8 @@ pub(crate) fn deny(node: &mut Node, id: LinkId, denial: Denial) {
 
 /// Returns a warning if other machines can reach this server without TLS.
 pub(crate) fn exposure(node: &Node) -> Option<&'static str> {
-    node.options.exposed.then(|| if node.rules().is_some() { UNENCRYPTED } else { OPEN })
+    if !node.options.exposed {
+        return None;
+    }
+    Some(if node.rules().is_some() { UNENCRYPTED } else { OPEN })
 }

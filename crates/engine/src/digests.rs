@@ -1,5 +1,5 @@
-//! Hashes of this server's copies of a program's own resources. A follower sends them to the leader, which
-//! compares them.
+//! Digests of this server's copies of a program's own resources. A follower sends them to the leader, which
+//! looks for a divergence.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ const WAIT: Duration = Duration::from_secs(2);
 
 pub(crate) type DigestMap = BTreeMap<DigestKey, u32>;
 
-/// A server's hashes of its own copies.
+/// A server's digests of its own copies.
 #[derive(Debug, Default)]
 pub(crate) struct OwnDigests {
     pub(crate) own: DigestMap,
@@ -71,12 +71,12 @@ impl OwnDigests {
 
     /// Returns whether hashes are to be sent or compared now. If so, the latest ones are collected.
     pub(crate) fn take_due(&mut self, node: &mut Node) -> bool {
-        let is_due =
-            self.next.take_if(|at| *at <= node.now).is_some() && node.table.levels().of(DIGESTS) != 0;
-        if is_due {
-            self.collect(node);
+        let is_due = self.next.take_if(|at| *at <= node.now).is_some();
+        if !is_due || node.table.levels().of(DIGESTS) == 0 {
+            return false;
         }
-        is_due
+        self.collect(node);
+        true
     }
 
     /// Makes the next report due after a change of role.
@@ -90,12 +90,14 @@ impl OwnDigests {
     pub(crate) fn send_report(&mut self, node: &mut Node) {
         let Some(raft) = &mut node.raft else { return };
         if self.waits_until.take_if(|until| *until <= node.now).is_some() {
+            // The leader no longer asks this server to take its state.
             raft.await_state(false);
         }
         let waits = raft.awaits_state();
         // A leader with an earlier version would close the link.
         let leader = raft.leader().filter(|leader| node.levels.knows(*leader, DIGESTS));
         let link = leader.and_then(|leader| node.peers.outgoing.get(&leader)).copied();
+        // The report is repeated until it has left, and for as long as this server needs another state.
         if link.is_none() || waits || self.wrong {
             self.next = Some(node.now + DIGEST_INTERVAL);
         }

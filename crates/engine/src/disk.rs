@@ -31,7 +31,7 @@ pub(crate) fn report_damage(node: &mut Node) {
     if until.is_some() || !node.disk.damage.is_empty() {
         node.notice(Notice::Damaged { damage: node.disk.damage.clone(), repair_until: until });
     }
-    if let Some(until) = until.filter(|_| sole) {
+    if sole && let Some(until) = until {
         let reach = match until {
             REACH_UNKNOWN => "nobody knows how much".to_owned(),
             until => format!("up to {until}"),
@@ -71,11 +71,12 @@ pub(crate) fn notice(node: &Node) -> Option<String> {
             "the disks of too many members are full: no commands are taken, until there is room".into(),
         );
     }
-    node.disk.full.then(|| {
-        let leads = node.leads();
-        let waits = if leads { "no commands are taken" } else { "this server will not lead if another can" };
-        format!("the disk is full but for what is kept in reserve: {waits}, until there is room")
-    })
+    if !node.disk.full {
+        return None;
+    }
+    let waits =
+        if node.leads() { "no commands are taken" } else { "this server will not lead if another can" };
+    Some(format!("the disk is full but for what is kept in reserve: {waits}, until there is room"))
 }
 
 /// A write of consensus is durable. It may have completed the repair of a damaged log.
@@ -90,10 +91,11 @@ pub(crate) fn on_log_written(node: &mut Node, token: u64) {
 
 /// The disk has room again, or only its reserve is left.
 pub(crate) fn on_room(node: &mut Node, room: bool) {
-    if node.disk.full == room {
-        node.notice(Notice::Full(!room));
+    let is_full = !room;
+    if node.disk.full != is_full {
+        node.notice(Notice::Full(is_full));
     }
-    node.disk.full = !room;
+    node.disk.full = is_full;
     if room {
         node.disk.taken_by_readers = 0;
     }
@@ -133,7 +135,8 @@ pub(crate) fn has_room_for_reader(node: &mut Node, logged: usize) -> bool {
 /// Ends consensus after a failure of the disk. `status` is the last one from before the failure.
 pub(crate) fn on_failed(node: &mut Node, mut status: Status, why: &str) {
     let configuration = node.configuration().cloned();
-    let known = node.leader_address().filter(|_| !node.leads());
+    // Clients must not be sent back to this server.
+    let known = if node.leads() { None } else { node.leader_address() };
     let last_message = node.raft.take().and_then(|raft| raft.abdicate(node.now));
     let next = last_message.as_ref().and_then(|(to, _)| configuration.as_ref()?.member(*to)).cloned();
     if let Some((to, message)) = last_message {

@@ -32,16 +32,23 @@ fn has_default_limits(node: &Node, id: LinkId) -> bool {
 
 /// Returns a limit for the client at a link, if it has one.
 fn limit_of(node: &Node, id: LinkId, limit: Limit) -> Option<u64> {
-    let default = || match limit {
+    if let Some(configured) = node.options.limits.get(&limit) {
+        return Some(*configured);
+    }
+    if !has_default_limits(node, id) {
+        return None;
+    }
+    Some(match limit {
+        // One client must leave connections for the others.
         Limit::Connections => limit.default_value().min(most_links(node) / 2),
         _ => limit.default_value(),
-    };
-    node.options.limits.get(&limit).copied().or_else(|| has_default_limits(node, id).then(default))
+    })
 }
 
 /// Refuses an amount above a limit.
 fn within(node: &mut Node, id: LinkId, limit: Limit, amount: u64) -> Result<(), Limit> {
-    let checked = node.accounts.check(limit, limit_of(node, id, limit).is_some_and(|most| amount > most));
+    let is_exceeded = limit_of(node, id, limit).is_some_and(|most| amount > most);
+    let checked = node.accounts.check(limit, is_exceeded);
     checked.inspect_err(|limit| access::report_denial(node, id, Denial::Limit(*limit)))
 }
 
@@ -103,8 +110,10 @@ fn check_rate(node: &mut Node, id: LinkId, rate: Rate, bytes: usize) -> Result<(
 pub(crate) fn check_session(node: &mut Node, id: LinkId, client: ClientId) -> Result<String, Limit> {
     let account = node.account_of(id);
     let most = limit_of(node, id, Limit::Sessions);
+    // A session that replaces one of the same account adds none.
     let adds = node.table.principal(client) != Some(&*account);
     let more = node.accounts.used(&account).sessions + u64::from(adds);
+    // Counting the sessions of one account looks at all sessions, so it is skipped while they are few.
     if most.is_some_and(|most| node.table.len() as u64 + more > most) {
         within(node, id, Limit::Sessions, node.table.count_of(&account) as u64 + more)?;
     }
@@ -120,9 +129,8 @@ pub(crate) fn check_command(
     session: SessionId,
     body: Option<&Bytes>,
 ) -> Result<Option<Amounts>, Limit> {
-    if node.options.limits.keys().all(|limit| *limit == Limit::AllConnections)
-        && !has_default_limits(node, id)
-    {
+    let has_configured_limits = node.options.limits.keys().any(|limit| *limit != Limit::AllConnections);
+    if !has_configured_limits && !has_default_limits(node, id) {
         return Ok(None);
     }
     let Some(body) = body else {
@@ -138,6 +146,7 @@ pub(crate) fn check_command(
     let mut amounts = Amounts::bytes(bytes);
     let name = access::name_at(node, id);
     if let Some(usage) = node.machine.access().and_then(|access| access.usage(name, session, body)) {
+        // Openings that are logged and not applied yet count too.
         let logged = node.accounts.used(&node.account_of(id));
         if let Some(handles) = usage.handles {
             within(node, id, Limit::Handles, handles + logged.handles + 1)?;

@@ -92,10 +92,13 @@ impl Origin {
     /// Returns whether the other end may be the server with this id and this address. What is not known yet
     /// fits.
     pub(crate) fn fits(&self, server: Option<ServerId>, address: Option<&Address>) -> bool {
-        !self.has_role()
-            || self.server_names().any(|name| match name.parse() {
-                Ok(id) => server.is_none_or(|server| server == ServerId(id)),
-                Err(_) => address.is_none_or(|address| address.as_str().eq_ignore_ascii_case(name)),
-            })
+        if !self.has_role() {
+            // The transport has verified nothing that could contradict the claim.
+            return true;
+        }
+        self.server_names().any(|name| match name.parse() {
+            Ok(id) => server.is_none_or(|server| server == ServerId(id)),
+            Err(_) => address.is_none_or(|address| address.as_str().eq_ignore_ascii_case(name)),
+        })
     }
 }

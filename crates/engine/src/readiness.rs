@@ -49,6 +49,7 @@ impl Lag {
     }
 
     fn follow(&mut self, now: LocalTime, position: LogPosition) {
+        // The goal stays until it is reached, however far the leader moves on.
         let (goal, since) = self.goal.unwrap_or((position.leaders_commit, now));
         let lag = now.since(since);
         if lag > FAR {

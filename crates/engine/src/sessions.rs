@@ -35,7 +35,11 @@ pub(crate) fn find(
 pub(crate) fn may_attach(node: &mut Node, id: LinkId, session: SessionId, info: &SessionInfo) -> bool {
     let allowed = access::authorize_owner(node, id, info.client, true)
         .and_then(|()| access::authorize(node, id, Action::Events(session)));
-    allowed.map_err(|denial| access::deny(node, id, denial)).is_ok()
+    if let Err(denial) = allowed {
+        access::deny(node, id, denial);
+        return false;
+    }
+    true
 }
 
 /// Returns the answer to a client whose link is attached.
@@ -54,8 +58,9 @@ pub(crate) fn is_ahead(node: &Node, id: LinkId) -> bool {
 pub(crate) fn tell_history(node: &mut Node, id: LinkId) {
     let leadership = node.table.leadership();
     let settled_in_ms = millis(settled_in(node));
-    let states = node.links.client(id).is_some_and(|client| client.seen.is_some());
-    if states && (leadership.is_some() || settled_in_ms > 0) {
+    // A client of an earlier version does not send that, and could not decode this frame.
+    let knows_history = node.links.client(id).is_some_and(|client| client.seen.is_some());
+    if knows_history && (leadership.is_some() || settled_in_ms > 0) {
         node.respond(id, ClientResponse::History(History { leadership, settled_in_ms }));
     }
 }

@@ -48,7 +48,9 @@ pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
     }
     status.counters = all_counters(node);
     if let Some(warning) = access::exposure(node) {
-        status.notice += if status.notice.is_empty() { "" } else { "; " };
+        if !status.notice.is_empty() {
+            status.notice += "; ";
+        }
         status.notice += warning;
     }
     status

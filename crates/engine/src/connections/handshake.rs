@@ -30,6 +30,7 @@ impl Connections {
         let Some(link) = node.links.link(id) else { return };
         let dialed = link.dialed.is_some();
         match Frame::decode_first(bytes) {
+            // A client asks whether this server serves without TLS, before it shows its token.
             Ok(Frame::Hello(hello)) if !dialed && hello.is_plain_probe() => node.send(id, &Frame::Pong(0)),
             Ok(Frame::Hello(hello)) => self.on_hello(node, forming, id, hello),
             Ok(Frame::Refusal(refusal)) if dialed => on_refusal(node, forming, id, &refusal),
@@ -71,13 +72,17 @@ impl Connections {
             Err((reason, detail)) => {
                 let removed = reason == RefusalReason::NotAMember && hello.server.is_some();
                 node.stats.removed_refused += u64::from(removed);
-                if let Some(address) = dialed.as_ref().filter(|_| reason == RefusalReason::NotAMember) {
+                if reason == RefusalReason::NotAMember
+                    && let Some(address) = &dialed
+                {
                     // The server there has a directory of this cluster. It is dialled again only if a member
                     // is expected at the address.
                     node.peers.met_member(address, node.now);
                 }
                 node.refuse(id, reason, &detail);
-                if let Some(address) = dialed.filter(|_| reason == RefusalReason::ForeignCluster) {
+                if reason == RefusalReason::ForeignCluster
+                    && let Some(address) = dialed
+                {
                     forming.met_foreign(node, &address);
                 }
             }
@@ -86,6 +91,7 @@ impl Connections {
             }
             Ok(Remote::Client) => admit_client(node, id),
             Ok(Remote::Forming) => {
+                // The end that dialled has sent its handshake already.
                 if dialed.is_none() {
                     node.send(id, &Frame::Hello(identity::hello(node, Role::Peer)));
                 }
@@ -252,9 +258,9 @@ pub(crate) fn on_refusal(node: &mut Node, forming: &mut Forming, id: LinkId, ref
     let dialed = node.links.link(id).and_then(|link| link.dialed.clone());
     if let Some(address) = &dialed {
         node.peers.slow_down(address);
-        if matches!(refusal.reason, RefusalReason::NotAMember | RefusalReason::Version)
-            && node.peers.refused(address, &detail)
-        {
+        let needs_operator = matches!(refusal.reason, RefusalReason::NotAMember | RefusalReason::Version);
+        // Each dial meets the same refusal, so only a new reason is logged.
+        if needs_operator && node.peers.refused(address, &detail) {
             node.notice(Notice::Rejected { address: address.clone(), detail: detail.clone() });
         }
     }

@@ -31,7 +31,9 @@ pub(super) fn classify(node: &Node, hello: &Hello, dialed: Option<&Address>) -> 
     if hello.magic != MAGIC {
         return Err((RefusalReason::Version, "another protocol".into()));
     }
-    if hello.versions.0 > VERSIONS.1 || hello.versions.1 < VERSIONS.0 || hello.versions.0 > hello.versions.1 {
+    let (oldest, newest) = hello.versions;
+    let has_common_version = oldest <= newest && oldest <= VERSIONS.1 && VERSIONS.0 <= newest;
+    if !has_common_version {
         return Err((
             RefusalReason::Version,
             format!("no common version: {:?} here, {:?} there", VERSIONS, hello.versions),
@@ -94,6 +96,7 @@ fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result
         let named = node.configuration().and_then(|c| c.member_by_incarnation(hello.incarnation));
         return match named {
             Some(member) => refused(format!("the data directory {directory} is server {}", member.id)),
+            // Ids are never reused, so this one belonged to a member that was removed.
             None if server.0 < next => refused(format!(
                 "server {server} is no member of configuration {index}: it was removed, and must join with an empty directory to come back; with TLS, also add it with `atomix member add`"
             )),
@@ -103,6 +106,7 @@ fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result
     if belongs_to_another(node, member, hello.incarnation) {
         return refused(format!("the data directory {directory} is not that of server {server}"));
     }
+    // The record may be undone, so its address says nothing about this server.
     if member.incarnation != hello.incarnation {
         return Ok(Remote::Member(server));
     }
@@ -167,10 +171,9 @@ pub(crate) fn check_link(node: &mut Node, id: LinkId) {
 fn is_elsewhere(node: &Node, id: LinkId) -> bool {
     let (Some(link), Some(peer)) = (node.links.link(id), node.links.peer(id)) else { return false };
     let record = node.record(peer.server).filter(|record| record.incarnation == peer.incarnation);
-    let place = record.map(|record| &record.peer_address);
+    let (Some(dialed), Some(record)) = (&link.dialed, record) else { return false };
     let moved_to = node.roster.moved.get(&peer.server);
-    let is_elsewhere = |(dialed, place)| dialed != place && moved_to != Some(dialed);
-    link.dialed.as_ref().zip(place).is_some_and(is_elsewhere)
+    *dialed != record.peer_address && moved_to != Some(dialed)
 }
 
 /// Returns the first digits of an incarnation, enough to recognise it.

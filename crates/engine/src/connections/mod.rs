@@ -39,12 +39,14 @@ impl Connections {
     /// Returns whether the links must be compared with the rules, and notes that they are.
     pub(crate) fn take_new_rules(&mut self, node: &Node) -> bool {
         let Some(rules) = node.machine.access() else { return false };
-        let (version, (applied, _)) = (rules.version(), node.table.applied());
+        let version = rules.version();
+        let (applied, _) = node.table.applied();
         if version == self.compared {
             return self.again_at.take_if(|at| *at <= applied).is_some();
         }
         let last = node.raft.as_ref().map(|raft| raft.last().index);
-        (self.compared, self.again_at) = (version, last.filter(|last| *last > applied));
+        self.compared = version;
+        self.again_at = last.filter(|last| *last > applied);
         true
     }
 }
@@ -58,6 +60,7 @@ pub(crate) fn check_clients(node: &mut Node, awaits_change: impl Fn(LinkId) -> b
     let rules = node.machine.access();
     let mut clients = Vec::new();
     for (id, link) in node.links.iter_mut() {
+        // A token that was revoked loses its name.
         if let Some((token, name)) = &mut link.origin.token {
             name.take_if(|name| rules.and_then(|rules| rules.client_of(token)) != Some(name));
         }

@@ -53,7 +53,9 @@ impl Engine {
                 self.reads.redirect_unconfirmed(node, &reads);
             }
             Asked::RoundConfirmed { term, round } => {
-                self.leader.iter_mut().for_each(|leader| leader.on_round_confirmed(node, term, round));
+                if let Some(leader) = &mut self.leader {
+                    leader.on_round_confirmed(node, term, round);
+                }
             }
             Asked::RoleChanged { role, term, leader } => self.on_role_changed(role, term, leader),
             Asked::Fetch { to, from, through, bytes } => {
@@ -85,7 +87,9 @@ impl Engine {
             {
                 effects.rotate_right(1);
             }
-            effects.into_iter().for_each(|effect| self.on_effect(effect));
+            for effect in effects {
+                self.on_effect(effect);
+            }
         }
         let Some(last) = entries.last().map(|entry| entry.id.index) else { return };
         if let Some(raft) = &mut self.node.raft {
@@ -117,7 +121,9 @@ impl Engine {
     fn follow_rules(&mut self) {
         if self.connections.take_new_rules(&self.node) {
             self.check_clients();
-            self.leader.iter_mut().for_each(|leader| leader.lower_timeouts(&mut self.node));
+            if let Some(leader) = &mut self.leader {
+                leader.lower_timeouts(&mut self.node);
+            }
         }
         self.follow_up();
     }
@@ -136,7 +142,9 @@ impl Engine {
         self.step_down();
         // A new leader needs all hashes, also those that an earlier leader has.
         self.digests.tell_again(self.node.now);
-        self.leader = (role == Role::Leader).then(|| Leader::elected(&mut self.node, term));
+        if role == Role::Leader {
+            self.leader = Some(Leader::elected(&mut self.node, term));
+        }
     }
 
     /// Ends this server's leadership, if it had one.

@@ -45,6 +45,7 @@ impl Engine {
             // Until it is decided which process stays, no frame of this one counts.
             (LinkStage::Contested(_) | LinkStage::Dialing, _) => {}
             (_, Frame::Ping(token)) => node.send(id, &Frame::Pong(token)),
+            // The client has taken the results before the ping, so more of them may leave.
             (LinkStage::Client(_), Frame::Pong(count)) => {
                 node.confirm_results(id, count);
                 self.reads.serve_link(node, self.leader.as_mut(), id);
@@ -92,6 +93,7 @@ impl Engine {
         if let Err(denial) = access::authorize(node, id, access::action_of(&request)) {
             return access::deny(node, id, denial);
         }
+        // Each request of an attached session counts as a contact, not only a keep-alive.
         let mut served = self.leader.as_mut().zip(session);
         if let Some((leader, session)) = &mut served {
             leader.record_contact(node, *session, None);
@@ -112,6 +114,7 @@ impl Engine {
             }
             // Only the leader counts contacts and logs acknowledgements.
             (ClientRequest::KeepAlive(_) | ClientRequest::Acknowledge { .. }, None) => {}
+            // The client sent this before it learned that its session has left the link.
             (ClientRequest::Command(_) | ClientRequest::Close, None) if detached => {}
             (ClientRequest::Query(header, _), _) if detached => {
                 let reason = NotAnswered::Redirect(node.leader_address());
@@ -129,7 +132,9 @@ impl Engine {
             }
             (ClientRequest::Attach(attach), _) => self.attach(id, attach),
             (ClientRequest::Seen(seen), _) => {
-                node.links.client_mut(id).into_iter().for_each(|client| client.seen = Some(seen))
+                if let Some(client) = node.links.client_mut(id) {
+                    client.seen = Some(seen);
+                }
             }
             (ClientRequest::Manage(manage), _) => self.members.on_manage(node, id, manage),
             (ClientRequest::Backup(request), _) => {
@@ -147,10 +152,15 @@ impl Engine {
 
     pub(super) fn attach(&mut self, id: LinkId, attach: Attach) {
         let node = &mut self.node;
-        match self.leader.as_mut().filter(|_| node.is_established()) {
-            Some(_) if sessions::is_ahead(node, id) => self.reads.confirm_before_attaching(node, id, attach),
-            Some(leader) => leader.attach(node, id, &attach),
-            None => park_or_redirect(node, id, ClientRequest::Attach(attach)),
+        match &mut self.leader {
+            Some(leader) if node.is_established() => {
+                if sessions::is_ahead(node, id) {
+                    self.reads.confirm_before_attaching(node, id, attach);
+                } else {
+                    leader.attach(node, id, &attach);
+                }
+            }
+            _ => park_or_redirect(node, id, ClientRequest::Attach(attach)),
         }
     }
 
@@ -195,7 +205,9 @@ impl Engine {
             self.connections.forget(&mut self.node, id, &stage);
             let LinkStage::Client(client) = stage else { continue };
             self.members.forget(id);
-            if let Some((leader, session)) = self.leader.as_mut().zip(client.session) {
+            if let Some(leader) = &mut self.leader
+                && let Some(session) = client.session
+            {
                 leader.detach(id, session);
             }
             if client.reads > 0 {

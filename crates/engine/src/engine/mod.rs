@@ -57,19 +57,18 @@ impl Engine {
         }
         let snapshots = Snapshots::new(recovered.snapshot.as_ref().map(|(meta, _)| meta.clone()));
         let digests = OwnDigests::new(node.stats.restored_index, None);
-        let (connections, members, reads, driver_counters) = Default::default();
         let mut forming = Forming::default();
         forming.start(&mut node, recovered);
         Ok(Engine {
             node,
-            connections,
+            connections: Connections::default(),
             forming,
-            members,
+            members: Members::default(),
             leader: None,
-            reads,
+            reads: Reads::default(),
             snapshots,
             digests,
-            driver_counters,
+            driver_counters: Vec::new(),
         })
     }
 
@@ -126,6 +125,7 @@ impl Engine {
             Input::Room(room) => {
                 disk::on_room(node, room);
                 if !room {
+                    // Only a shorter log makes room.
                     snapshots::compact(node);
                     self.snapshots.begin(node, self.leader.as_mut());
                 }
@@ -149,6 +149,9 @@ impl Engine {
     #[must_use]
     pub fn next_deadline(&self) -> Option<LocalTime> {
         let node = &self.node;
+        if node.stopped {
+            return None;
+        }
         let deadlines = [
             node.raft.as_ref().and_then(atomix_raft::Raft::next_deadline),
             node.links.next_deadline(),
@@ -159,7 +162,7 @@ impl Engine {
             self.reads.next_deadline(),
             self.digests.next,
         ];
-        deadlines.into_iter().flatten().min().filter(|_| !node.stopped)
+        deadlines.into_iter().flatten().min()
     }
 
     /// Does what is due by now. Consensus has its own timers.

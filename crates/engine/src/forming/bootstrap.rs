@@ -24,7 +24,9 @@ impl Forming {
     pub(crate) fn start(&mut self, node: &mut Node, mut recovered: Recovered) {
         self.restored_at = restored::index_of(&recovered);
         let of_snapshot = recovered.snapshot.as_mut().map(|(meta, _)| &mut meta.configuration);
-        recovered.configuration.iter_mut().chain(of_snapshot).for_each(|known| fill_in(node, known));
+        for known in recovered.configuration.iter_mut().chain(of_snapshot) {
+            fill_in(node, known);
+        }
         let snapshot = recovered.snapshot.as_ref().map(|(meta, _)| meta);
         let of_snapshot = snapshot.map(|meta| &meta.configuration);
         let configuration =
@@ -43,10 +45,9 @@ impl Forming {
             (identity, Some(configuration)) => {
                 let non_member = match node.own_record(&configuration) {
                     Some(_) if identity.is_some() => {
-                        node.stats.recovered_index = recovered.entries.last().map_or_else(
-                            || snapshot.map_or_else(Default::default, |meta| meta.last.index),
-                            |entry| entry.id.index,
-                        );
+                        let last_entry = recovered.entries.last().map(|entry| entry.id);
+                        let last = last_entry.or(snapshot.map(|meta| meta.last));
+                        node.stats.recovered_index = last.map_or(Index::ZERO, |last| last.index);
                         node.membership = Membership::Member { recovered: true };
                         let interrupted = joining::was_interrupted(node, &recovered);
                         become_member(node, configuration, recovered);
@@ -191,7 +192,7 @@ impl Forming {
         node.membership = Membership::Member { recovered: false };
         become_member(node, configuration, Recovered::default());
         // A new cluster has no leader to wait for. The pre-vote reaches each member when its link opens.
-        if let Some(raft) = node.raft.as_mut().filter(|_| formed_here) {
+        if formed_here && let Some(raft) = &mut node.raft {
             raft.campaign_at(node.now);
         }
         self.next_join = node.joins().then_some(node.now);
@@ -225,6 +226,7 @@ pub(crate) fn send_messages(node: &mut Node, id: LinkId) {
     let (Some(address), LinkStage::Forming(hello)) = (link.dialed.clone(), &link.stage) else { return };
     let (message, join) = match (&node.membership, &node.roster.committed) {
         (Membership::Empty { outside_of }, _) => {
+            // Only the cluster that this server has chosen gets a join request.
             let joins = node.joins() && hello.cluster.is_some() && hello.cluster == *outside_of;
             let join = joins.then(|| BootstrapMessage::Join(node.join_request()));
             (Some(BootstrapMessage::Probe { address }), join)
@@ -233,7 +235,9 @@ pub(crate) fn send_messages(node: &mut Node, id: LinkId) {
         // would keep it for ever.
         (Membership::Member { .. }, Some(configuration)) => {
             let meant = configuration.member_by_incarnation(hello.incarnation).is_some();
-            let form = (hello.cluster.is_none() && meant && configuration.outgoing_voters.is_none())
+            let is_empty = hello.cluster.is_none();
+            let is_joint = configuration.outgoing_voters.is_some();
+            let form = (is_empty && meant && !is_joint)
                 .then(|| BootstrapMessage::Form { configuration: configuration.clone() });
             let recovered = matches!(node.membership, Membership::Member { recovered: true });
             let initial = configuration.index == Index::ZERO;
@@ -271,12 +275,14 @@ fn consider_forming(node: &mut Node) {
         return;
     }
     let list = listed(node);
-    if list.is_empty() || list.len() > limits::VOTERS || list.iter().min() != Some(&node.options.address) {
+    let has_lowest_address = list.iter().min() == Some(&node.options.address);
+    if !has_lowest_address || list.len() > limits::VOTERS {
         return;
     }
     let incarnations: Option<Vec<Incarnation>> =
         list.iter().map(|address| known_empty(node, address)).collect();
     let Some(incarnations) = incarnations else { return };
+    // Two addresses lead to one data directory, which must not get two votes.
     if incarnations.iter().collect::<BTreeSet<_>>().len() < list.len() {
         return;
     }
@@ -350,6 +356,7 @@ fn become_member(node: &mut Node, configuration: Configuration, recovered: Recov
     };
     let config = node.options.raft.clone();
     let mut raft = atomix_raft::Raft::new(config, server, recovered, node.options.seed, node.now);
+    // The random number tells this leadership from one at the same index in another history.
     raft.set_no_op(Bytes::copy_from_slice(&node.options.boot_nonce.0.to_le_bytes()));
     node.raft = Some(raft);
     node.consensus(atomix_raft::Input::Room(!node.disk.full));
@@ -363,8 +370,9 @@ fn compare_list(node: &mut Node) {
     let Some(configuration) = node.configuration() else { return };
     let members: BTreeSet<&Address> = configuration.members.iter().map(|m| &m.peer_address).collect();
     let listed: BTreeSet<&Address> = node.options.bootstrap.iter().collect();
-    let elsewhere = node.joins() && !node.options.join.iter().any(|address| members.contains(address));
-    if elsewhere || (!listed.is_empty() && listed != members) {
+    let joins_elsewhere = node.joins() && !node.options.join.iter().any(|address| members.contains(address));
+    let lists_others = !listed.is_empty() && listed != members;
+    if joins_elsewhere || lists_others {
         node.notice(Notice::BootstrapDiffers);
     }
 }

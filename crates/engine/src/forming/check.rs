@@ -50,7 +50,11 @@ impl Forming {
         }
         self.check_until = None;
         self.stop_if_misplaced(node);
-        if let Some(raft) = node.raft.as_mut().filter(|raft| alone && raft.leader().is_none()) {
+        // The check has delayed the election of a server that needs no other vote.
+        if alone
+            && let Some(raft) = &mut node.raft
+            && raft.leader().is_none()
+        {
             raft.campaign_at(node.now);
         }
     }
@@ -59,7 +63,9 @@ impl Forming {
     /// anywhere, which shows nothing.
     pub(crate) fn confirm_cluster(&mut self, node: &Node) {
         let is_led = node.raft.as_ref().is_some_and(|raft| raft.leader().is_some());
-        self.is_confirmed |= is_led && (!node.is_majority_alone() || node.peers.have_met_own());
+        if is_led && (!node.is_majority_alone() || node.peers.have_met_own()) {
+            self.is_confirmed = true;
+        }
     }
 
     /// The server at an address belongs to another cluster.

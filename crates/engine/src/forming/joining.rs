@@ -36,11 +36,8 @@ impl Forming {
 
     /// Sends a join request again, until this member has had the role that it wants.
     pub(crate) fn repeat_join(&mut self, node: &mut Node) {
-        if self.next_join.is_none_or(|at| at > node.now) {
-            return;
-        }
-        self.next_join = None;
-        if !lacks_wanted_role(node) {
+        let is_due = self.next_join.take_if(|at| *at <= node.now).is_some();
+        if !is_due || !lacks_wanted_role(node) {
             return;
         }
         self.next_join = Some(node.now + REPEAT);
@@ -92,19 +89,19 @@ pub(crate) fn was_interrupted(node: &Node, recovered: &Recovered) -> bool {
     let forgotten = recovered.snapshot.as_ref().map(|(meta, _)| &meta.configuration);
     let entries = recovered.entries.iter().filter(|entry| entry.kind == EntryKind::Configuration);
     let mut logged = entries.filter_map(|entry| codec::from_bytes::<Configuration>(&entry.payload).ok());
+    let is_damaged = recovered.repair_until.is_some() || !recovered.damage.is_empty();
+    let snapshot_names_this = forgotten.is_some_and(|configuration| node.own_record(configuration).is_some());
     node.joins()
-        && recovered.repair_until.is_none()
-        && recovered.damage.is_empty()
-        && forgotten.is_none_or(|configuration| node.own_record(configuration).is_none())
+        && !is_damaged
+        && !snapshot_names_this
         && recovered.configuration.as_ref().is_some_and(below)
         && logged.all(|configuration| below(&configuration))
 }
 
 /// Returns whether this member was started to join, and has a lower role than it wants.
 pub(crate) fn lacks_wanted_role(node: &Node) -> bool {
-    let own = node.raft.as_ref().map(atomix_raft::Raft::server);
-    let record = own.zip(node.roster.committed.as_ref()).and_then(|(own, c)| c.member(own));
-    let below = record.is_some_and(|record| wants_more_than(node, record.kind));
+    let (Some(raft), Some(committed)) = (&node.raft, &node.roster.committed) else { return false };
+    let below = committed.member(raft.server()).is_some_and(|record| wants_more_than(node, record.kind));
     below && node.joins() && matches!(node.membership, Membership::Member { .. })
 }
 

@@ -46,9 +46,9 @@ impl Forming {
 
     /// Starts the first election if all listed servers are connected and empty. Reports a long wait once.
     pub(super) fn lead_if_listed_are_empty(&mut self, node: &mut Node) {
-        if node.options.shared_addresses.is_empty()
-            && node.peers.not_connected(&node.options).next().is_none()
-        {
+        // One answer at a shared address says nothing about the other servers there.
+        let has_shared_address = !node.options.shared_addresses.is_empty();
+        if !has_shared_address && node.peers.not_connected(&node.options).next().is_none() {
             self.awaits_listed = false;
             self.check_until = None;
             if let Some(raft) = &mut node.raft {

@@ -25,12 +25,14 @@ impl Leader {
         if let Some(session) = node.table.opened_by(client, attempt) {
             return self.finish_opening(node, id, attempt, session, key);
         }
+        // The entry is in the log already. Its answer goes to the client's latest link.
         if let Some(waiting) = self.opening.get_mut(&(client, attempt)) {
             *waiting = (id, key);
             return;
         }
         // The owner of the client id is not known while another opening with it is in the log.
-        if node.rules().is_some() && self.opening.range((client, 0)..=(client, u64::MAX)).next().is_some() {
+        let is_opening = self.opening.range((client, 0)..=(client, u64::MAX)).next().is_some();
+        if is_opening && node.rules().is_some() {
             return node.park(id, ClientRequest::Open(open));
         }
         if !disk::has_room_for_reader(node, 0) {
@@ -82,7 +84,10 @@ impl Leader {
         key: SessionKey,
     ) {
         // If the client has disconnected, it repeats its request, or the session expires.
-        let (Some(info), Some(_)) = (node.table.session(session), node.links.client_mut(id)) else { return };
+        if node.links.client(id).is_none() {
+            return;
+        }
+        let Some(info) = node.table.session(session) else { return };
         if info.key != key {
             return node.turn_away(id, "that attempt opened a session with another key");
         }
@@ -98,7 +103,9 @@ impl Leader {
     /// Attaches a link to the session that its client has opened before.
     pub(crate) fn attach(&mut self, node: &mut Node, id: LinkId, attach: &Attach) {
         let session = attach.session;
-        if node.table.applied().0.0 < session.0 {
+        // A session's id is the index of the entry that opened it.
+        let (applied, _) = node.table.applied();
+        if applied < Index(session.0) {
             // A later leader opened the session, and this one does not know of that leader yet. An unknown
             // session has not ended.
             return node.respond(id, ClientResponse::NotLeader { leader: None, term: self.term });
@@ -126,7 +133,9 @@ impl Leader {
         let attachment = self.attachments.entry(session).or_default();
         attachment.logged = attachment.logged.max(info.last_sequence);
         attachment.since_gap = None;
-        if let Some(before) = attachment.link.replace(id).filter(|before| *before != id) {
+        if let Some(before) = attachment.link.replace(id)
+            && before != id
+        {
             node.stats.links_replaced += 1;
             node.close(before);
         }
@@ -134,16 +143,20 @@ impl Leader {
 
     /// Notes that a link no longer carries a session.
     pub(crate) fn detach(&mut self, id: LinkId, session: SessionId) {
-        let attachment = self.attachments.get_mut(&session);
-        if attachment.and_then(|attachment| attachment.link.take_if(|link| *link == id)).is_some() {
+        let Some(attachment) = self.attachments.get_mut(&session) else { return };
+        // A later link may carry the session by now.
+        if attachment.link == Some(id) {
+            attachment.link = None;
             self.deliveries.detached(session);
         }
     }
 
     /// Logs the end of a session, as its client requests.
     pub(crate) fn close_session(&mut self, node: &mut Node, id: LinkId, session: SessionId) {
-        let attachment = self.attachments.get_mut(&session);
-        let Some(attachment) = attachment.filter(|attachment| !attachment.closing) else { return };
+        let Some(attachment) = self.attachments.get_mut(&session) else { return };
+        if attachment.closing {
+            return;
+        }
         match node.propose(SessionEntry::Close(Close { session }).encode(), None) {
             Ok(_) => attachment.closing = true,
             Err(Refused::NotLeader { .. }) => node.respond(id, node.not_leader()),

@@ -50,7 +50,10 @@ impl Leader {
         body: Option<&Bytes>,
         payload: Bytes,
     ) {
-        if body.is_some_and(|body| self.lower_timeout_for(node, id, header.session, body)) {
+        if let Some(body) = body
+            && self.lower_timeout_for(node, id, header.session, body)
+        {
+            // The link is closed, and the client sends the command again on the next one.
             return;
         }
         let Some(attachment) = self.attachments.get_mut(&header.session) else { return };
@@ -63,7 +66,9 @@ impl Leader {
         if sequence > expected {
             // One answer for each attempt of the client. The commands that follow the gap would only repeat
             // it.
-            if attachment.since_gap.replace(sequence).is_none_or(|newest| sequence <= newest) {
+            let newest = attachment.since_gap.replace(sequence);
+            let begins_attempt = newest.is_none_or(|newest| sequence <= newest);
+            if begins_attempt {
                 node.stats.gaps += 1;
                 node.respond(id, ClientResponse::Gap { expected });
             }
@@ -72,19 +77,29 @@ impl Leader {
         attachment.since_gap = None;
         let replacement = body.and_then(|body| confined(node, id, body));
         let is_confined = replacement.is_some();
-        let payload = replacement.map_or(payload, |body| SessionEntry::Command(header, body).encode());
+        let payload = match replacement {
+            Some(body) => SessionEntry::Command(header, body).encode(),
+            None => payload,
+        };
         let reason = match admit_command(node, id, header, body) {
             Err(reason) => reason,
             Ok(amounts) => match node.propose(payload, None) {
                 Ok(index) => {
                     attachment.logged = sequence;
-                    attachment.confined.extend(is_confined.then_some(sequence));
-                    return amounts.into_iter().for_each(|amounts| self.charge(node, id, index, amounts));
+                    if is_confined {
+                        attachment.confined.insert(sequence);
+                    }
+                    if let Some(amounts) = amounts {
+                        self.charge(node, id, index, amounts);
+                    }
+                    return;
                 }
                 // All links are about to learn of the new role.
                 Err(Refused::NotLeader { .. } | Refused::StaleTerm) => return,
                 Err(Refused::HandingOver) => {
-                    (self.dropped, attachment.dropped) = (true, true);
+                    // The client sends the command to the next leader, or again after `resume_commands`.
+                    self.dropped = true;
+                    attachment.dropped = true;
                     return;
                 }
                 Err(_) => NotLogged::Busy,
@@ -124,7 +139,8 @@ impl Leader {
     }
 
     /// Counts a retry that is answered with the reply of the entry at `index`.
-    fn count_retry(&self, Node { stats, .. }: &mut Node, index: Index) {
+    fn count_retry(&self, node: &mut Node, index: Index) {
+        let stats = &mut node.stats;
         stats.answered_from_table += 1;
         stats.retries_after_failover += u64::from(index < self.since);
         stats.retries_after_restart += u64::from(index <= stats.recovered_index);
@@ -148,11 +164,13 @@ impl Leader {
     pub(crate) fn resume_commands(&mut self, node: &mut Node) {
         let has_failed =
             node.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader && !raft.is_handing_over());
-        if !has_failed || !core::mem::take(&mut self.dropped) {
+        if !has_failed || !self.dropped {
             return;
         }
+        self.dropped = false;
         for attachment in self.attachments.values_mut().filter(|attachment| attachment.dropped) {
-            (attachment.dropped, attachment.since_gap) = (false, None);
+            attachment.dropped = false;
+            attachment.since_gap = None;
             if let Some(id) = attachment.link {
                 node.stats.resumed_after_hand_over += 1;
                 node.respond(id, ClientResponse::Gap { expected: attachment.logged.next() });
@@ -185,18 +203,24 @@ fn admit_command(
         if !node.machine.admits(header.session, body) {
             return Err(NotLogged::Malformed);
         }
-        lacks_level(node, body).map_or(Ok(()), Err)?;
+        if let Some(reason) = lacks_level(node, body) {
+            return Err(reason);
+        }
         if !has_room_for(node, body) {
             node.stats.full_refused += 1;
             return Err(NotLogged::Full);
         }
     }
+    // The table keeps one window of replies, and would not apply a command beyond it.
     if header.sequence.since(header.lowest_unanswered) >= node.options.window {
         return Err(NotLogged::Busy);
     }
-    let limited = limits::check_command(node, id, header.session, body);
-    limited
-        .map_err(|limit| if node.links.knows_access(id) { NotLogged::Limit(limit) } else { NotLogged::Busy })
+    match limits::check_command(node, id, header.session, body) {
+        Ok(amounts) => Ok(amounts),
+        Err(limit) if node.links.knows_access(id) => Err(NotLogged::Limit(limit)),
+        // A client of an earlier version can't decode a named limit.
+        Err(_) => Err(NotLogged::Busy),
+    }
 }
 
 /// Returns whether the disk has room to log a command.

@@ -1,5 +1,4 @@
-//! The hashes that followers have sent of their copies of a program's own resources, and the decision that
-//! follows from them.
+//! Finds a divergence in the digests that followers have sent, and chooses its remedy.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,12 +76,16 @@ impl DivergenceDetector {
     /// or program, the earlier ones are void.
     pub(crate) fn hear(&mut self, from: ServerId, link: LinkId, report: DigestReport) {
         let DigestReport { program, since, through, waits, wrong, traces } = report;
-        let before = self.others.remove(&from);
-        let before = before.filter(|follower| (follower.program, follower.since) == (program, since));
-        let diverged = before.as_ref().is_some_and(|follower| follower.diverged);
-        let fresh = || FollowerDigests { link, program, since, diverged, ..FollowerDigests::default() };
-        let mut follower = before.filter(|follower| follower.link == link).unwrap_or_else(fresh);
-        (follower.through, follower.waits) = (through, waits);
+        let same_state =
+            self.others.remove(&from).filter(|known| known.program == program && known.since == since);
+        // A new link does not make a wrong state right.
+        let diverged = same_state.as_ref().is_some_and(|known| known.diverged);
+        let mut follower = match same_state {
+            Some(known) if known.link == link => known,
+            _ => FollowerDigests { link, program, since, diverged, ..FollowerDigests::default() },
+        };
+        follower.through = through;
+        follower.waits = waits;
         follower.diverged |= wrong;
         follower.new.extend(traces.iter().map(|(key, _)| *key));
         follower.traces.extend(traces);
@@ -102,8 +105,9 @@ impl DivergenceDetector {
         voters: &[ServerId],
     ) -> Option<Divergence> {
         let is_compared = |follower: &FollowerDigests| follower.program == program && !follower.diverged;
-        let compared = self.others.values_mut().filter(|follower| is_compared(follower));
-        compared.for_each(|follower| follower.compare(hashes, applied));
+        for follower in self.others.values_mut().filter(|follower| is_compared(follower)) {
+            follower.compare(hashes, applied);
+        }
         let differing = self.others.values().filter(|follower| is_compared(follower));
         let keys: BTreeSet<DigestKey> =
             differing.flat_map(|follower| follower.differ.iter().take(LOOKS)).copied().collect();
@@ -111,7 +115,8 @@ impl DivergenceDetector {
             self.found = None;
             return None;
         }
-        let is_late = now.since(*self.found.get_or_insert(now)) >= REPORT_TIMEOUT;
+        let found = *self.found.get_or_insert(now);
+        let is_late = now.since(found) >= REPORT_TIMEOUT;
         let remedy = |key: &DigestKey| Some((*key, self.remedy(hashes, key, program, own, voters, is_late)?));
         let decided: Vec<(DigestKey, Remedy)> = keys.iter().filter_map(remedy).collect();
         // A leader with a wrong copy would spread it with its state. So it transfers leadership before any
@@ -195,7 +200,9 @@ impl DivergenceDetector {
             Some(majority) => Some(Remedy::TransferLeadership(majority)),
             // Some servers run another program during an upgrade. The decision waits until they run this one.
             None if is_upgrade => None,
-            None => (known == voters.len() || is_late).then(|| Remedy::Stop(self.differing(key))),
+            None if known == voters.len() || is_late => Some(Remedy::Stop(self.differing(key))),
+            // The missing digests may still form a majority.
+            None => None,
         }
     }
 

@@ -25,7 +25,9 @@ impl Leader {
     /// Notes that a frame came from a session. `contact` is the client's number for it, if it wants a
     /// confirmation.
     pub(crate) fn record_contact(&mut self, node: &Node, session: SessionId, contact: Option<u64>) {
-        if let Some(raft) = node.raft.as_ref().filter(|_| node.is_established()) {
+        if node.is_established()
+            && let Some(raft) = &node.raft
+        {
             self.liveness.contact(node.now, session, contact, raft.round());
         }
     }
@@ -48,14 +50,21 @@ impl Leader {
         if self.duties.retry_at.is_some_and(|at| at > node.now) {
             return;
         }
-        let refused = self.expire_silent(node).is_err()
-            || self.raise_levels(node).is_err()
-            || self.give_up_overflowing(node).is_err()
-            || self.give_up_readers(node).is_err()
-            || self.log_stops(node).is_err()
-            || self.fold_if_wanted(node).is_err()
-            || self.log_time(node).is_err();
-        self.duties.retry_at = refused.then(|| node.now + node.options.raft.heartbeat);
+        self.duties.retry_at = match self.propose_due(node) {
+            Ok(()) => None,
+            Err(_) => Some(node.now + node.options.raft.heartbeat),
+        };
+    }
+
+    /// Proposes the entries that are due, until the log refuses one.
+    fn propose_due(&mut self, node: &mut Node) -> Result<(), Refused> {
+        self.expire_silent(node)?;
+        self.raise_levels(node)?;
+        self.give_up_overflowing(node)?;
+        self.give_up_readers(node)?;
+        self.log_stops(node)?;
+        self.fold_if_wanted(node)?;
+        self.log_time(node)
     }
 
     /// Logs the expiry of silent sessions. Only the committed entry ends a session, and only if it was logged
@@ -72,8 +81,8 @@ impl Leader {
     fn log_time(&mut self, node: &mut Node) -> Result<(), Refused> {
         let is_due = self.next_time_entry(node).is_some_and(|at| at <= node.now) || node.table.is_cleaning();
         if is_due && self.duties.time_entry.is_none() && node.is_established() {
-            let is_behind =
-                node.table.next_deadline().is_some_and(|deadline| deadline <= node.table.applied().1);
+            let (_, applied_time) = node.table.applied();
+            let is_behind = node.table.next_deadline().is_some_and(|deadline| deadline <= applied_time);
             for _ in 0..self.duties.pace.next_round(is_behind) {
                 self.duties.time_entry = Some(self.propose_in_term(node, &SessionEntry::Time)?);
                 node.stats.time_entries += 1;
@@ -86,14 +95,17 @@ impl Leader {
     fn next_time_entry(&self, node: &Node) -> Option<LocalTime> {
         let deadline = node.table.next_deadline()?;
         let raft = node.raft.as_ref()?;
+        if self.duties.time_entry.is_some() || !node.is_established() {
+            return None;
+        }
         let left = Duration::from_millis(deadline.0.saturating_sub(raft.cluster_time(node.now).0));
-        let at = (node.now + left).min(self.duties.last_entry + TIME_ENTRY_EVERY);
-        (self.duties.time_entry.is_none() && node.is_established()).then_some(at)
+        Some((node.now + left).min(self.duties.last_entry + TIME_ENTRY_EVERY))
     }
 
     /// Returns the earliest time at which [`Leader::lead`] will have something to do.
     pub(crate) fn next_deadline(&self, node: &Node) -> Option<LocalTime> {
         let earliest = self.liveness.next_deadline().into_iter().chain(self.next_time_entry(node)).min();
+        // After a refusal, nothing is proposed before the next attempt.
         earliest.max(self.duties.retry_at)
     }
 }

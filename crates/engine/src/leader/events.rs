@@ -47,7 +47,8 @@ impl Leader {
         let Some(attachment) = self.attachments.get_mut(&session) else { return };
         let is_confined = attachment.confined.remove(&header.sequence);
         let Some(id) = attachment.link else { return };
-        if !is_confined || !node.machine.access().is_some_and(|access| access.is_refusal(&body)) {
+        let is_refused = is_confined && node.machine.access().is_some_and(|access| access.is_refusal(&body));
+        if !is_refused {
             let body = ReplyTooLarge::limit(body, node.options.reply_bytes);
             return node.send_reply(id, header, body);
         }
@@ -114,9 +115,8 @@ impl Leader {
     fn on_acknowledged(&mut self, node: &mut Node, session: SessionId, event: Index, before: Option<Index>) {
         self.release(node, session, event);
         // The contacts of a session do not count while atomic events wait for its acknowledgement.
-        if node.table.session(session).is_some_and(|info| !info.given_up)
-            && !self.duties.giving_up.contains(&session)
-        {
+        let takes_events = node.table.session(session).is_some_and(|info| !info.given_up);
+        if takes_events && !self.duties.giving_up.contains(&session) {
             let after = self.deliveries.first_atomic(&node.table, session);
             if after.is_none() || after != before {
                 self.liveness.count_again(node.now, session);
@@ -136,6 +136,7 @@ impl Leader {
             self.await_readers(node);
         }
         self.push_events(node, session, Index::ZERO);
+        // Timers must not publish events faster than this client takes them.
         if self.duties.time_entry.is_some() {
             let unacknowledged = node.table.backlog(session, self.deliveries.last_acknowledged(session));
             self.duties.pace.note_outbox(unacknowledged.bytes);

@@ -42,7 +42,10 @@ impl HeldReplies {
                     self.by_session.entry(session).or_default().insert(index);
                     held.waits_for += 1;
                 }
-                (held.waits_for > 0).then(|| place.insert(held))
+                if held.waits_for == 0 {
+                    return None;
+                }
+                Some(place.insert(held))
             }
         }
     }
@@ -64,11 +67,10 @@ impl HeldReplies {
         }
         let mut ready = Vec::new();
         for index in released {
-            if let Some(held) = self.by_index.get_mut(&index) {
-                held.waits_for -= 1;
-                if held.waits_for == 0 {
-                    ready.extend(self.by_index.remove(&index));
-                }
+            let Entry::Occupied(mut held) = self.by_index.entry(index) else { continue };
+            held.get_mut().waits_for -= 1;
+            if held.get().waits_for == 0 {
+                ready.push(held.remove());
             }
         }
         ready

@@ -14,8 +14,10 @@ impl Leader {
     /// Logs the levels that all members with a state have by now. Each leader compares them again in its own
     /// term.
     pub(super) fn raise_levels(&mut self, node: &mut Node) -> Result<(), Refused> {
-        let is_stale = self.duties.levels_compared != Some(node.levels.changes);
-        let Some(raft) = node.raft.as_ref().filter(|_| is_stale) else { return Ok(()) };
+        if self.duties.levels_compared == Some(node.levels.changes) {
+            return Ok(());
+        }
+        let Some(raft) = &node.raft else { return Ok(()) };
         let term = self.term;
         let own = raft.server();
         let members = &raft.configuration().members;
@@ -51,7 +53,9 @@ impl Leader {
             self.propose_in_term(node, &SessionEntry::RaiseLevel(raise))?;
         }
         self.duties.levels_compared = Some(node.levels.changes);
-        doubtful.into_iter().for_each(|link| node.challenge(link));
+        for link in doubtful {
+            node.challenge(link);
+        }
         Ok(())
     }
 }

@@ -111,6 +111,7 @@ impl Leader {
     pub(crate) fn elected(node: &mut Node, term: Term) -> Self {
         node.leads_in = Some(term);
         let mut liveness = Liveness::new(node.options.raft.heartbeat);
+        // The new leader does not know when each client was last heard, so all get a full timeout.
         liveness.elected(node.now, &mut node.table.sessions());
         for session in node.table.withheld() {
             liveness.withhold(node.now, session);
@@ -137,6 +138,7 @@ impl Leader {
     /// queries of a link.
     pub(crate) fn step_down(mut self, node: &mut Node, mut redirect_reads: impl FnMut(&mut Node, LinkId)) {
         node.leads_in = None;
+        // The charges end with the leadership, whether or not their entries are committed.
         self.applied(node, Index(u64::MAX));
         let mut waited = !self.opening.is_empty() || !self.held.is_empty();
         let response = node.not_leader();

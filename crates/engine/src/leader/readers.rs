@@ -130,17 +130,20 @@ impl Leader {
     /// Notes that writers may wait for the events of the entry that was just applied.
     pub(super) fn await_readers(&mut self, node: &Node) {
         let (index, _) = node.table.applied();
-        if self.awaited.0.back().is_none_or(|(_, last)| *last != index) {
-            self.awaited.0.extend(self.liveness.read_clock(node.now).map(|now| (now, index)));
+        // One entry may have events for many sessions.
+        let is_noted = self.awaited.0.back().is_some_and(|(_, last)| *last == index);
+        if !is_noted && let Some(now) = self.liveness.read_clock(node.now) {
+            self.awaited.0.push_back((now, index));
         }
     }
 
     /// Logs that sessions are given up which owe an acknowledgement as readers for too long. Each event has
     /// its own time, so a reader gains nothing by acknowledging slowly.
     pub(super) fn give_up_readers(&mut self, node: &mut Node) -> Result<(), Refused> {
-        let Some(now) = self.liveness.read_clock(node.now).filter(|_| node.is_established()) else {
+        let Some(now) = self.liveness.read_clock(node.now) else { return Ok(()) };
+        if !node.is_established() {
             return Ok(());
-        };
+        }
         while let Some(&(since, index)) = self.awaited.0.front()
             && since + reader_timeout(node) <= now
         {
@@ -165,12 +168,12 @@ impl Leader {
 
     /// Returns whether a session has an event at this index from a resource that its client can't change.
     fn owes_as_reader(&self, node: &Node, session: SessionId, index: Index) -> bool {
+        // Without a link in this term, the name under which the session was opened counts.
         let attached = self.attachments.get(&session).and_then(|attachment| attachment.client.as_deref());
         let principal = node.table.session(session).and_then(|info| node.table.principal(info.client));
         let named = principal.filter(|name| !name.is_empty() && !name.starts_with('@'));
         let client = attached.or(named).unwrap_or(ANONYMOUS);
-        let event = node.table.events(session, index.previous()).next();
-        let mut instances = event.into_iter().flat_map(|(_, event)| &event.parts);
-        instances.any(|(instance, _)| only_reads(node, client, Scope::Instance(*instance)))
+        let Some((_, event)) = node.table.events(session, index.previous()).next() else { return false };
+        event.parts.iter().any(|(instance, _)| only_reads(node, client, Scope::Instance(*instance)))
     }
 }

@@ -1,4 +1,4 @@
-//! What a leader does when copies of a program's own resource differ, or when its code has panicked.
+//! What a leader does about a divergence in a program's own resource, and about a panic of its code.
 
 use atomix_protocol::codec::Frame;
 use atomix_protocol::digest::{DIGESTS, DigestKey, DigestReport, Part, Stop};
@@ -25,21 +25,33 @@ impl Leader {
             digests.next = later;
             return self.leave_to_right_state(node);
         }
-        let divergence = node.raft.as_ref().filter(|_| node.options.program != 0).and_then(|raft| {
-            let voters: Vec<ServerId> = raft.configuration().voters().collect();
-            let program = node.options.program;
-            let applied = raft.applied_index();
-            self.divergence.judge(&digests.own, node.now, program, applied, raft.server(), &voters)
-        });
+        let divergence = self.find_divergence(node, digests);
         if self.divergence.is_undecided() || self.divergence.diverged().next().is_some() {
             digests.next = later;
         }
-        if !matches!(&divergence, Some(Divergence { remedy: Remedy::TransferLeadership(_), .. })) {
+        // A leader with a wrong state must not spread it.
+        let is_leader_wrong =
+            matches!(&divergence, Some(Divergence { remedy: Remedy::TransferLeadership(_), .. }));
+        if !is_leader_wrong {
             self.replace_diverged(node, can_snapshot);
         }
         if let Some(divergence) = divergence {
-            digests.next = if self.carry_out_remedy(node, divergence) { Some(node.now) } else { later };
+            let is_done = self.carry_out_remedy(node, divergence);
+            // Further differences may wait behind the first one.
+            digests.next = if is_done { Some(node.now) } else { later };
         }
+    }
+
+    /// Returns the first divergence that the digests so far decide.
+    fn find_divergence(&mut self, node: &Node, digests: &OwnDigests) -> Option<Divergence> {
+        let raft = node.raft.as_ref()?;
+        let program = node.options.program;
+        if program == 0 {
+            // Without a hash of its program, this server can't tell which followers run the same one.
+            return None;
+        }
+        let voters: Vec<ServerId> = raft.configuration().voters().collect();
+        self.divergence.judge(&digests.own, node.now, program, raft.applied_index(), raft.server(), &voters)
     }
 
     /// Transfers leadership to a server with a right state, because this leader's state is wrong. There may
@@ -47,15 +59,19 @@ impl Leader {
     fn leave_to_right_state(&mut self, node: &mut Node) {
         let Some(raft) = node.raft.as_mut().filter(|raft| raft.is_established()) else { return };
         let voters: Vec<ServerId> = raft.configuration().voters().collect();
-        let mut others = voters.into_iter().filter(|voter| !self.divergence.has_diverged(*voter));
-        let has_transferred = others.any(|voter| raft.transfer(node.now, Some(voter)).is_ok());
-        node.stats.odd_leaders += u64::from(has_transferred);
+        for voter in voters {
+            if !self.divergence.has_diverged(voter) && raft.transfer(node.now, Some(voter)).is_ok() {
+                node.stats.odd_leaders += 1;
+                return;
+            }
+        }
     }
 
     /// Returns false if the remedy is not possible now.
     fn carry_out_remedy(&mut self, node: &mut Node, Divergence { key, remedy }: Divergence) -> bool {
         let path = node.machine.traced().and_then(|traced| traced.path_of(key.resource)).unwrap_or_default();
-        let (DigestKey { index, resource, .. }, mut stopped) = (key, false);
+        let DigestKey { index, resource, .. } = key;
+        let mut stopped = false;
         let servers = match remedy {
             Remedy::Replace(diverged) => diverged,
             Remedy::TransferLeadership(majority) => {
@@ -92,14 +108,18 @@ impl Leader {
         // need this follower.
         let is_able = |raft: &Raft| raft.may_take_snapshot() && raft.is_established();
         let begins = can_snapshot && node.raft.as_ref().is_some_and(is_able);
-        if let Some(link) =
-            node.peers.outgoing.get(&diverged.server).copied().filter(|_| begins || diverged.behind.is_some())
+        // A follower that waits already must hear the request again, or it stops waiting.
+        let is_waiting = diverged.behind.is_some();
+        if (begins || is_waiting)
+            && let Some(&link) = node.peers.outgoing.get(&diverged.server)
         {
             node.send(link, &Frame::Replace);
         }
         let (Some(raft), Some(behind)) = (&mut node.raft, diverged.behind) else { return };
         if raft.snapshot_index() > behind {
-            node.stats.states_replaced += u64::from(raft.replace_state(node.now, diverged.server));
+            if raft.replace_state(node.now, diverged.server) {
+                node.stats.states_replaced += 1;
+            }
         } else if raft.last().index <= behind {
             // The follower needs the state after a later entry. If the leader can't log one now, it tries
             // again.

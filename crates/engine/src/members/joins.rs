@@ -33,9 +33,13 @@ pub(crate) fn on_join(node: &mut Node, id: LinkId, joining: &NewMember) {
     if joining.address_too_long().is_some() {
         return node.reject(id, "a join request with an address that is too long".into());
     }
-    if !access::admits_joiner(node, id, server, joining)
-        || server.is_some_and(|server| moved::on_new_address(node, server, joining))
+    if !access::admits_joiner(node, id, server, joining) {
+        return;
+    }
+    if let Some(server) = server
+        && moved::on_new_address(node, server, joining)
     {
+        // The member has moved. It keeps its role until the configuration names the new address.
         return;
     }
     // A removed server that does not know of its removal yet is not added again, since its directory has an
@@ -88,6 +92,7 @@ fn step_towards(
         };
         configuration.members.iter().filter(same)
     };
+    // This leader runs at that address, so the joining server can't be its replacement.
     if namesakes().any(|member| member.id == own) {
         return None;
     }

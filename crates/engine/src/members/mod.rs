@@ -74,6 +74,7 @@ impl Members {
         let index = configuration.index;
         let members = configuration.members.len();
         node.notice(Notice::Configuration { index, members, joint });
+        // The change is complete only with the next configuration.
         if joint {
             return;
         }
@@ -93,8 +94,9 @@ impl Members {
 
     /// Returns true once, when this server was removed and no longer leads.
     pub(crate) fn take_departure(&mut self, node: &Node) -> bool {
-        node.raft.as_ref().is_some_and(|raft| raft.role() != Role::Leader)
-            && core::mem::take(&mut self.leaving)
+        // A removed leader needs its links until it has transferred the leadership.
+        let has_stepped_down = node.raft.as_ref().is_some_and(|raft| raft.role() != Role::Leader);
+        has_stepped_down && core::mem::take(&mut self.leaving)
     }
 
     /// Returns true once after each change of the configuration in use, or of the committed one.
@@ -114,7 +116,9 @@ impl Members {
         let gone = node.roster.departed.extract_if(.., |_, (_, until)| *until <= now);
         let gone: Vec<ServerId> = gone.map(|(server, _)| server).collect();
         for server in &gone {
-            node.peers.links_of(*server).into_iter().for_each(|link| node.close(link));
+            for link in node.peers.links_of(*server) {
+                node.close(link);
+            }
         }
         if !gone.is_empty() {
             node.update_targets();

@@ -21,20 +21,25 @@ impl Members {
         let Some(configuration) = node.configuration().cloned() else { return };
         let is_new = |server: &ServerId, address: &Address| match configuration.member(*server) {
             Some(member) => member.peer_address != *address,
+            // The configuration may be too old to name this server. With a lower id it was removed.
             None => server.0 >= configuration.next_server_id,
         };
         node.roster.moved.retain(|server, address| is_new(server, address));
-        let due = has_moved(node).then(|| self.next_report.unwrap_or(node.now));
-        self.next_report = due;
+        if has_moved(node) {
+            self.next_report.get_or_insert(node.now);
+        } else {
+            self.next_report = None;
+        }
     }
 
     /// Reports this server's new address to the others, until the configuration names it.
     pub(crate) fn report_address(&mut self, node: &mut Node) {
-        if self.next_report.is_none_or(|at| at > node.now) {
+        let is_due = self.next_report.take_if(|at| *at <= node.now).is_some();
+        if !is_due || !has_moved(node) {
             return;
         }
-        self.next_report = has_moved(node).then(|| node.now + REPEAT);
-        let Some(own) = node.server().filter(|_| self.next_report.is_some()) else { return };
+        self.next_report = Some(node.now + REPEAT);
+        let Some(own) = node.server() else { return };
         let Some(kind) = node.record(own).map(|record| record.kind) else { return };
         let record = NewMember { kind, ..node.join_request() };
         let links: Vec<LinkId> = node.peers.outgoing.values().copied().collect();
@@ -111,5 +116,5 @@ fn relocate(node: &mut Node, server: ServerId, new: &NewMember) {
 }
 
 fn is_elsewhere(record: &Member, peer_address: &Address, client_address: &Address) -> bool {
-    (&record.peer_address, &record.client_address) != (peer_address, client_address)
+    record.peer_address != *peer_address || record.client_address != *client_address
 }

@@ -20,9 +20,10 @@ impl Members {
         let Manage { ticket, action } = manage;
         let busy = self.waiting_on(id) >= WAITING;
         let outcome = match action {
-            ManageAction::Plan(change) => {
-                plan(node, &change).map_or_else(ManageOutcome::ChangeRefused, ManageOutcome::Planned)
-            }
+            ManageAction::Plan(change) => match plan(node, &change) {
+                Ok(plan) => ManageOutcome::Planned(plan),
+                Err(refused) => ManageOutcome::ChangeRefused(refused),
+            },
             ManageAction::Change(_) if busy => ManageOutcome::ChangeRefused(ChangeRefused::Busy),
             ManageAction::Transfer(_) if busy => ManageOutcome::TransferRefused(TransferRefused::Pending),
             ManageAction::Change(change) => match start_change(node, &change) {
@@ -68,9 +69,11 @@ impl Members {
         let role = raft.role();
         let leader = raft.leader();
         let own = raft.server();
+        // A shutdown waits no longer once the transfer has failed, or the next leader is known.
         if !raft.is_handing_over() && (role == Role::Leader || leader.is_some()) {
             self.shutdown_until = None;
         }
+        // The next leader may still complete the change.
         for waiting in self.changes.extract_if(.., |waiting| role != Role::Leader || term != waiting.term) {
             waiting.answer(node, ManageOutcome::Unknown);
         }
@@ -96,7 +99,8 @@ impl Members {
             waiting.answer(node, ManageOutcome::TransferRefused(refused));
         }
         node.roster.departed.clear();
-        (self.shutdown_until, self.leaving) = (None, false);
+        self.shutdown_until = None;
+        self.leaving = false;
     }
 
     /// Forgets the requests of a closed link.
@@ -131,9 +135,10 @@ fn start_change(node: &mut Node, change: &Change) -> Result<EntryId, ChangeRefus
         return Err(ChangeRefused::Pending(index));
     }
     leading(node).map_err(|leader| ChangeRefused::NotLeader { leader })?;
-    node.roster
-        .departed_with(change)
-        .map_or_else(|| retired::change(node, change), |id| Err(ChangeRefused::AlreadyMember(id)))
+    if let Some(earlier_id) = node.roster.departed_with(change) {
+        return Err(ChangeRefused::AlreadyMember(earlier_id));
+    }
+    retired::change(node, change)
 }
 
 /// Starts a transfer of leadership. Returns the present term.

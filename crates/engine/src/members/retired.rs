@@ -40,8 +40,12 @@ pub(super) fn change(node: &mut Node, change: &Change) -> Result<EntryId, Change
         let kept: Vec<Address> = staying.into_iter().map(address_of).chain(added.clone()).collect();
         let left: Vec<Address> =
             leaving.into_iter().map(address_of).filter(|address| !kept.contains(address)).collect();
-        left.iter().try_for_each(|address| record(node, address, true))?;
-        added.iter().try_for_each(|address| record(node, address, false))?;
+        for address in &left {
+            record(node, address, true)?;
+        }
+        for address in &added {
+            record(node, address, false)?;
+        }
     }
     node.raft.as_mut().ok_or(not_leader)?.change(node.now, change)
 }
@@ -49,8 +53,10 @@ pub(super) fn change(node: &mut Node, change: &Change) -> Result<EntryId, Change
 /// Logs that a member is about to move to another address. An earlier certificate may name only the address
 /// that it leaves.
 pub(super) fn before_move(node: &mut Node, server: ServerId, to: &Address) -> Result<(), ChangeRefused> {
-    let from = node.record(server).map(|record| record.peer_address.clone());
-    let Some(from) = from.filter(|from| from != to && uses_certificates(node)) else { return Ok(()) };
+    let Some(from) = node.record(server).map(|record| record.peer_address.clone()) else { return Ok(()) };
+    if from == *to || !uses_certificates(node) {
+        return Ok(());
+    }
     record(node, &from, true)?;
     record(node, to, false)
 }
@@ -65,7 +71,11 @@ fn uses_certificates(node: &Node) -> bool {
 fn record(node: &mut Node, address: &Address, has_left: bool) -> Result<(), ChangeRefused> {
     let kind = kind_of(address.as_str());
     let level = node.table.levels().of(&kind);
-    let Some(decided_in) = node.leads_in.filter(|_| (level % 2 == 1) != has_left) else { return Ok(()) };
+    let is_retired = level % 2 == 1;
+    if is_retired == has_left {
+        return Ok(());
+    }
+    let Some(decided_in) = node.leads_in else { return Ok(()) };
     let entry = SessionEntry::RaiseLevel(RaiseLevel { kind, level: level.saturating_add(1), decided_in });
     node.propose(entry.encode(), Some(decided_in)).map(drop).map_err(|_| ChangeRefused::Busy)
 }

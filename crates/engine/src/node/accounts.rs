@@ -94,12 +94,13 @@ impl Accounts {
     ) -> bool {
         let Some(account) = self.accounts.get_mut(account) else { return true };
         let paid_at = &mut account.paid_at[rate as usize];
-        let has_room = *paid_at < now + BURST;
-        if has_room {
-            *paid_at =
-                now.max(*paid_at) + Duration::from_micros((bytes * 1_000_000).div_ceil(per_second.max(1)));
+        if *paid_at >= now + BURST {
+            return false;
         }
-        has_room
+        // A command of any size passes if there is room now. Later ones wait for its cost.
+        let cost = Duration::from_micros((bytes * 1_000_000).div_ceil(per_second.max(1)));
+        *paid_at = now.max(*paid_at) + cost;
+        true
     }
 
     /// Removes unused accounts when their number has doubled. An account outlives its connections, so a new

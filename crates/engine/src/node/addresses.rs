@@ -20,6 +20,7 @@ impl Node {
     /// Chooses the addresses to dial: those of the list, of the configurations in use and committed, and of
     /// members removed lately.
     pub(crate) fn update_targets(&mut self) {
+        // The value is whether a member should answer at the address.
         let mut wanted: BTreeMap<Address, bool> = BTreeMap::new();
         let has_left = match &self.membership {
             Membership::NonMember(non_member) => non_member.was_removed,

@@ -28,6 +28,7 @@ impl Levels {
     pub(crate) fn new(kinds: Vec<KindLevel>, further: Vec<KindLevel>) -> Self {
         let all = kinds.into_iter().chain(further);
         let mut own: BTreeMap<_, _> = all.map(|KindLevel { kind, level }| (kind, level)).collect();
+        // Other servers refuse too many kinds, so pseudo kinds give way to those of the program.
         for optional in [EVENT_ROOM, OVERSIZE, DIGESTS] {
             if own.len() >= limits::KINDS {
                 own.remove(optional);

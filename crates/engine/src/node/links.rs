@@ -93,7 +93,8 @@ pub(crate) struct ClientLink {
 impl ClientLink {
     /// Takes the session from this link. The link may carry another one afterwards.
     pub(crate) fn detach(&mut self) {
-        (self.session, self.detached) = (None, true);
+        self.session = None;
+        self.detached = true;
     }
 
     /// Returns whether a session depends on this link.
@@ -122,11 +123,16 @@ impl Links {
 
     pub(crate) fn insert(&mut self, id: LinkId, dialed: Option<Address>, stage: LinkStage) {
         self.remove(id);
-        let (origin, account, feature_level) = Default::default();
-        self.map.insert(
-            id,
-            Link { dialed, stage, origin, account, feature_level, unanswered: 0, deadline: None },
-        );
+        let link = Link {
+            dialed,
+            stage,
+            origin: Origin::default(),
+            account: None,
+            feature_level: 0,
+            unanswered: 0,
+            deadline: None,
+        };
+        self.map.insert(id, link);
     }
 
     pub(crate) fn remove(&mut self, id: LinkId) -> Option<Link> {

@@ -195,11 +195,13 @@ impl Node {
 
     /// Returns whether this server has applied what the present leader had committed a moment ago.
     pub(crate) fn is_current(&self) -> bool {
-        self.is_established()
-            || self.raft.as_ref().is_some_and(|raft| {
-                raft.is_fresh(self.now, self.options.raft.election_timeout.0)
-                    && raft.entry_term(raft.applied_index()) == Some(raft.term())
-            })
+        if self.is_established() {
+            return true;
+        }
+        let Some(raft) = &self.raft else { return false };
+        // Before the leader has committed an entry of its term, its commit index may be too low.
+        let has_applied_in_term = raft.entry_term(raft.applied_index()) == Some(raft.term());
+        has_applied_in_term && raft.is_fresh(self.now, self.options.raft.election_timeout.0)
     }
 
     /// Returns whether this server can elect itself without another vote.
@@ -214,7 +216,10 @@ impl Node {
             return failed.leader.clone();
         }
         let raft = self.raft.as_ref()?;
-        let leader = raft.leader().filter(|leader| *leader != raft.server() || self.is_established())?;
+        let leader = raft.leader()?;
+        if leader == raft.server() && !self.is_established() {
+            return None;
+        }
         raft.configuration().member(leader).map(|member| member.client_address.clone())
     }
 
@@ -231,7 +236,9 @@ impl Node {
     /// keep its earlier id.
     pub(crate) fn unnoted_configuration(&self) -> Option<Index> {
         let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader)?;
-        let noted = self.roster.committed_index();
-        Some(raft.configuration().index).filter(|index| *index > noted && *index <= raft.commit_index())
+        let index = raft.configuration().index;
+        let is_committed = index <= raft.commit_index();
+        let is_noted = index <= self.roster.committed_index();
+        (is_committed && !is_noted).then_some(index)
     }
 }

@@ -77,6 +77,7 @@ impl Node {
     /// Takes a client's answer to a ping, and sends the replies that have waited for it.
     pub(crate) fn confirm_results(&mut self, id: LinkId, count: u64) {
         let Some(client) = self.links.client_mut(id) else { return };
+        // A client can't confirm more than the last ping has named.
         client.pacing.confirmed = count.clamp(client.pacing.confirmed, client.pacing.pinged);
         while let Some(client) = self.links.client_mut(id).filter(|client| !client.pacing.is_full())
             && let Some((_, (header, body))) = client.pacing.replies.pop_first()

@@ -56,8 +56,13 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn new(seed: u64) -> Self {
-        let (targets, outgoing, incoming) = Default::default();
-        Peers { targets, outgoing, incoming, probes: 0, random: Xoshiro256PlusPlus::seed_from_u64(seed) }
+        Peers {
+            targets: BTreeMap::new(),
+            outgoing: BTreeMap::new(),
+            incoming: BTreeMap::new(),
+            probes: 0,
+            random: Xoshiro256PlusPlus::seed_from_u64(seed),
+        }
     }
 
     /// Sets the addresses to dial. The value is whether a member should answer there.
@@ -169,9 +174,9 @@ impl Peers {
 
     /// Notes that the server at an address refuses this one as a member. Returns whether its reason is new.
     pub(crate) fn refused(&mut self, address: &Address, detail: &str) -> bool {
-        self.targets
-            .get_mut(address)
-            .is_some_and(|target| target.refused.replace(detail.into()).as_deref() != Some(detail))
+        let Some(target) = self.targets.get_mut(address) else { return false };
+        let earlier = target.refused.replace(detail.into());
+        earlier.as_deref() != Some(detail)
     }
 
     /// Returns the addresses whose servers refuse this one as a member, with their reasons.
@@ -195,9 +200,11 @@ impl Peers {
         target.link = None;
         target.empty = None;
         target.asked = true;
-        if target.open_since.take().is_some_and(|since| now.since(since) >= STABLE) {
+        let open_since = target.open_since.take();
+        if open_since.is_some_and(|since| now.since(since) >= STABLE) {
             target.backoff = BACKOFF;
         }
+        // The pause lies between half of the backoff and all of it.
         let half = u64::try_from(target.backoff.as_micros()).unwrap_or(u64::MAX) / 2;
         let pause = Duration::from_micros(half + self.random.next_u64() % (half + 1));
         target.next_dial = Some(now + pause);

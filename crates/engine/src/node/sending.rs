@@ -41,7 +41,9 @@ impl Node {
         let members = of_kind(MemberKind::Voter).chain(of_kind(MemberKind::Learner));
         let addresses = members.map(|member| member.client_address.clone()).collect();
         let servers = ClientResponse::Servers(Servers { configuration: configuration.index, addresses });
-        links.iter().for_each(|id| self.respond(*id, servers.clone()));
+        for id in links {
+            self.respond(*id, servers.clone());
+        }
     }
 
     /// Keeps a request that can't be decided yet. The engine handles it again after each batch of inputs.
@@ -55,6 +57,7 @@ impl Node {
     /// Closes an accepted link soon, unless the other end answers a probe.
     pub(crate) fn challenge(&mut self, id: LinkId) {
         let Some(link) = self.links.link_mut(id) else { return };
+        // With this count, the next look closes the link. Any frame resets it.
         link.unanswered = link.unanswered.max(1);
         let probe = self.peers.next_probe();
         self.send(id, &Frame::Ping(probe));

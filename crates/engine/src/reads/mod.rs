@@ -68,10 +68,12 @@ impl Reads {
         }
         let read = self.add_read(node, read);
         if header.consistency == Consistency::Linearizable {
-            if node.raft.as_mut().is_none_or(|raft| raft.read(node.now, read).is_err()) {
+            let requested = node.raft.as_mut().map(|raft| raft.read(node.now, read));
+            if requested != Some(Ok(())) {
                 self.fail(node, &[read]);
             }
         } else {
+            // The read needs no quorum. It waits only for what its client has seen.
             self.confirm(node, &[read], Index::ZERO, false);
             self.serve_all(node, leader);
         }
@@ -97,7 +99,8 @@ impl Reads {
     }
 
     fn confirm_by_round(&mut self, node: &mut Node, read: u64) {
-        if node.raft.as_mut().is_none_or(|raft| raft.read_by_round(node.now, read).is_err()) {
+        let requested = node.raft.as_mut().map(|raft| raft.read_by_round(node.now, read));
+        if requested != Some(Ok(())) {
             self.fail(node, &[read]);
         }
     }
@@ -107,8 +110,8 @@ impl Reads {
     pub(crate) fn confirm(&mut self, node: &mut Node, reads: &[u64], index: Index, lease: bool) {
         let (applied, _) = node.table.applied();
         for read in reads {
-            let waits = self.waiting.confirm(*read, index, lease).is_some_and(|index| index > applied);
-            node.stats.reads_waited += u64::from(waits);
+            let needed = self.waiting.confirm(*read, index, lease);
+            node.stats.reads_waited += u64::from(needed.is_some_and(|needed| needed > applied));
         }
     }
 
@@ -150,6 +153,7 @@ impl Reads {
         self.tell_readers(node);
         let (index, _) = node.table.applied();
         self.waiting.take_reached(index);
+        // Serving a read may change the set, or leave the read in it.
         let mut cursor = 0;
         while let Some(read) = self.waiting.by_sequence.range(cursor..).next().copied() {
             cursor = read + 1;
@@ -172,15 +176,16 @@ impl Reads {
             return node.respond(link, ClientResponse::Ended { session, reason: EndReason::Unknown });
         };
         if info.last_sequence < header.after_sequence {
-            node.stats.reads_waited += u64::from(!core::mem::replace(&mut waiting.waits_for_sequence, true));
+            // The query must see a command of its session that is not applied yet.
+            node.stats.reads_waited += u64::from(!waiting.waits_for_sequence);
+            waiting.waits_for_sequence = true;
             return;
         }
         if node.is_congested(link) {
             return self.waiting.set_aside(link, read);
         }
-        let leased =
-            node.raft.as_ref().and_then(atomix_raft::Raft::lease_until).filter(|until| node.now <= *until);
-        let not_after = leased.filter(|_| waiting.lease);
+        let lease_until = node.raft.as_ref().and_then(atomix_raft::Raft::lease_until);
+        let not_after = lease_until.filter(|until| waiting.lease && node.now <= *until);
         if waiting.lease && not_after.is_none() {
             // The read waited for longer than the lease lasts.
             node.stats.reads_too_late += 1;
@@ -201,6 +206,7 @@ impl Reads {
                 // Only a leader knows what clients have acknowledged.
                 let Some(leader) = leader else { return self.fail(node, &[read]) };
                 if let Some(held) = leader.hold(&node.table, index) {
+                    // Queries that have timed out are dropped, so that retries don't make the list grow.
                     held.reads.retain(|other| self.waiting.is_waiting(*other) && *other != read);
                     held.reads.push(read);
                     self.waiting.by_sequence.remove(&read);

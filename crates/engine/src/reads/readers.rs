@@ -38,6 +38,7 @@ impl Reads {
         let (id, attach) = self.attachments.remove(&read)?;
         // A client that has disconnected may be attached on another link.
         node.links.client(id)?;
+        // The table shows the client's history only once the confirmed index is applied.
         if node.table.applied().0 < index {
             self.confirm_before_attaching(node, id, attach);
         } else if sessions::is_ahead(node, id) {
@@ -64,9 +65,11 @@ impl Reads {
             return;
         }
         self.reported = latest;
-        let readers = node.links.clients().filter_map(|(id, client)| client.reads_as.and(Some(id)));
-        let readers: Vec<LinkId> = readers.collect();
-        readers.into_iter().for_each(|id| sessions::tell_history(node, id));
+        let readers = node.links.clients().filter(|(_, client)| client.reads_as.is_some());
+        let readers: Vec<LinkId> = readers.map(|(id, _)| id).collect();
+        for id in readers {
+            sessions::tell_history(node, id);
+        }
     }
 }
 
@@ -80,6 +83,7 @@ pub(crate) fn attach_to_read(node: &mut Node, id: LinkId, attach: Attach) {
     let session = attach.session;
     let seen = node.links.client(id).and_then(|client| client.seen).unwrap_or_default();
     if node.table.applied().0 < seen.index.max(Index(session.0)) {
+        // A parked request comes here again and again, and must keep its first deadline.
         if node.links.link(id).is_some_and(|link| !link.has_deadline()) {
             node.links.set_deadline(id, Some(node.now + ATTACH_WAIT));
         }

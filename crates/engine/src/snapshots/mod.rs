@@ -66,9 +66,11 @@ impl Snapshots {
         let wanted =
             |(index, until): (Index, LocalTime)| node.now < until && newest < index && index <= applied;
         let is_wanted = self.wanted.is_some_and(wanted);
-        let due = raft.bytes_since_snapshot() > limit || has_panic || replaces || is_wanted;
-        let due = due && raft.bytes_since_snapshot() >= self.failed;
-        if !due || !raft.may_take_snapshot() || !matches!(self.work, Work::Nothing) {
+        let log_bytes = raft.bytes_since_snapshot();
+        let is_due = log_bytes > limit || has_panic || replaces || is_wanted;
+        let waits_after_failure = log_bytes < self.failed;
+        if !is_due || waits_after_failure || !raft.may_take_snapshot() || !matches!(self.work, Work::Nothing)
+        {
             return;
         }
         let first = !core::mem::replace(&mut self.folded, true);
@@ -76,7 +78,8 @@ impl Snapshots {
         // snapshot makes, or the commit of a follower that waits for this snapshot.
         if !node.disk.full
             && !replaces
-            && leader.is_some_and(|leader| leader.fold_before_snapshot(node, first))
+            && let Some(leader) = leader
+            && leader.fold_before_snapshot(node, first)
         {
             return;
         }
@@ -113,6 +116,7 @@ impl Snapshots {
         if matches!(self.work, Work::Taking(taking) if taking == last) {
             self.work = Work::Nothing;
             let grown = node.raft.as_ref().map_or(0, atomix_raft::Raft::bytes_since_snapshot);
+            // The next attempt will probably fail too, so it waits until the log has doubled.
             self.failed = (2 * grown).max(node.options.snapshot_log_bytes);
         }
     }
@@ -153,7 +157,9 @@ impl Snapshots {
                 node.stats.snapshots_taken += 1;
                 node.notice(Notice::SnapshotTaken(last.index));
                 node.consensus(atomix_raft::Input::SnapshotPublished { meta });
-                if let Some(raft) = node.raft.as_mut().filter(|_| node.options.releases_compactable) {
+                if node.options.releases_compactable
+                    && let Some(raft) = &mut node.raft
+                {
                     raft.release_compactable();
                 }
                 compact(node);
@@ -183,9 +189,9 @@ impl Snapshots {
     pub(crate) fn on_restored(&mut self, node: &mut Node, last: EntryId, restored: LoadedState) -> bool {
         self.replace_state(node, last, |node| {
             let (sessions, machine) = restored.0?;
-            let retired =
-                RetiredState(node.table.replace(sessions), core::mem::replace(&mut node.machine, machine));
-            node.push(Output::Retire(retired));
+            let old_sessions = node.table.replace(sessions);
+            let old_machine = core::mem::replace(&mut node.machine, machine);
+            node.push(Output::Retire(RetiredState(old_sessions, old_machine)));
             Ok(())
         })
     }
@@ -204,7 +210,8 @@ impl Snapshots {
             node.stop(StopReason::Restore(error.to_string()));
             return false;
         }
-        (self.work, self.newest) = (Work::Nothing, Some(meta));
+        self.work = Work::Nothing;
+        self.newest = Some(meta);
         node.stats.snapshots_installed += 1;
         node.stats.restored_index = last.index;
         node.notice(Notice::SnapshotInstalled(last.index));
