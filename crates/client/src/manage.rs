@@ -115,10 +115,15 @@ impl Search {
                             return Err(ClientError::Denied(denial));
                         }
                         Err(Failure::Denied(denial)) => {
-                            (self.may_be_done, self.reason) = (false, denial.to_string());
+                            self.may_be_done = false;
+                            self.reason = denial.to_string();
                             denials += 1;
                         }
-                        Err(Failure::Refused(reason)) => (self.may_be_done, self.reason) = (false, reason),
+                        Err(Failure::Refused(reason)) => {
+                            self.may_be_done = false;
+                            self.reason = reason;
+                        }
+                        // The answer is lost, and the request must not be repeated.
                         Err(_) if self.may_be_done => return Ok(ManageOutcome::Unknown),
                         Err(Failure::Other(reason)) => self.reason = reason,
                     }

@@ -13,9 +13,10 @@ use tokio::time::{Instant, timeout};
 use crate::dialogue::Dialogue;
 use crate::{ClientError, DifferentClusters};
 
-/// After the session has opened, the other servers get as long again to report their cluster, at most the
-/// second value. The first value is added.
-const GRACE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(200));
+/// Shortest wait for the other servers to name their cluster, after the session has opened.
+const MIN_WAIT: Duration = Duration::from_millis(50);
+/// A slow connection extends the wait by its own duration, up to this limit.
+const MAX_EXTRA_WAIT: Duration = Duration::from_millis(200);
 
 /// Reads server addresses in the notation of the transport: see [`Transport::addresses`].
 ///
@@ -41,7 +42,8 @@ impl ClusterCheck {
     pub(crate) fn ask(transport: &Arc<dyn Transport>, servers: &[Address]) -> Self {
         let mut requests = JoinSet::new();
         // A single server can't belong to different clusters.
-        for server in servers.iter().filter(|_| servers.len() > 1).take(limits::MEMBERS).cloned() {
+        let servers = if servers.len() > 1 { servers } else { &[] };
+        for server in servers.iter().take(limits::MEMBERS).cloned() {
             let transport = transport.clone();
             requests.spawn(async move {
                 let (_, hello) = Dialogue::open(&*transport, &server).await.ok()?;
@@ -68,7 +70,7 @@ impl ClusterCheck {
 
     /// Waits for the remaining servers for a short time, because some may be down.
     pub(crate) async fn settle(&mut self) -> Result<(), ClientError> {
-        let grace = GRACE.0 + self.begun.elapsed().min(GRACE.1);
+        let grace = MIN_WAIT + self.begun.elapsed().min(MAX_EXTRA_WAIT);
         let all = async {
             while let Some(answer) = self.requests.join_next().await {
                 self.note(answer);
@@ -80,10 +82,15 @@ impl ClusterCheck {
 
     fn note(&mut self, answer: Result<Option<(Address, ClusterId)>, JoinError>) {
         // Servers without an answer or without a cluster are ignored.
-        self.found.extend(answer.ok().flatten());
+        if let Ok(Some(found)) = answer {
+            self.found.push(found);
+        }
     }
 
     fn check(&self) -> Result<(), ClientError> {
-        DifferentClusters::among(self.found.iter().cloned()).map_or(Ok(()), |different| Err(different.into()))
+        match DifferentClusters::among(self.found.iter().cloned()) {
+            Some(different) => Err(different.into()),
+            None => Ok(()),
+        }
     }
 }

@@ -99,9 +99,11 @@ async fn take_over(driver: Arc<Driver>) {
     let mut is_first = true;
     poll_fn(|cx| {
         let mut future = driver.future.lock();
-        let Some(running) = future.as_mut().filter(|_| driver.owner.load(Ordering::Acquire) == number) else {
+        let Some(running) = future.as_mut() else { return Poll::Ready(()) };
+        if driver.owner.load(Ordering::Acquire) != number {
+            // Another task has taken the driver over.
             return Poll::Ready(());
-        };
+        }
         let last = std::mem::replace(&mut *driver.relay.owner.lock(), cx.waker().clone());
         if std::mem::take(&mut is_first) {
             // The former owner must end, because it keeps the driver alive.
@@ -151,7 +153,8 @@ impl Runtime {
     /// Returns whether a driver is left.
     fn round(&mut self) -> bool {
         self.drivers.retain(|watched| watched.driver.strong_count() > 0);
-        if Arc::strong_count(&self.unfinished) == 1 {
+        let has_last_round_run = Arc::strong_count(&self.unfinished) == 1;
+        if has_last_round_run {
             let starved: Vec<_> = self.drivers.iter_mut().filter_map(WatchedDriver::starved).collect();
             let unfinished = self.unfinished.clone();
             self.handle.spawn(async move {
@@ -171,6 +174,7 @@ impl WatchedDriver {
         let relay = &self.relay;
         let ready_at = relay.is_woken.load(Ordering::Acquire).then(|| relay.polls.load(Ordering::Relaxed));
         let last = std::mem::replace(&mut self.ready_at, ready_at);
-        (ready_at.is_some() && ready_at == last).then(|| self.driver.clone())
+        let is_starved = ready_at.is_some() && ready_at == last;
+        is_starved.then(|| self.driver.clone())
     }
 }

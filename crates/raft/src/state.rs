@@ -131,7 +131,8 @@ impl Raft {
             self.server.leader_view.lifted = true;
             // A server with a full disk lets others campaign first.
             if self.server.room {
-                // All followers see the link close at once. One of them goes first, so that the votes don't split.
+                // All followers see the link close at once. One of them goes first, so that the votes don't
+                // split.
                 let first = self.server.log.configuration().voters().find(|voter| *voter != from);
                 let is_first = first == Some(self.server.id);
                 let earliest = now.max(self.server.promise.until());

@@ -36,7 +36,8 @@ impl NoticeLog {
     /// If a denial may be logged, returns how many were left out before it.
     fn admit_denial(&mut self, now: LocalTime) -> Option<u64> {
         if now >= self.period_ends {
-            (self.period_ends, self.logged) = (now + PERIOD, 0);
+            self.period_ends = now + PERIOD;
+            self.logged = 0;
         }
         if self.logged == DENIALS {
             self.suppressed += 1;

@@ -48,7 +48,8 @@ impl<J: Send + 'static> Worker<J> {
         done: UnboundedSender<Done>,
         work: impl FnMut(Option<J>, &UnboundedSender<Done>) -> Due + Send + 'static,
     ) -> Result<Self, ServerError> {
-        let ((jobs, receiver), (_ending, ended)) = (unbounded(), oneshot::channel());
+        let (jobs, receiver) = unbounded();
+        let (_ending, ended) = oneshot::channel();
         let due = Some(LocalTime::ZERO);
         let thread =
             host.spawn(name, Box::new(Steps { host: host.clone(), work, receiver, done, due, _ending }));

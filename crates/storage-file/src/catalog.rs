@@ -73,6 +73,7 @@ impl Catalog {
 
     /// See [`WriteBatch::truncate_after`](atomix_protocol::WriteBatch::truncate_after).
     pub(crate) fn truncate_after(&mut self, id: EntryId) {
+        // The log lacks that entry, so it restarts behind it, as after a received snapshot.
         if self.id_at(id.index) != Some(id) {
             *self = Catalog::after(id);
         }
@@ -96,7 +97,8 @@ impl Catalog {
         match self.runs.last_mut() {
             Some(run) if run.segment == segment && !self.broken => {
                 run.last = id.index;
-                if run.points.last().is_none_or(|(_, point)| offset - point >= POINT_BYTES) {
+                let needs_point = run.points.last().is_none_or(|(_, point)| offset - point >= POINT_BYTES);
+                if needs_point {
                     run.points.push((id.index, offset));
                 }
             }
@@ -134,6 +136,7 @@ impl Catalog {
         if self.runs.is_empty() {
             self.terms.clear();
         } else {
+            // The term of the first remaining entry stays, though it may have begun earlier.
             let spans = self.terms.partition_point(|(first, _)| *first <= self.base.index.next());
             self.terms.drain(..spans.saturating_sub(1));
         }

@@ -25,8 +25,9 @@ pub(crate) struct Log {
     catalog: Arc<Mutex<Catalog>>,
     /// `None` if the next batch starts the log, or restarts it after damage.
     tail: Option<Tail>,
-    /// Number of the next segment, and of the next batch if that batch starts the log.
-    next: (u64, u64),
+    next_segment: u64,
+    /// Number of the next batch, if that batch starts the log.
+    first_batch: u64,
     /// Numbers and lengths of the segments of the log, ascending.
     segments: VecDeque<(u64, u64)>,
     /// Damaged segments. They are kept until a leader has sent their entries again.
@@ -56,11 +57,12 @@ impl Log {
         let restarts = survey.restarts();
         let catalog =
             if restarts { Catalog::after(survey.usable_snapshot()) } else { survey.scanned.catalog.clone() };
-        let mut tail = survey.scanned.tail.filter(|_| !restarts);
-        if let Some(tail) = tail.as_mut().filter(|_| damaged) {
+        let mut tail = if restarts { None } else { survey.scanned.tail };
+        if damaged && let Some(tail) = &mut tail {
             // A damaged segment gets no more batches, and no number that a batch behind the damage may have
             // had is used again.
-            (tail.length, tail.next_batch) = (tail.offset, survey.ending.batches + 1);
+            tail.length = tail.offset;
+            tail.next_batch = survey.ending.batches + 1;
         }
         let reached = if restarts { 0 } else { survey.scanned.reached };
         let segments: VecDeque<(u64, u64)> =
@@ -74,7 +76,8 @@ impl Log {
             spares,
             catalog: Arc::new(Mutex::new(catalog)),
             tail,
-            next: (last.max(survey.manifest().segment) + 1, survey.ending.batches + 1),
+            next_segment: last.max(survey.manifest().segment) + 1,
+            first_batch: survey.ending.batches + 1,
             segments,
             abandoned,
             ends_damaged: damaged,
@@ -95,7 +98,7 @@ impl Log {
             log.repair(disk, survey)?;
         }
         if log.tail.is_none() {
-            log.spares.prepare(disk, log.next.0);
+            log.spares.prepare(disk, log.next_segment);
         }
         Ok(log)
     }
@@ -174,7 +177,7 @@ impl Log {
 
     /// Returns the number of the next segment.
     pub(crate) fn next_segment(&self) -> u64 {
-        self.next.0
+        self.next_segment
     }
 
     /// See [`Spares::fill_reserve`].
@@ -242,7 +245,9 @@ impl Log {
         });
         self.scratch = encoded.into_scratch();
         self.ends_damaged = false;
-        self.deferred = self.deferred.filter(|_| batch.truncate_after.is_none());
+        if batch.truncate_after.is_some() {
+            self.deferred = None;
+        }
         self.accept(batch, place, first_entry);
         Ok(())
     }
@@ -267,12 +272,12 @@ impl Log {
         identity: Option<Identity>,
         bytes: u64,
     ) -> Result<(Tail, Option<[u8; HEADER]>), StorageError> {
-        let (segment, first_batch) = self.next;
+        let segment = self.next_segment;
         let header = SegmentHeader {
             segment,
             follows: self.tail.map_or(0, |tail| tail.segment),
             at: self.tail.map_or(0, |tail| tail.offset),
-            first_batch: self.tail.map_or(first_batch, |tail| tail.next_batch),
+            first_batch: self.tail.map_or(self.first_batch, |tail| tail.next_batch),
             base: self.catalog.lock().last(),
             seed: self.tail.map_or_else(|| first_seed(identity, segment), |tail| tail.chain),
         };
@@ -281,7 +286,7 @@ impl Log {
         // were lost in a crash, the file would be the spare segment again, but contain this batch. The batch
         // would return when the segment number is used again.
         disk.sync_dir().map_err(failed("sync", "the data directory"))?;
-        self.next.0 = segment + 1;
+        self.next_segment = segment + 1;
         Ok((Tail::begin(&header, length), Some(header.encode())))
     }
 
@@ -338,7 +343,7 @@ impl Log {
         // Prepare the next segment only when this one is half full. A server that runs briefly would
         // otherwise write a segment of zeros for nothing.
         if tail.offset > tail.length / 2 {
-            self.spares.prepare(disk, self.next.0);
+            self.spares.prepare(disk, self.next_segment);
         }
         Ok(())
     }
@@ -350,6 +355,7 @@ impl Log {
     /// # Errors
     /// If the device refused.
     pub(crate) fn compact(&mut self, disk: &mut dyn Disk, through: Index) -> Result<(), StorageError> {
+        // The pattern needs two segments, so the newest one always stays.
         while self.abandoned.is_empty()
             && let [(oldest, length), _, ..] = self.segments.make_contiguous()[..]
         {

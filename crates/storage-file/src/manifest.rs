@@ -130,8 +130,8 @@ fn read(disk: &mut dyn Disk, name: &str, length: u64) -> Result<Copy, StorageErr
         return Ok(damaged);
     }
     // The checksum matches, so another version wrote a payload of another format.
-    Ok(codec::from_bytes(&payload)
-        .map_or(Copy::Foreign, |manifest| Copy::Whole(header.generation, Box::new(manifest))))
+    let Ok(manifest) = codec::from_bytes(&payload) else { return Ok(Copy::Foreign) };
+    Ok(Copy::Whole(header.generation, Box::new(manifest)))
 }
 
 /// The writer of the manifest.
@@ -159,6 +159,7 @@ impl Manifests {
             return Manifests { current, generation: 0, exist, first: 0, settled: false, unsure: None };
         };
         let newest = |copy: &Copy| matches!(copy, Copy::Whole(of, _) if *of == generation);
+        // The copy that recovery has used is overwritten last.
         let first = usize::from(newest(&copies.0[0]));
         let unsure = Some((1 - first, generation, manifest.clone()));
         Manifests { current: manifest.clone(), generation, exist, first, settled: copies.agree(), unsure }
@@ -203,7 +204,8 @@ impl Manifests {
     /// Makes a manifest current that found no room on the disk. It is written with the next change, before
     /// anything that follows.
     pub(crate) fn defer(&mut self, manifest: Manifest) {
-        (self.current, self.settled) = (manifest, false);
+        self.current = manifest;
+        self.settled = false;
     }
 
     fn write(&mut self, disk: &mut dyn Disk, manifest: &Manifest) -> Result<(), StorageError> {

@@ -51,7 +51,9 @@ impl FileReader {
         while request.next <= through {
             let Some(record) = window.record(at, from.seed)? else {
                 let there = self.catalog.lock().locate(request.next);
-                if there.is_none_or(|there| there.segment != from.segment) {
+                // A compaction or a truncation may have removed the entry during the read. That is no damage.
+                let is_gone = there.is_none_or(|there| there.segment != from.segment);
+                if is_gone {
                     return Ok(false);
                 }
                 let text = format!(

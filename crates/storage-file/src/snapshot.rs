@@ -101,6 +101,7 @@ impl Snapshots {
         let mut foreign = None;
         for (last, length) in files.iter().rev() {
             if newest.is_some() {
+                // One older snapshot is kept as a precaution, without being verified.
                 list.published.insert(0, (*last, None));
                 break;
             }
@@ -304,7 +305,10 @@ impl SnapshotWriter for FileSnapshotWriter {
     fn begin(&mut self, last: EntryId) -> Result<(), StorageError> {
         let mut list = self.list.lock();
         list.finished = None;
-        (self.begun, self.pieces, self.crc, self.unsynced) = (None, Pieces::default(), 0, 0);
+        self.begun = None;
+        self.pieces = Pieces::default();
+        self.crc = 0;
+        self.unsynced = 0;
         let created = self.disk.allocate(names::UNPUBLISHED, HEADER as u64);
         note(&mut *self.disk, created, "create")?;
         self.begun = Some(last);

@@ -208,12 +208,16 @@ impl Open {
         let current = self.manifests.current();
         let (segment, segment_base) = self.log.newest_segment();
         // Keep naming a lost segment until a newer one exists, so that recovery notices the loss.
-        let newest = (segment > current.segment).then_some((segment, segment_base));
-        let (segment, segment_base) = newest.unwrap_or((current.segment, current.segment_base));
+        let (segment, segment_base) = if segment > current.segment {
+            (segment, segment_base)
+        } else {
+            (current.segment, current.segment_base)
+        };
         // After a crash between publishing a snapshot and naming it, the manifest may name an older one.
         let known = self.snapshots.usable().into_iter().chain(current.snapshot);
         let known = known.max_by_key(|last| (last.index, last.term));
         let snapshot = self.snapshots.published.or(known);
+        // A truncation counts only while its segment is part of the log.
         let truncated = current.truncated.filter(|(segment, _)| *segment >= self.log.oldest_segment());
         Manifest { truncated, segment, segment_base, snapshot, ..current.clone() }
     }
@@ -249,13 +253,16 @@ impl Storage for FileStorage {
 
     fn write_and_tell(&mut self, batch: &WriteBatch, durable: &mut dyn FnMut()) -> Result<(), StorageError> {
         if batch.is_empty() {
-            self.failed.clone().map_or(Ok(()), Err)?;
+            if let Some(error) = &self.failed {
+                return Err(error.clone());
+            }
             durable();
             return Ok(());
         }
         self.run(|disk, open| {
             let has_log = open.write(disk, batch)?;
             durable();
+            // The batch is durable without the mark, so the caller need not wait for it.
             if has_log { open.log.mark(disk) } else { Ok(()) }
         })
     }

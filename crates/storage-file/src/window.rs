@@ -79,7 +79,8 @@ impl<'a, 'b> Window<'a, 'b> {
             }
         }
         data.truncate(filled);
-        (self.start, self.held) = (offset, data.freeze());
+        self.start = offset;
+        self.held = data.freeze();
         Ok(())
     }
 

@@ -98,7 +98,8 @@ pub(crate) fn read_pieces(
         let piece = &piece[..piece.len().min(left)];
         take(piece);
         left -= piece.len();
-        (number, skip) = (number + 1, 0);
+        number += 1;
+        skip = 0;
     }
     Ok(())
 }

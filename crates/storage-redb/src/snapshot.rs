@@ -62,7 +62,8 @@ pub(crate) fn publish(
         transaction.open_table(SNAPSHOTS)?.insert((index, term), value.as_slice())?;
         Ok(())
     })?;
-    (list.finished, list.unpublished) = (None, None);
+    list.finished = None;
+    list.unpublished = None;
     list.published = published;
     Ok(())
 }
@@ -134,7 +135,10 @@ impl SnapshotWriter for RedbSnapshotWriter {
     fn begin(&mut self, last: EntryId) -> Result<(), StorageError> {
         let mut list = self.list.lock();
         list.finished = None;
-        (self.begun, self.size, self.crc, self.pieces) = (None, 0, 0, 0);
+        self.begun = None;
+        self.size = 0;
+        self.crc = 0;
+        self.pieces = 0;
         self.rest.clear();
         if let Some(generation) = list.unpublished {
             self.shared.write(0, |transaction| remove_pieces(transaction, generation))?;

@@ -218,7 +218,8 @@ impl Storage for RedbStorage {
                 .write(bytes, |transaction| write_batch(transaction, batch, before, has_uncertain_batch));
             this.has_uncertain_batch |= matches!(written, Err(StorageError::Full(_)));
             written?;
-            (this.last, this.has_uncertain_batch) = (Some(last), false);
+            this.last = Some(last);
+            this.has_uncertain_batch = false;
             Ok(())
         })
     }

@@ -37,7 +37,8 @@ impl Validity {
         if self.from < UNIX_EPOCH || self.until < self.from || self.until >= year_10000 {
             return Err(invalid("its validity must begin before it ends, within the years 1970 to 9999"));
         }
-        (params.not_before, params.not_after) = (self.from.into(), self.until.into());
+        params.not_before = self.from.into();
+        params.not_after = self.until.into();
         Ok(())
     }
 }

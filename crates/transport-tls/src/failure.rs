@@ -155,7 +155,8 @@ impl FailureLog {
             *suppressed += 1;
         } else {
             warn!(remote, cause, suppressed = *suppressed, "{failure}");
-            (*next, *suppressed) = (now + WARNING_PAUSE, 0);
+            *next = now + WARNING_PAUSE;
+            *suppressed = 0;
         }
     }
 }

@@ -86,6 +86,7 @@ impl Future for Completion {
             Source::Recoverable(call) => ready!(call.poll(cx)),
         };
         Poll::Ready(match (result, &self.client) {
+            // Only the client knows whether another session follows.
             (Err(SessionError::NotDone(NotDone::SessionEnded)), Some(client)) => {
                 Err(SessionError::NotDone(client.refusal()))
             }

@@ -95,13 +95,13 @@ impl Deliveries {
         let Some(info) = table.session(session) else {
             return false;
         };
-        let news = self.acknowledged(table, session, last_event, None);
+        let acknowledges_more = self.acknowledged(table, session, last_event, None);
         let delivery = self.sessions.entry(session).or_default();
         // A client can't have an event that was never published. It then gets all events that it has not
         // acknowledged.
         let sent = if last_event <= info.event_index { last_event } else { delivery.acknowledged };
         delivery.link = Some(Link { sent, since: table.applied().0 });
-        news
+        acknowledges_more
     }
 
     /// Notes that a session has no link.
@@ -134,8 +134,8 @@ impl Deliveries {
         let delivery = self.sessions.entry(session).or_default();
         let lowest = lowest_unanswered.unwrap_or_default().min(info.last_sequence.next());
         delivery.lowest_unanswered = delivery.lowest_unanswered.max(lowest);
-        let news = event > delivery.acknowledged && event <= info.event_index;
-        if news {
+        let acknowledges_more = event > delivery.acknowledged && event <= info.event_index;
+        if acknowledges_more {
             delivery.acknowledged = event;
         }
         let untrimmed = untrimmed(table, session, delivery.acknowledged);
@@ -145,7 +145,7 @@ impl Deliveries {
         if is_worth_logging(untrimmed, self.most) {
             self.worth_logging.insert(session);
         }
-        news
+        acknowledges_more
     }
 
     /// Returns the last event that a session has acknowledged outside the log in this term; zero if there is
@@ -171,6 +171,7 @@ impl Deliveries {
         }
         let left = table.backlog(session, delivery.acknowledged);
         let unsent = table.backlog(session, link.sent);
+        // Events in flight are those that are sent, and not acknowledged.
         let mut in_flight = Backlog {
             events: left.events.saturating_sub(unsent.events),
             bytes: left.bytes.saturating_sub(unsent.bytes),
@@ -262,6 +263,7 @@ impl Deliveries {
 impl Delivery {
     /// Returns whether the table keeps replies that the client already has.
     fn has_replies(&self, info: &SessionInfo) -> bool {
+        // The kept replies are those of the latest sequences.
         let kept_from = info.last_sequence.next().since(Sequence(info.replies as u64));
         info.replies > 0 && self.lowest_unanswered.0 > kept_from
     }
@@ -286,6 +288,7 @@ impl EventFrame {
             parts: event.parts.clone(),
         };
         let bodies = match &event.bodies[..] {
+            // A single body needs no copy.
             [body] => body.clone(),
             bodies => bodies.concat().into(),
         };

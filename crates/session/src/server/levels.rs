@@ -48,7 +48,9 @@ pub struct KindLevel {
 impl FromIterator<KindLevel> for Levels {
     fn from_iter<I: IntoIterator<Item = KindLevel>>(kinds: I) -> Self {
         let mut levels = Levels::default();
-        kinds.into_iter().for_each(|KindLevel { kind, level }| levels.raise(kind, level));
+        for KindLevel { kind, level } in kinds {
+            levels.raise(kind, level);
+        }
         levels
     }
 }

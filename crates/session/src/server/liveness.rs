@@ -64,13 +64,17 @@ impl SessionContacts {
     /// Returns when the session has been silent for its timeout. If the client is in contact but its contacts
     /// don't count, it gets a full timeout from the moment at which they stopped counting.
     fn deadline(&self) -> LocalTime {
-        let in_contact = self.withheld.filter(|withheld| withheld.seen);
-        in_contact.map_or(self.last_contact, |withheld| withheld.since.max(self.last_contact)) + self.timeout
+        let silent_since = match self.withheld {
+            Some(withheld) if withheld.seen => withheld.since.max(self.last_contact),
+            _ => self.last_contact,
+        };
+        silent_since + self.timeout
     }
 }
 
 impl Clock {
     fn read(&mut self, now: LocalTime, heartbeat: Duration) -> LocalTime {
+        // The leader reads the clock with every heartbeat, so any longer pause was a stall.
         self.stalled += now.since(self.last).saturating_sub(heartbeat);
         self.last = self.last.max(now);
         LocalTime::ZERO + self.last.since(LocalTime::ZERO).saturating_sub(self.stalled)
@@ -232,10 +236,12 @@ impl Liveness {
                 continue;
             };
             let deadline = record.deadline();
-            record.check = (deadline > now).then_some(deadline);
             if deadline > now {
+                // The deadline has moved since this check was set.
+                record.check = Some(deadline);
                 self.checks.insert((deadline, session));
             } else {
+                record.check = None;
                 due.push(session);
             }
         }
@@ -246,6 +252,7 @@ impl Liveness {
     #[must_use]
     pub fn next_deadline(&self) -> Option<LocalTime> {
         let (check, _) = self.checks.first()?;
+        // Checks are on the clock without stalls, and the caller's clock includes them.
         Some(*check + self.clock?.stalled)
     }
 

@@ -256,6 +256,7 @@ impl<'a> Context<'a> {
     pub fn undo(&mut self, savepoint: Savepoint) {
         *self.timers = savepoint.timers;
         self.published.events.truncate(savepoint.events);
+        // The tally has counted events that are gone now.
         self.tally = Tally::default();
         self.published.atomic = savepoint.atomic;
         self.published.holds_reply = savepoint.holds_reply;
@@ -384,15 +385,17 @@ impl<'a> Context<'a> {
         // The count per session is needed only if the entry has published this much in total.
         if published.iter().map(|event| charge(&event.body)).sum::<u64>() > limits::OPTIONAL_ENTRY_BYTES {
             for event in published {
-                event.to.iter().for_each(|(to, _)| *in_entry.entry(*to).or_default() += charge(&event.body));
+                for (to, _) in &event.to {
+                    *in_entry.entry(*to).or_default() += charge(&event.body);
+                }
             }
         }
         event.to.iter().partition(|(session, _)| {
             let backlog = self.backlog(*session);
-            backlog.events < limits::OPTIONAL_EVENTS
-                && backlog.bytes < limits::OPTIONAL_EVENTS_BYTES
-                && in_entry.get(session).copied().unwrap_or(0) + charge(&event.body)
-                    <= limits::OPTIONAL_ENTRY_BYTES
+            let outbox_has_room =
+                backlog.events < limits::OPTIONAL_EVENTS && backlog.bytes < limits::OPTIONAL_EVENTS_BYTES;
+            let entry_bytes = in_entry.get(session).copied().unwrap_or(0) + charge(&event.body);
+            outbox_has_room && entry_bytes <= limits::OPTIONAL_ENTRY_BYTES
         })
     }
 

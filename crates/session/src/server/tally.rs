@@ -40,7 +40,11 @@ impl Tally {
         events: &[Publication],
         next: &Publication,
     ) -> BTreeSet<SessionId> {
-        if self.bodies(events) + self.charges + next.body.len() as u64 + charges(next) <= most {
+        // `bodies` also brings `charges` up to date.
+        let bodies = self.bodies(events);
+        let total = bodies + self.charges + next.body.len() as u64 + charges(next);
+        if total <= most {
+            // No session gets more than the whole entry has.
             return BTreeSet::new();
         }
         for (session, bytes) in events[self.counted_by_session..].iter().flat_map(shares) {

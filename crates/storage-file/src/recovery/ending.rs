@@ -95,15 +95,16 @@ pub(crate) fn ending(
     } else {
         (Evidence::Nothing, search.behind(not_joined), String::new())
     };
-    let marked = mark.map_or((Index::ZERO, 0), |mark| (mark.last.index, mark.batch));
+    let marked_index = mark.map_or(Index::ZERO, |mark| mark.last.index);
+    let marked_batch = mark.map_or(0, |mark| mark.batch);
     Ok(Ending {
         evidence,
         behind,
         remains: search.remains,
         // The reach of a lost segment is unknown, because its mark was never synced. Then the log must become
         // as long as its leader's.
-        reach: if lost { REACH_UNKNOWN } else { search.reach.max(marked.0).max(manifest.segment_base) },
-        batches: search.batches.max(marked.1).max(failing - 1),
+        reach: if lost { REACH_UNKNOWN } else { search.reach.max(marked_index).max(manifest.segment_base) },
+        batches: search.batches.max(marked_batch).max(failing - 1),
         headerless,
         remains_in: search.remains_in,
         words,
@@ -157,7 +158,8 @@ impl Search {
         self.reach = self.reach.max(header.id.index);
         self.batches = self.batches.max(header.batch);
         if header.batch > self.failing {
-            self.later = self.later.or(Some((segment, at, header.batch)));
+            // A later batch is written only after the sync of the invalid one, which thus was not torn.
+            self.later.get_or_insert((segment, at, header.batch));
         }
         if header.batch == self.failing && segment == self.tail {
             self.remains = self.remains.max(at + record_bytes(header.length.into()));

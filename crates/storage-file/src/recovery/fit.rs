@@ -10,7 +10,9 @@ use crate::catalog::Catalog;
 pub(crate) fn fit(catalog: &Catalog, usable: Option<EntryId>, newest: Option<EntryId>) -> Fit {
     let start = usable.unwrap_or(EntryId::ZERO);
     let holds = |id: EntryId| catalog.id_at(id.index) == Some(id);
-    if newest.is_some_and(|newest| newest.index > start.index && !holds(newest)) {
+    // A newer snapshot does not verify, and the log can't stand in for it.
+    let lacks_newest = newest.is_some_and(|newest| newest.index > start.index && !holds(newest));
+    if lacks_newest {
         if holds(start) { Fit::Short } else { Fit::Gap }
     } else if holds(start) {
         Fit::Joined

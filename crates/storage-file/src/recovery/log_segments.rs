@@ -53,7 +53,10 @@ pub(crate) fn log_segments(segments: &[Segment]) -> Vec<Segment> {
     // If the previous segment is missing or has lost its header, take the nearest earlier one. The gap then
     // shows that something is missing.
     for segment in segments.iter().rev() {
-        let Some(header) = segment.header().filter(|_| segment.number <= limit) else { continue };
+        if segment.number > limit {
+            continue;
+        }
+        let Some(header) = segment.header() else { continue };
         log_segments.push(*segment);
         if header.follows == 0 {
             break;

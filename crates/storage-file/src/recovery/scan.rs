@@ -135,7 +135,8 @@ impl Scanned {
             if (header.batch, header.chain) != (tail.next_batch, tail.chain) {
                 return Ok(false);
             }
-            (tail.offset, tail.chain) = (record.end, record.chain);
+            tail.offset = record.end;
+            tail.chain = record.chain;
             match header.kind {
                 Kind::Trailer => {
                     let count = window.payload(at, header.length)?;
@@ -159,6 +160,7 @@ impl Scanned {
             let payload = if kept { window.payload(at, header.length)? } else { Bytes::new() };
             records.push((at, header, payload));
         }
+        // A batch counts as a whole, so its records take effect only after its trailer.
         for (at, header, payload) in records.drain(..) {
             if header.kind == Kind::TruncateAfter {
                 self.truncate(header.id);

@@ -86,7 +86,8 @@ impl Core {
     /// Puts waiting commands and queries into flight, as far as there is room.
     pub(super) fn admit_calls(&mut self, now: LocalTime) {
         let before = self.window.last_admitted();
-        while self.window.is_next_reserved().is_some_and(|is_reserved| self.has_room_for_command(is_reserved))
+        while let Some(is_reserved) = self.window.is_next_reserved()
+            && self.has_room_for_command(is_reserved)
         {
             self.window.admit_next();
         }
@@ -105,10 +106,12 @@ impl Core {
     /// Returns whether a caller's command waits after this refusal, and is sent again.
     pub(super) fn waits_after(&mut self, now: LocalTime, reason: NotLogged) -> bool {
         match reason {
+            // This client lets no call wait.
             _ if self.waiting_bytes == 0 => false,
             NotLogged::Busy | NotLogged::Limit(Limit::BytesInFlight) => true,
             NotLogged::Limit(Limit::LogRate) => {
-                now.since(*self.throttled_since.get_or_insert(now)) < THROTTLE_TIMEOUT
+                let since = *self.throttled_since.get_or_insert(now);
+                now.since(since) < THROTTLE_TIMEOUT
             }
             _ => false,
         }

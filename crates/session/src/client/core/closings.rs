@@ -50,14 +50,21 @@ impl Closings {
 impl Core {
     /// Notes that the server has closed the main link.
     pub(super) fn count_closing(&mut self) {
-        let is_bound = self.link.as_ref().is_some_and(|link| link.is_bound());
-        let Some(first) = self.window.first_without_answer().filter(|_| is_bound) else { return };
+        if self.bound_link().is_none() {
+            // The link carried no command yet, so no reply can be the cause.
+            return;
+        }
+        let Some(first) = self.window.first_without_answer() else { return };
         let closings = &mut self.closings;
         if closings.first != first {
-            (closings.first, closings.count, closings.at_reply) = (first, 0, 0);
+            closings.first = first;
+            closings.count = 0;
+            closings.at_reply = 0;
         }
         closings.count = closings.count.saturating_add(1);
-        closings.at_reply = closings.at_reply.saturating_add(u8::from(first <= closings.applied));
+        if first <= closings.applied {
+            closings.at_reply = closings.at_reply.saturating_add(1);
+        }
         if closings.count >= ONE_BY_ONE {
             closings.careful_through = self.window.last_admitted();
         }

@@ -15,8 +15,10 @@ use super::link::{Link, LinkStage};
 use super::{Core, LONGEST_RESEND_PAUSE, Output, RESEND_PAUSE, Resend};
 use crate::client::session::SessionEnd;
 
-/// Shortest and longest time that a server may leave a request without response.
-const RESPONSE_TIMEOUT: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(500));
+/// Lower bound of the time that a server may leave a request without response.
+const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
+/// Upper bound of that time, until links have failed to respond.
+const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Replaces the longest time if the leader is near, plus four round trips. By then the servers have usually
 /// replaced a frozen leader.
 const NEAR_TIMEOUT: Duration = Duration::from_millis(360);
@@ -37,7 +39,7 @@ impl Core {
     /// doubles if other links did not respond either, because a new connection does not make a slow cluster
     /// faster.
     pub(super) fn response_timeout(&self, role: LinkRole) -> Duration {
-        let usual = (self.timeout / 4).clamp(RESPONSE_TIMEOUT.0, RESPONSE_TIMEOUT.1);
+        let usual = (self.timeout / 4).clamp(MIN_RESPONSE_TIMEOUT, MAX_RESPONSE_TIMEOUT);
         match (self.unresponsive_links, self.round_trip) {
             (0, Some(round_trip)) if role == LinkRole::Main => usual.min(NEAR_TIMEOUT + round_trip * 4),
             (links, _) => usual * (1 << links.min(3)),
@@ -48,6 +50,11 @@ impl Core {
     pub(super) fn bound(&self) -> (bool, bool) {
         let is_bound = |link: &Option<Link>| link.as_ref().is_some_and(Link::is_bound);
         (is_bound(&self.link), is_bound(&self.reader))
+    }
+
+    /// Returns the main link, if it is in use.
+    pub(super) fn bound_link(&self) -> Option<LinkId> {
+        self.link.as_ref().filter(|link| link.is_bound()).map(|link| link.id)
     }
 
     pub(super) fn wants_reader(&self) -> bool {
@@ -79,11 +86,14 @@ impl Core {
 
     /// Closes links that have exceeded their time limit.
     pub(super) fn give_up_links(&mut self, now: LocalTime) {
-        let [main, reader] = [LinkRole::Main, LinkRole::Reader].map(|role| self.response_timeout(role));
+        let main = self.response_timeout(LinkRole::Main);
+        let reader = self.response_timeout(LinkRole::Reader);
         let late =
             |link: &Link, response_timeout| link.deadline(response_timeout).is_some_and(|at| at <= now);
         if let Some(link) = self.link.as_ref().filter(|link| late(link, main)) {
-            self.unresponsive_links = self.unresponsive_links.saturating_add(u32::from(link.is_bound()));
+            if link.is_bound() {
+                self.unresponsive_links = self.unresponsive_links.saturating_add(1);
+            }
             self.router.avoid(link.to.clone());
             self.leave(now, LinkRole::Main);
         }
@@ -135,6 +145,7 @@ impl Core {
             (Some(LinkStage::Binding | LinkStage::Bound), Ok(Frame::Ping(token))) => {
                 self.send(link, &Frame::Pong(token));
             }
+            // The frame does not decode, or does not belong to this stage.
             _ => self.leave(now, role),
         }
     }
@@ -228,14 +239,12 @@ impl Core {
 
     /// Sends the unanswered commands from `from` through `through`, in order.
     pub(super) fn send_commands(&mut self, now: LocalTime, from: Sequence, through: Sequence) {
-        let (Some(link), Some(session)) = (self.link.as_ref().filter(|link| link.is_bound()), self.session)
-        else {
-            return;
-        };
-        let link = link.id;
+        let Some(link) = self.bound_link() else { return };
+        let Some(session) = self.session else { return };
         let through = self.sole_command().map_or(through, |sole| sole.min(through));
         let entries = self.window.send(from, through, session, self.events.acknowledged());
         if !entries.is_empty() {
+            // Each command carries the acknowledgement of events.
             self.events.acknowledging();
         }
         for entry in entries {
@@ -258,8 +267,7 @@ impl Core {
     }
 
     pub(super) fn resend_commands(&mut self, now: LocalTime) {
-        if let Some((_, from)) = self.resend.due.filter(|(at, _)| *at <= now) {
-            self.resend.due = None;
+        if let Some((_, from)) = self.resend.due.take_if(|(at, _)| *at <= now) {
             self.send_commands(now, from, self.window.last_submitted());
         }
     }
@@ -268,11 +276,15 @@ impl Core {
         let (main, reader) = self.bound();
         let seen = self.seen;
         for (role, bound) in [(LinkRole::Reader, reader), (LinkRole::Main, main)] {
-            let Some(link) = self.link_mut(role).filter(|_| bound).map(|link| link.id) else {
+            if !bound {
                 continue;
+            }
+            let Some(link) = self.link_mut(role).map(|link| link.id) else { continue };
+            let accepts = |leader_only: bool| match role {
+                LinkRole::Reader => !leader_only,
+                // Without a read link, the leader answers all queries.
+                LinkRole::Main => leader_only || !reader,
             };
-            let accepts =
-                |leader_only| (role == LinkRole::Main && !reader) || leader_only == (role == LinkRole::Main);
             for (header, body) in self.queries.send(now, link, seen, accepts) {
                 self.request(now, link, ClientRequest::Query(header, body));
             }
@@ -282,9 +294,7 @@ impl Core {
     /// Sends a keep-alive. `now` must have been read before, because the session's validity is counted from
     /// it.
     pub(super) fn keep_alive(&mut self, now: LocalTime) {
-        let Some(link) = self.link.as_ref().filter(|link| link.is_bound()).map(|link| link.id) else {
-            return;
-        };
+        let Some(link) = self.bound_link() else { return };
         let contact = self.contacts.begin(now, self.timeout);
         let lowest_unanswered = self.window.lowest_unanswered();
         let acknowledged_event = self.events.acknowledged();
@@ -308,8 +318,11 @@ impl Core {
     }
 
     pub(super) fn send_status_request(&mut self, now: LocalTime) {
-        let greeted = |link: &&Link| matches!(link.stage, LinkStage::Binding | LinkStage::Bound);
-        if let Some(link) = self.link.as_ref().filter(greeted).filter(|_| self.status_wanted) {
+        // The request needs a handshake, but no session.
+        if self.status_wanted
+            && let Some(link) = &self.link
+            && matches!(link.stage, LinkStage::Binding | LinkStage::Bound)
+        {
             let link = link.id;
             self.request(now, link, ClientRequest::Status);
         }
@@ -358,6 +371,7 @@ impl Core {
         self.contacts.pause();
         self.events.pause();
         self.resend = Resend::default();
+        // The request to close may be lost with the link.
         if let Some(closing) = &mut self.closing {
             closing.asked = false;
         }
@@ -378,15 +392,16 @@ impl Core {
             return;
         };
         let id = link.id;
-        let awaits = self.queries.awaits_answer(id)
-            || role == LinkRole::Main
-                && (self.window.awaits_answer()
-                    || self.contacts.awaits_confirmation()
-                    || self.status_wanted
-                    || self.closing.as_ref().is_some_and(|closing| closing.asked));
+        let awaits = self.queries.awaits_answer(id) || (role == LinkRole::Main && self.awaits_leader());
         if let Some(link) = self.link_mut(role) {
             link.heard(now, awaits);
         }
+    }
+
+    /// Returns whether a request that only the main link carries has no answer yet.
+    fn awaits_leader(&self) -> bool {
+        let awaits_end = self.closing.as_ref().is_some_and(|closing| closing.asked);
+        self.window.awaits_answer() || self.contacts.awaits_confirmation() || self.status_wanted || awaits_end
     }
 
     fn handshake_deadline(&self, now: LocalTime, role: LinkRole) -> LocalTime {
@@ -399,10 +414,12 @@ impl Core {
 
     fn role_of(&self, link: LinkId) -> Option<LinkRole> {
         let is = |candidate: &Option<Link>| candidate.as_ref().is_some_and(|candidate| candidate.id == link);
-        match (is(&self.link), is(&self.reader)) {
-            (true, _) => Some(LinkRole::Main),
-            (_, true) => Some(LinkRole::Reader),
-            _ => None,
+        if is(&self.link) {
+            Some(LinkRole::Main)
+        } else if is(&self.reader) {
+            Some(LinkRole::Reader)
+        } else {
+            None
         }
     }
 

@@ -62,7 +62,8 @@ impl Sequencer {
 
     /// Notes that a frame with an acknowledgement is sent.
     pub(super) fn acknowledging(&mut self) {
-        (self.events, self.bytes) = (0, 0);
+        self.events = 0;
+        self.bytes = 0;
     }
 
     /// Drops a pending acknowledgement, because there is no link. The next link carries it when it attaches.
@@ -79,16 +80,17 @@ impl Sequencer {
             return Arrival::Duplicate;
         }
         if header.previous != self.last && header.index > self.last {
-            return if std::mem::replace(&mut self.attached_again, true) {
-                Arrival::Lost
-            } else {
-                Arrival::Gap
-            };
+            if self.attached_again {
+                return Arrival::Lost;
+            }
+            self.attached_again = true;
+            return Arrival::Gap;
         }
         self.last = self.last.max(header.index);
         self.attached_again = false;
         self.events += 1;
         self.bytes += bytes;
+        // A writer may wait for the acknowledgement of an atomic event.
         self.at_once |= header.atomic;
         Arrival::Next
     }
@@ -115,8 +117,9 @@ impl Core {
             }
             Arrival::Next => {
                 let index = header.index;
-                let deliver = |(instance, body)| Output::Event { instance, index, body };
-                self.outputs.extend(parts.into_iter().map(deliver));
+                for (instance, body) in parts {
+                    self.outputs.push(Output::Event { instance, index, body });
+                }
                 self.seen = self.seen.max(index);
                 self.delivered = self.delivered.max(index);
                 self.release(now);
@@ -142,8 +145,7 @@ impl Core {
         if !self.events.is_acknowledgement_due() {
             return;
         }
-        if let Some(link) = self.link.as_ref().filter(|link| link.is_bound()) {
-            let link = link.id;
+        if let Some(link) = self.bound_link() {
             let event = self.events.acknowledged();
             self.send(link, &Frame::Request(ClientRequest::Acknowledge { event }));
         }

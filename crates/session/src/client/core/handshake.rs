@@ -39,15 +39,14 @@ pub(super) fn evaluate(frame: &Frame, cluster: Option<ClusterId>) -> HandshakeOu
 
 fn evaluate_hello(hello: &Hello, cluster: Option<ClusterId>) -> HandshakeOutcome {
     let versions_overlap = hello.versions.0 <= VERSIONS.1 && VERSIONS.0 <= hello.versions.1;
-    if hello.magic != MAGIC
-        || !versions_overlap
-        || hello.role != Role::Server
-        || hello.group != GroupId::DEFAULT
-    {
+    let speaks_protocol = hello.magic == MAGIC && versions_overlap;
+    let serves_clients = hello.role == Role::Server && hello.group == GroupId::DEFAULT;
+    if !speaks_protocol || !serves_clients {
         return HandshakeOutcome::Rejected;
     }
     match (cluster, hello.cluster) {
         (Some(expected), Some(found)) if expected != found => HandshakeOutcome::Foreign,
+        // A server without a cluster may still join the expected one, so it is not foreign.
         (Some(_), None) => HandshakeOutcome::Rejected,
         (_, cluster) => HandshakeOutcome::Accepted { cluster, compares: hello.feature_level >= LEADERSHIPS },
     }

@@ -63,8 +63,10 @@ impl Contacts {
     /// Corrects for time that the clock has missed: earlier moments lie further back than the clock showed.
     pub(super) fn add_missed_time(&mut self, missed: Duration) {
         let missed = u64::try_from(missed.as_micros()).unwrap_or(u64::MAX);
-        let moments = self.sent.iter_mut().map(|(_, sent)| sent).chain([&mut self.valid_until]);
-        moments.for_each(|moment| moment.0 = moment.0.saturating_sub(missed));
+        for (_, sent) in &mut self.sent {
+            sent.0 = sent.0.saturating_sub(missed);
+        }
+        self.valid_until.0 = self.valid_until.0.saturating_sub(missed);
     }
 
     /// Notes that the servers may have been restored from a backup. Until `settled_at`, another client may
@@ -98,9 +100,13 @@ impl Contacts {
         }
         self.confirmed = contact;
         while let Some((_, sent)) = self.sent.pop_front_if(|(number, _)| *number <= contact) {
-            let valid =
-                timeout.mul_f64(((1.0 - self.clock_drift) / (1.0 + self.clock_drift)).clamp(0.0, 1.0));
-            if self.counts && (sent < self.valid_until || self.settled_at <= sent) {
+            // The leader's clock may run fast, and this one slow.
+            let drift_factor = (1.0 - self.clock_drift) / (1.0 + self.clock_drift);
+            let valid = timeout.mul_f64(drift_factor.clamp(0.0, 1.0));
+            let continues_validity = sent < self.valid_until;
+            let is_settled = self.settled_at <= sent;
+            if self.counts && (continues_validity || is_settled) {
+                // The leader may have counted the contact right after it was sent, however late it confirms.
                 self.valid_until = sent + valid;
             }
         }

@@ -64,9 +64,10 @@ impl Link {
 
     /// Returns when to send a keep-alive, so that its answer arrives before the link is given up.
     pub(super) fn probe_at(&self, response_timeout: Duration) -> Option<LocalTime> {
-        self.silent_since
-            .filter(|_| self.is_bound() && !self.probed)
-            .map(|since| since + response_timeout / 2)
+        if !self.is_bound() || self.probed {
+            return None;
+        }
+        self.silent_since.map(|since| since + response_timeout / 2)
     }
 
     /// Returns when the link is given up if no further frame arrives.

@@ -178,7 +178,8 @@ impl Core {
         command: Bytes,
         deadline: Option<LocalTime>,
     ) -> Result<Sequence, NotDone> {
-        self.check_call(&command, self.window.queued_bytes() == 0 && self.has_room_for_command(false))?;
+        let goes_into_flight = self.window.queued_bytes() == 0 && self.has_room_for_command(false);
+        self.check_call(&command, goes_into_flight)?;
         let sequence = self.window.submit(command, deadline);
         self.advance(now);
         Ok(sequence)
@@ -253,6 +254,7 @@ impl Core {
             return;
         }
         self.closing = Some(Closing { give_up: now + self.timeout, asked: false, at_once: false });
+        // The cluster can't have a session to close.
         if self.session.is_none() && !self.open_sent {
             self.finish(SessionEnd::Closed);
         }
@@ -403,7 +405,8 @@ impl Core {
         self.admit_calls(now);
         self.resend_commands(now);
         self.send_queries(now);
-        if [self.contacts.next_at(), self.next_probe()].into_iter().flatten().any(|at| at <= now) {
+        let is_due = |at: Option<LocalTime>| at.is_some_and(|at| at <= now);
+        if is_due(self.contacts.next_at()) || is_due(self.next_probe()) {
             self.keep_alive(now);
         }
         self.go_on_closing(now);
@@ -442,9 +445,11 @@ impl Core {
             return;
         };
         let is_idle = self.window.is_empty() && self.queries.queued_bytes() == 0;
+        let should_ask = !closing.asked && (closing.at_once || is_idle);
         if closing.give_up <= now {
             self.finish(SessionEnd::Closed);
-        } else if let (false, true, Some(link)) = (closing.asked, closing.at_once || is_idle, &mut self.link)
+        } else if should_ask
+            && let Some(link) = &self.link
             && link.is_bound()
         {
             closing.asked = true;

@@ -153,8 +153,17 @@ impl Queries {
     ) -> Vec<(QueryHeader, Bytes)> {
         let mut has_sole = self.has_sole();
         let is_accepted = |(_, number): &(LocalTime, u64)| {
-            let query = self.waiting.get(number).filter(|query| accepts(query.leader_only));
-            query.is_some_and(|query| query.closings < ONE_BY_ONE || !std::mem::replace(&mut has_sole, true))
+            let Some(query) = self.waiting.get(number) else { return false };
+            if !accepts(query.leader_only) {
+                return false;
+            }
+            if query.closings < ONE_BY_ONE {
+                return true;
+            }
+            // Of the queries that may have made a server close the link, only one is in flight.
+            let may_go = !has_sole;
+            has_sole = true;
+            may_go
         };
         let mut ready: Vec<u64> =
             self.pending.extract_if(..=(now, u64::MAX), is_accepted).map(|(_, number)| number).collect();
@@ -172,8 +181,8 @@ impl Queries {
             }
             let consistency = query.consistency;
             let after_sequence = query.after_sequence;
-            frames
-                .push((QueryHeader { ticket, consistency, after_index, after_sequence }, query.body.clone()));
+            let header = QueryHeader { ticket, consistency, after_index, after_sequence };
+            frames.push((header, query.body.clone()));
         }
         frames
     }
@@ -201,7 +210,9 @@ impl Queries {
     pub(super) fn release(&mut self, through: Index) -> Vec<(u64, Outcome)> {
         let released = self.held.extract_if(..=(through, u64::MAX), |_, _| true);
         let mut ended: Vec<_> = released.map(|((_, number), outcome)| (number, outcome)).collect();
-        ended.iter().for_each(|(number, _)| self.remove(*number));
+        for (number, _) in &ended {
+            self.remove(*number);
+        }
         ended.sort_by_key(|(number, outcome)| (outcome.index, *number));
         ended
     }
@@ -237,10 +248,16 @@ impl Queries {
         let mut given_up = None;
         for number in self.sent_over(link).collect::<Vec<_>>() {
             let Some(query) = self.waiting.get_mut(&number) else { continue };
-            query.closings += u8::from(query.closings < ONE_BY_ONE || is_only_cause);
-            given_up = given_up.or((query.closings >= limit).then_some(number));
+            if query.closings < ONE_BY_ONE || is_only_cause {
+                query.closings += 1;
+            }
+            if query.closings >= limit && given_up.is_none() {
+                given_up = Some(number);
+            }
         }
-        given_up.inspect(|number| self.remove(*number))
+        let number = given_up?;
+        self.remove(number);
+        Some(number)
     }
 
     /// Returns whether a query is in flight that was sent one by one.

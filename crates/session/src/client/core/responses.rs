@@ -38,9 +38,10 @@ impl Core {
                 LinkRole::Main,
                 true,
             ) => {
-                let forbidden =
-                    |number| Output::Answered(number, Err(SessionError::NotDone(NotDone::Forbidden)));
-                self.outputs.extend(self.queries.answer(id, ticket).map(forbidden));
+                if let Some(number) = self.queries.answer(id, ticket) {
+                    self.outputs
+                        .push(Output::Answered(number, Err(SessionError::NotDone(NotDone::Forbidden))));
+                }
             }
             (ClientResponse::NotAnswered { ticket, reason }, _, true) => {
                 // The read server has redirected the query, or may have old rules. So only the leader can
@@ -88,7 +89,10 @@ impl Core {
     /// A server has denied the handshake of the main link. A session that is open outlasts a limit of
     /// connections.
     pub(super) fn on_handshake_denied(&mut self, now: LocalTime, denial: Denial) {
-        let since = self.denied.filter(|(_, earlier)| *earlier == denial).map_or(now, |(since, _)| since);
+        let since = match self.denied {
+            Some((since, earlier)) if earlier == denial => since,
+            _ => now,
+        };
         self.denied = Some((since, denial));
         let outlasts = matches!(denial, Denial::Limit(_)) && self.session.is_some();
         if outlasts || now.since(since) < DENIED_FOR {
@@ -135,6 +139,7 @@ impl Core {
             return;
         }
         self.session = Some(opened.session);
+        // A session's id is the index of the entry that opened it.
         self.seen = self.seen.max(Index(opened.session.0));
         self.outputs.push(Output::Opened(opened.session));
         self.on_main_link_bound(now, opened.timeout_ms);
@@ -168,6 +173,7 @@ impl Core {
         let endings = self.window.answer(sequence, result, event);
         self.conclude_from(now, lowest, endings);
         if was_sole {
+            // The next command has waited for this answer.
             self.send_commands(now, sequence.next(), self.window.last_submitted());
         }
     }
@@ -175,7 +181,9 @@ impl Core {
     /// Reports results. `lowest` is the lowest unanswered sequence before them. A pending close waits longer
     /// if it has advanced.
     pub(super) fn conclude_from(&mut self, now: LocalTime, lowest: Sequence, endings: Vec<Ending>) {
-        if let Some(closing) = self.closing.as_mut().filter(|_| self.window.lowest_unanswered() > lowest) {
+        if let Some(closing) = &mut self.closing
+            && self.window.lowest_unanswered() > lowest
+        {
             closing.give_up = now + self.timeout;
         }
         self.conclude(endings);
@@ -186,10 +194,10 @@ impl Core {
     /// may be in the log, so only the reply to the skip shows the outcome.
     fn on_not_logged(&mut self, now: LocalTime, sequence: Sequence, reason: NotLogged) {
         let waits = self.waits_after(now, reason);
-        let news = self.window.refuse(sequence, reason, waits);
+        let needs_skip = self.window.refuse(sequence, reason, waits);
         // A skip needs room too. If the server has none, the client sends it after a pause, and only one at a
         // time.
-        if news && !window::is_temporary(reason) && self.resend.due.is_none() {
+        if needs_skip && !window::is_temporary(reason) && self.resend.due.is_none() {
             // The server refuses the later commands of the window as a gap, and the client then sends them
             // again.
             self.send_commands(now, sequence, sequence);
@@ -215,7 +223,9 @@ impl Core {
 
     /// Extends the session's validity, and notes that the server at the main link is the leader.
     fn on_confirmed(&mut self, now: LocalTime, contact: u64) {
-        self.round_trip = self.contacts.sent_at(contact).map(|sent| now.since(sent)).or(self.round_trip);
+        if let Some(sent) = self.contacts.sent_at(contact) {
+            self.round_trip = Some(now.since(sent));
+        }
         if self.contacts.confirm(contact, self.timeout) {
             self.unresponsive_links = 0;
             self.router.found();

@@ -29,8 +29,10 @@ pub(super) struct Router {
     servers: Vec<Address>,
     /// Addresses that the user configured.
     named: Vec<Address>,
-    /// Number of addresses that the cluster has reported, and the index of their configuration.
-    known: (usize, Index),
+    /// Number of addresses that the cluster has reported.
+    reported: usize,
+    /// Index of the configuration with those addresses.
+    configuration: Index,
     /// Position of the next server in turn.
     turn: usize,
     hint: Option<Address>,
@@ -50,11 +52,13 @@ pub(super) struct Router {
 impl Router {
     pub(super) fn new(servers: Vec<Address>, seed: u64) -> Self {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        // Clients begin at different servers.
         let turn = usize::try_from(random.next_u64() % servers.len().max(1) as u64).unwrap_or(0);
         Router {
             named: servers.clone(),
             servers,
-            known: (0, Index::ZERO),
+            reported: 0,
+            configuration: Index::ZERO,
             turn,
             hint: None,
             free_hint: true,
@@ -70,10 +74,13 @@ impl Router {
     pub(super) fn learn(&mut self, told: Servers) {
         let Servers { configuration, mut addresses } = told;
         addresses.truncate(limits::MEMBERS);
-        if addresses.is_empty() || (self.known.0 > 0 && configuration <= self.known.1) {
+        // A server that lags behind reports an older configuration.
+        let is_outdated = self.reported > 0 && configuration <= self.configuration;
+        if addresses.is_empty() || is_outdated {
             return;
         }
-        self.known = (addresses.len(), configuration);
+        self.reported = addresses.len();
+        self.configuration = configuration;
         let others = self.named.iter().filter(|server| !addresses.contains(server));
         self.servers = addresses.iter().chain(others).cloned().collect();
     }
@@ -85,16 +92,18 @@ impl Router {
 
     /// Returns how many servers take turns now.
     fn in_turn(&self) -> usize {
-        let (known, _) = self.known;
-        let enough = usize::try_from(self.failures).unwrap_or(usize::MAX) < 2 * known;
-        if enough { known } else { self.servers.len() }
+        // The reported servers get two rounds of their own.
+        let failures = usize::try_from(self.failures).unwrap_or(usize::MAX);
+        if failures < 2 * self.reported { self.reported } else { self.servers.len() }
     }
 
     /// Returns the server to try next. `None` if no server is known.
     pub(super) fn pick(&mut self) -> Option<Address> {
         let avoided = self.avoided.take();
-        if let Some((server, picks)) = avoided.clone().filter(|(_, picks)| *picks > 1) {
-            self.avoided = Some((server, picks - 1));
+        if let Some((server, picks)) = &avoided
+            && *picks > 1
+        {
+            self.avoided = Some((server.clone(), picks - 1));
         }
         let is_avoided = |server: &Address| avoided.as_ref().is_some_and(|(avoided, _)| avoided == server);
         if let Some(hint) = self.hint.take().filter(|hint| !is_avoided(hint)) {
@@ -135,7 +144,8 @@ impl Router {
     pub(super) fn redirected(&mut self, now: LocalTime, leader: Option<Address>) -> LocalTime {
         let named = leader.is_some();
         self.hint = leader;
-        if named && std::mem::take(&mut self.free_hint) {
+        if named && self.free_hint {
+            self.free_hint = false;
             return now;
         }
         self.failed(now)
@@ -146,8 +156,9 @@ impl Router {
     pub(super) fn is_lost(&mut self, server: &Address) -> bool {
         self.foreign.insert(server.clone());
         // Only current addresses count. Former addresses of the cluster may belong to any other server now.
-        let current = &self.servers[..if self.known.0 > 0 { self.known.0 } else { self.servers.len() }];
-        current.iter().filter(|server| self.foreign.contains(server)).count() * 2 > current.len()
+        let current = if self.reported > 0 { &self.servers[..self.reported] } else { &self.servers[..] };
+        let foreign = current.iter().filter(|server| self.foreign.contains(server)).count();
+        foreign * 2 > current.len()
     }
 
     /// Returns the time limit of an attempt. It grows each time all servers have been tried.

@@ -197,13 +197,18 @@ impl Call {
     /// Counts the call's bytes and starts its timer, unless that was done before. Returns whether the call
     /// has room.
     fn begin_wait(self: &Arc<Self>, state: &mut State, client: &Arc<RecoveringSession>) -> bool {
-        if state.wait.is_none() {
-            let waiting_bytes = client.calls.waiting_bytes.clone();
-            let before = waiting_bytes.fetch_add(self.bytes, Ordering::Relaxed);
-            let wait = Wait { _timer: self.start_timer(client), bytes: self.bytes, waiting_bytes };
-            state.wait = (before + self.bytes <= client.policy.waiting_bytes).then_some(wait);
+        if state.wait.is_some() {
+            return true;
         }
-        state.wait.is_some()
+        let waiting_bytes = client.calls.waiting_bytes.clone();
+        let before = waiting_bytes.fetch_add(self.bytes, Ordering::Relaxed);
+        let wait = Wait { _timer: self.start_timer(client), bytes: self.bytes, waiting_bytes };
+        if before + self.bytes > client.policy.waiting_bytes {
+            // Dropping `wait` gives its bytes back, and stops its timer.
+            return false;
+        }
+        state.wait = Some(wait);
+        true
     }
 
     fn start_timer(self: &Arc<Self>, client: &Arc<RecoveringSession>) -> Option<Subscription> {

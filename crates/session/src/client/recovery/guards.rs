@@ -85,7 +85,9 @@ impl Guards {
     pub(super) fn set_holding_up(self: &Arc<Self>, holds_up: bool) {
         let mut all = locked(&HOLDING_UP);
         all.retain(|other| other.strong_count() > 0 && other.as_ptr() != Arc::as_ptr(self));
-        all.extend(holds_up.then(|| Arc::downgrade(self)));
+        if holds_up {
+            all.push(Arc::downgrade(self));
+        }
     }
 }
 

@@ -148,6 +148,7 @@ impl RecoveringSession {
         let mut inner = self.lock();
         let is_current = Arc::ptr_eq(&inner.current, since);
         if is_current {
+            // Dropped renewals are swept only when the vector would grow.
             if inner.renewals.len() == inner.renewals.capacity() {
                 inner.renewals.retain(|renewal| renewal.strong_count() > 0);
             }
@@ -161,10 +162,11 @@ impl RecoveringSession {
     pub fn follow(&self, next: Arc<dyn Session>) -> impl Future<Output = ()> + Send + use<> {
         self.set_held_up(false);
         self.calls.suspend();
-        let (last, renewals) = {
-            let mut inner = self.lock();
-            (std::mem::replace(&mut inner.current, next.clone()), inner.renewals.clone())
-        };
+        let mut inner = self.lock();
+        let last = std::mem::replace(&mut inner.current, next.clone());
+        let renewals = inner.renewals.clone();
+        // Dropping a session may run other code, so the lock is released first.
+        drop(inner);
         drop(last);
         self.wake();
         let myself = self.myself.clone();
@@ -344,6 +346,7 @@ async fn renew_all(
         loop {
             let before = running.len();
             running.retain_mut(|renewal| renewal.as_mut().poll(cx).is_pending());
+            // A task may wait for the resource that has just been opened.
             if running.len() < before
                 && let Some(client) = client.upgrade()
             {

@@ -38,6 +38,7 @@ impl Table {
         {
             self.apply_decoded(entry.id.term, decoded, machine, &mut effects);
         }
+        // Timers and clean-ups may have published events that no command has taken along.
         self.fill_outboxes(false, &mut effects);
         effects
     }
@@ -60,7 +61,9 @@ impl Table {
             // The decision belongs to another term, so the entry has no effect.
             SessionEntry::Expire(expire) if expire.decided_in != term => {}
             SessionEntry::Expire(expire) => {
-                effects.extend(self.end(expire.session, EndReason::Expired, machine));
+                if let Some(ended) = self.end(expire.session, EndReason::Expired, machine) {
+                    effects.push(ended);
+                }
             }
             SessionEntry::Time => {}
             SessionEntry::Acknowledge(list) => self.apply_acknowledge(&list, effects),
@@ -71,7 +74,9 @@ impl Table {
                 }
             }
             SessionEntry::Stop(stop) => {
-                if let Some(traced) = machine.traced().filter(|_| stop.decided_in == term) {
+                if let Some(traced) = machine.traced()
+                    && stop.decided_in == term
+                {
                     traced.stop(&self.context(None, Sequence::ZERO), &stop);
                 }
             }
@@ -109,12 +114,15 @@ impl Table {
                 effects.push(Effect::Opened { session, client, attempt, timeout, new: false });
                 return;
             }
+            // A late copy of the previous attempt must not end the session that has replaced it.
             if record.predecessor == Some(attempt) {
                 effects.push(Effect::OpenRefused { client, attempt });
                 return;
             }
             predecessor = Some(record.attempt);
-            effects.extend(self.end(session, EndReason::TakenOver, machine));
+            if let Some(ended) = self.end(session, EndReason::TakenOver, machine) {
+                effects.push(ended);
+            }
         } else if self.state.sessions.len() >= self.limits.sessions {
             effects.push(Effect::OpenRefused { client, attempt });
             return;
@@ -155,7 +163,8 @@ impl Table {
         }
         // Timers and clean-ups of this entry may have requested confirmations too. They have no reply, so
         // their requests are dropped.
-        (self.published.atomic, self.published.holds_reply) = (false, false);
+        self.published.atomic = false;
+        self.published.holds_reply = false;
         let (outcome, reply) = match body {
             Some(body) => {
                 let reply = machine.apply(&mut self.context(Some(session), header.sequence), body);
@@ -166,7 +175,8 @@ impl Table {
         // The events come before the reply, because the reply names the session's last event.
         let atomic = self.published.atomic;
         let holds_reply = self.published.holds_reply;
-        let is_held = self.fill_outboxes(atomic, effects) && holds_reply;
+        let has_receivers = self.fill_outboxes(atomic, effects);
+        let is_held = has_receivers && holds_reply;
         effects.push(self.keep(session, header.sequence, outcome, reply, is_held));
     }
 

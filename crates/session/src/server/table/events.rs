@@ -60,6 +60,7 @@ impl Table {
         let mut any = false;
         for (session, draft) in self.state.draft(published.events) {
             if !draft.fits() {
+                // No frame can carry these events, and a client must never miss one silently.
                 self.state.give_up(session, effects);
                 continue;
             }
@@ -76,10 +77,12 @@ impl Table {
     }
 
     pub(super) fn apply_acknowledge(&mut self, list: &[Acknowledged], effects: &mut Vec<Effect>) {
-        let trimmed = list.iter().filter(|acknowledged| {
-            self.state.acknowledge(acknowledged.session, acknowledged.event, acknowledged.lowest_unanswered)
-        });
-        let sessions = trimmed.count() as u64;
+        let mut sessions = 0;
+        for Acknowledged { session, event, lowest_unanswered } in list {
+            if self.state.acknowledge(*session, *event, *lowest_unanswered) {
+                sessions += 1;
+            }
+        }
         if sessions > 0 {
             effects.push(Effect::Trimmed { sessions });
         }

@@ -46,7 +46,9 @@ impl Leaderships {
             Some(_) => return false,
             None => Index::ZERO,
         };
-        self.0.get_next(&after).is_none_or(|(next, _)| *next > seen.index)
+        // If another leadership began here within what the client has seen, the histories have parted there.
+        let next_leadership = self.0.get_next(&after);
+        next_leadership.is_none_or(|(since, _)| *since > seen.index)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Leadership> + '_ {

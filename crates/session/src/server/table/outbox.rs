@@ -156,7 +156,8 @@ impl Outbox {
         }
         let before = self.trimmed;
         while let Some((index, stored)) = self.events.get_min().filter(|(index, _)| *index <= acknowledged) {
-            (self.trimmed, self.trimmed_total) = (*index, stored.total);
+            self.trimmed = *index;
+            self.trimmed_total = stored.total;
             self.events.remove(&self.trimmed);
         }
         let mut atomic = Vec::new();

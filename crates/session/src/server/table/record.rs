@@ -124,6 +124,7 @@ impl Record {
         let answered = self.position(lowest).unwrap_or(0);
         let replies = Arc::make_mut(&mut self.replies);
         replies.drain(..answered);
+        // An idle session must not keep the memory of a burst.
         if replies.capacity() > 4 * replies.len().max(FEW_REPLIES) {
             replies.shrink_to(2 * replies.len());
         }
@@ -133,7 +134,8 @@ impl Record {
     /// Returns where the reply of `sequence` is, or would be, in `replies`. Returns `None` for a sequence
     /// before the first.
     fn position(&self, sequence: Sequence) -> Option<usize> {
-        self.replies.len().checked_sub(usize::try_from(self.last_sequence.next().since(sequence)).ok()?)
+        let from_end = usize::try_from(self.last_sequence.next().since(sequence)).ok()?;
+        self.replies.len().checked_sub(from_end)
     }
 
     /// Consumes the next sequence and keeps its reply.

@@ -305,11 +305,10 @@ impl State {
             return Err(malformed("a client has two sessions"));
         }
         let record = image.into_record(bodies)?;
-        let last = record.outbox.last();
-        // A session has no events from before it was opened.
-        if last > self.index
-            || (record.outbox.trimmed() > Index::ZERO && record.outbox.trimmed().0 < session.0)
-        {
+        let trimmed = record.outbox.trimmed();
+        let has_future_event = record.outbox.last() > self.index;
+        let has_event_before_opening = trimmed > Index::ZERO && trimmed.0 < session.0;
+        if has_future_event || has_event_before_opening {
             return Err(malformed("a session has impossible events"));
         }
         let atomic = record.outbox.iter().filter(|(_, stored)| stored.event.atomic);
@@ -354,7 +353,9 @@ impl SessionImage {
         let lowest = self.record.lowest_unanswered;
         let next = self.record.last_sequence.next();
         let first = next.since(Sequence(kept));
-        if lowest < Sequence(1) || lowest > next || (kept > 0 && first < lowest.0) {
+        let is_lowest_possible = Sequence(1) <= lowest && lowest <= next;
+        let keeps_answered_replies = kept > 0 && first < lowest.0;
+        if !is_lowest_possible || keeps_answered_replies {
             return Err(malformed("the sequences of a session are inconsistent"));
         }
         if self.record.given_up && !self.events.is_empty() {
@@ -389,7 +390,8 @@ impl EventImage {
                 .get_mut(&(self.index, number))
                 .ok_or_else(|| malformed("an event refers to a missing body"))?;
             *used = true;
-            if draft.add(*instance, number, body) != *place || *place > seen {
+            let drafted_place = draft.add(*instance, number, body);
+            if drafted_place != *place || *place > seen {
                 return Err(malformed("the bodies of an event are out of order"));
             }
             seen = seen.max(*place + 1);

@@ -85,6 +85,7 @@ impl Window {
             self.deadlines.insert((deadline, sequence));
         }
         let stream = Envelope::instance(&body);
+        // The commands of a stream form a list, so that a result waits only for those of its own stream.
         let (_, last) = self.streams.entry(stream).or_insert((sequence, sequence));
         let before = std::mem::replace(last, sequence);
         if let Some(before) = self.command_mut(before) {
@@ -196,9 +197,10 @@ impl Window {
             if command.answer.is_some() {
                 continue;
             }
-            if std::mem::replace(&mut command.sent, true) {
+            if command.sent {
                 self.retries += 1;
             } else {
+                command.sent = true;
                 self.unanswered += 1;
             }
             let sequence = Sequence(sequence);
@@ -230,6 +232,7 @@ impl Window {
         command.answer = Some(Answer { result, event });
         let stream = command.stream;
         let reported = command.reported;
+        // An answered command is never sent again, so its body is dropped.
         self.bytes_in_flight -= std::mem::take(&mut command.body).len();
         self.unanswered -= 1;
         if event > self.events && !reported {
@@ -274,10 +277,10 @@ impl Window {
     /// Returns the error for a command whose sequence was consumed by a skip.
     pub(super) fn skipped(&mut self, sequence: Sequence) -> SessionError {
         let reason = self.command_mut(sequence).and_then(|command| command.refused);
-        reason.map_or_else(
-            || SessionError::Unknown("another connection of this session skipped the command".into()),
-            not_logged,
-        )
+        match reason {
+            Some(reason) => not_logged(reason),
+            None => SessionError::Unknown("another connection of this session skipped the command".into()),
+        }
     }
 
     /// Ends commands whose deadline has passed as unknown for their callers. They stay in the window until
@@ -304,12 +307,15 @@ impl Window {
             }
             let stream = command.stream;
             let event = command.answer.as_ref().map(|answer| answer.event);
-            let known = command.answer.as_ref().filter(|answer| answer.event <= events);
-            let unknown = || Err(SessionError::Unknown("no answer before the deadline".into()));
-            endings.push((sequence, known.map_or_else(unknown, |answer| answer.result.clone())));
+            let result = match &command.answer {
+                Some(answer) if answer.event <= events => answer.result.clone(),
+                _ => Err(SessionError::Unknown("no answer before the deadline".into())),
+            };
+            endings.push((sequence, result));
             if let Some(event) = event {
                 self.waiting.remove(&(event, sequence));
             }
+            // Later results of the stream may have waited for this one.
             self.report(stream, &mut endings);
         }
         self.drop_ended();
@@ -335,7 +341,9 @@ impl Window {
         self.waiting.clear();
         self.deadlines.clear();
         self.unanswered = 0;
-        (self.queued, self.queued_bytes, self.bytes_in_flight) = (0, 0, 0);
+        self.queued = 0;
+        self.queued_bytes = 0;
+        self.bytes_in_flight = 0;
         endings
     }
 
