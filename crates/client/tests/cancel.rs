@@ -2,7 +2,7 @@
 //! client or on the server.
 
 #[expect(dead_code, reason = "only the tests of events use all of it")]
-mod script;
+mod support;
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -14,7 +14,7 @@ use atomix_client::{Client, status};
 use atomix_protocol::Address;
 use atomix_protocol::client::Consistency;
 use atomix_transport::{MemoryNetwork, Transport};
-use script::{Script, Server, options};
+use support::{Script, Server, options};
 use tokio::runtime::Handle;
 use tokio::task::yield_now;
 use tokio::time::timeout;

@@ -2,7 +2,7 @@
 //! when the driver stops.
 
 #[expect(dead_code, reason = "only the tests of events use all of it")]
-mod script;
+mod support;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use atomix_protocol::{Address, ClusterId, GroupId, Index, Sequence, ServerId};
 use atomix_session::{NotDone, Session, SessionError, SessionState};
 use atomix_transport::{MemoryNetwork, Transport};
 use bytes::Bytes;
-use script::{SESSION, Script, Server, options};
+use support::{SESSION, Script, Server, options};
 
 /// Submits a command without regard to its sequence.
 fn submit(session: &Arc<dyn Session>, command: impl Into<Bytes>) -> atomix_session::Completion {

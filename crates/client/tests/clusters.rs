@@ -1,14 +1,14 @@
 //! Configured servers that belong to different clusters.
 
 #[expect(dead_code, reason = "only the tests of events use all of it")]
-mod script;
+mod support;
 
 use std::sync::Arc;
 
 use atomix_client::{Client, ClientError};
 use atomix_protocol::{Address, ClusterId};
 use atomix_transport::{Listener, MemoryNetwork, Transport};
-use script::{Script, Server, options};
+use support::{Script, Server, options};
 
 /// Starts one server in each of these clusters, and one that accepts connections but never responds.
 async fn servers(clusters: &[(&str, u128)]) -> (MemoryNetwork, Box<dyn Listener>) {

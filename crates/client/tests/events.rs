@@ -1,7 +1,7 @@
 //! Events through the driver: sinks get those of their instance, in order, until the subscription or the
 //! session ends.
 
-mod script;
+mod support;
 
 use std::sync::{Arc, Weak};
 use std::thread;
@@ -11,7 +11,7 @@ use atomix_protocol::{Index, InstanceId};
 use atomix_session::{EventSink, Session, SessionState};
 use atomix_transport::MemoryNetwork;
 use parking_lot::Mutex;
-use script::{SESSION, Script, Server, options};
+use support::{SESSION, Script, Server, options};
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
 

@@ -1,10 +1,9 @@
-//! Tests of consensus, with one server or a few. `harness` has their clocks, links, disks and checker.
+//! Tests of consensus, with one server or a few. `support` has their clocks, links, disks and checker.
 
 #![expect(clippy::unwrap_used, reason = "a test fails where something is not there")]
 
 mod directed;
 mod disk;
-mod harness;
 mod known_bugs;
 mod leadership;
 mod membership;
@@ -12,3 +11,4 @@ mod paper;
 mod random;
 mod scenarios;
 mod snapshots;
+mod support;

@@ -12,7 +12,7 @@ use atomix_raft::{Config, Input, Stats};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use crate::harness::{Cluster, Settings};
+use crate::support::{Cluster, Settings};
 
 const SEEDS: u64 = 300;
 const STEPS: u64 = 3_000;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::harness::text::{record, run};
+use crate::support::text::{record, run};
 
 #[test]
 fn the_texts_say_what_happens() {

@@ -1,7 +1,9 @@
 //! Clients and servers joined by an unreliable link, without consensus. One test checks all promises at
 //! random, and the others check one rule each.
 
+#[path = "support/ledger.rs"]
 mod ledger;
+#[path = "support/world/mod.rs"]
 mod world;
 
 use std::time::Duration;

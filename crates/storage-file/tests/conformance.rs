@@ -2,14 +2,14 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
-mod crash_disk;
+mod support;
 
 use std::rc::Rc;
 
 use atomix_storage::Storage;
 use atomix_storage_file::{Disk, FileOptions, FileStorage, FolderDisk};
 use atomix_testkit::conformance::storage::{self, Moment, Place, Recorded};
-use crash_disk::{CrashDisk, Fate, Image};
+use support::{CrashDisk, Fate, Image};
 
 fn check(segment_bytes: u64, mut fresh: impl FnMut() -> Box<dyn FnMut() -> Box<dyn Disk>>) {
     storage::suite(&mut || {

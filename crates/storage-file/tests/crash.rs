@@ -6,15 +6,15 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
-mod crash_disk;
+mod support;
 
 use atomix_storage::{Recovered, Storage, StorageError};
 
-use crash_disk::workload::{
+use support::workload::{
     Model, SEGMENT, Step, append, configure, describe, entries, entry, id, identify, index, last_begun, run,
     term, vote, write_snapshot,
 };
-use crash_disk::{CrashDisk, Fate, Image, Opened, Operation, open};
+use support::{CrashDisk, Fate, Image, OpenStorage, Operation, open};
 
 /// A workload that ran to its end.
 struct Ran {
@@ -300,7 +300,7 @@ fn a_full_disk_is_not_final() {
     let disk = CrashDisk::new(Image::default());
     let mut opened = open(&disk, SEGMENT).unwrap();
     let mut model = Model::default();
-    let mut step = |opened: &mut Opened, step: &Step| {
+    let mut step = |opened: &mut OpenStorage, step: &Step| {
         let done = run(&mut opened.storage, step);
         if done.is_ok() {
             model.apply(step);

@@ -3,16 +3,16 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
-mod crash_disk;
+mod support;
 
 use std::io::ErrorKind;
 
 use atomix_storage::{Storage, StorageError};
-use crash_disk::workload::{
+use support::workload::{
     Model, SEGMENT, after, append, describe, entries, id, identify, index, last_begun, run, snapshot_data,
     term, vote,
 };
-use crash_disk::{CrashDisk, Fate, Image, open};
+use support::{CrashDisk, Fate, Image, open};
 
 /// Everything of a segment's first batch reached the disk except the header. The next batch reuses the
 /// number, starts with the same entries, is shorter, and is torn too. The remains of the first one must not

@@ -6,17 +6,17 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
-mod crash_disk;
+mod support;
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Entry, WriteBatch};
 use atomix_storage::{Storage, StorageError};
 use atomix_storage_file::Disk;
-use crash_disk::workload::{
+use support::workload::{
     self, Model, SEGMENT, Step, after, append, describe, entries, entry, id, identify, index, repair_until,
     replace, run, term, vote,
 };
-use crash_disk::{CrashDisk, Fate, Image, Opened, open};
+use support::{CrashDisk, Fate, Image, OpenStorage, open};
 
 /// A directory after some steps and a clean end, the data that must be found, and every entry that was ever
 /// in the log.
@@ -68,7 +68,7 @@ enum Found {
 /// be found. A power cut at each operation in between must not restore the vote early.
 fn repair(before: &Image, written: &Written, text: &str) {
     let disk = CrashDisk::new(before.clone());
-    let Opened { mut storage, recovered, entries } = open(&disk, SEGMENT).unwrap();
+    let OpenStorage { mut storage, recovered, entries } = open(&disk, SEGMENT).unwrap();
     let opened = disk.operations().len();
     let mut model = written.model.clone();
     let held = entries.last().map(|entry| entry.id).or(recovered.snapshot.as_ref().map(|meta| meta.last));
@@ -97,7 +97,7 @@ fn repair(before: &Image, written: &Written, text: &str) {
     run(&mut storage, &repair_until(None)).unwrap();
     drop(storage);
     model.recovered.abstention = None;
-    let whole = |found: &Opened| {
+    let whole = |found: &OpenStorage| {
         let all: Vec<&Entry> =
             model.log.iter().filter(|entry| entry.id.index > recovered_index(found)).collect();
         found.entries.iter().collect::<Vec<_>>() == all && found.recovered.abstention.is_none()
@@ -118,7 +118,7 @@ fn repair(before: &Image, written: &Written, text: &str) {
     }
 }
 
-fn recovered_index(found: &Opened) -> atomix_protocol::Index {
+fn recovered_index(found: &OpenStorage) -> atomix_protocol::Index {
     found.recovered.snapshot.as_ref().map_or(index(0), |meta| meta.last.index)
 }
 

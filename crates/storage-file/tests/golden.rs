@@ -3,15 +3,15 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
-mod crash_disk;
+mod support;
 
 use std::fmt::Write;
 
-use crash_disk::workload::{
+use support::workload::{
     Model, SEGMENT, Step, after, append, configure, entry, id, identify, index, repair_until, replace, term,
     vote,
 };
-use crash_disk::{CrashDisk, Image, open};
+use support::{CrashDisk, Image, open};
 
 const FILES: [(&str, &str); 7] = [
     ("log-0000000000000001.seg", include_str!("golden/log-1.hex")),

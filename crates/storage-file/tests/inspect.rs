@@ -3,15 +3,15 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
-mod crash_disk;
+mod support;
 
 use atomix_protocol::{Entry, Index};
 use atomix_storage::{Recovered, StorageError};
 use atomix_storage_file::inspect::{Inspection, Part, Record, RecordKind, RecordState, Report, Verdict};
-use crash_disk::workload::{
+use support::workload::{
     SEGMENT, Step, after, append, entries, id, identify, index, log, repair_until, replace, run, term,
 };
-use crash_disk::{CrashDisk, Fate, Image, open};
+use support::{CrashDisk, Fate, Image, open};
 
 const ALL: u64 = u64::MAX;
 

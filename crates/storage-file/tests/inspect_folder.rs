@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
-mod crash_disk;
+mod support;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -10,7 +10,7 @@ use std::path::Path;
 use atomix_storage::{Storage, StorageError};
 use atomix_storage_file::inspect::Inspection;
 use atomix_storage_file::{Disk, FileOptions, FileStorage, FolderDisk};
-use crash_disk::workload::{SEGMENT, Step, append, entries, id, identify, index, run, term};
+use support::workload::{SEGMENT, Step, append, entries, id, identify, index, run, term};
 
 /// Writes a log of three segments, and a snapshot.
 fn write(path: &Path) {

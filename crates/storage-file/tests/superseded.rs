@@ -2,12 +2,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
-mod crash_disk;
+mod support;
 
-use crash_disk::workload::{
+use support::workload::{
     SEGMENT, Step, after, append, entries, entry, id, identify, index, replace, run, term,
 };
-use crash_disk::{CrashDisk, Image, Opened, open};
+use support::{CrashDisk, Image, OpenStorage, open};
 
 fn single(of: u64) -> impl Fn(u64) -> Step {
     move |at| append(entries(of, at..=at, 61))
@@ -17,7 +17,7 @@ fn single(of: u64) -> impl Fn(u64) -> Step {
 /// continue. Returns the last index.
 fn check(image: Image, text: &str) -> u64 {
     let disk = CrashDisk::new(image);
-    let Opened { mut storage, recovered, entries } = open(&disk, SEGMENT).unwrap();
+    let OpenStorage { mut storage, recovered, entries } = open(&disk, SEGMENT).unwrap();
     let snapshot = recovered.snapshot.map_or(0, |meta| meta.last.index.0);
     let found: Vec<u64> = entries.iter().map(|entry| entry.id.index.0).collect();
     assert!(
@@ -58,7 +58,7 @@ fn entries_follow_each_other_after_two_losses() {
     let mut whole = 0;
     for snapshot in 8..24 {
         let disk = CrashDisk::new(image.clone());
-        let Opened { mut storage, entries: found, .. } = open(&disk, SEGMENT).unwrap();
+        let OpenStorage { mut storage, entries: found, .. } = open(&disk, SEGMENT).unwrap();
         assert_eq!(found, []);
         for step in (1..=24).map(single(1)).chain([Step::Publish(id(term(1), index(snapshot)))]) {
             run(&mut storage, &step).unwrap();
@@ -99,7 +99,7 @@ fn entries_from_before_a_lost_snapshot_never_come_back() {
         image.remove(&name);
     }
     let disk = CrashDisk::new(image);
-    let Opened { mut storage, entries: found, .. } = open(&disk, SEGMENT).unwrap();
+    let OpenStorage { mut storage, entries: found, .. } = open(&disk, SEGMENT).unwrap();
     assert_eq!(found, []);
     run(&mut storage, &Step::Publish(id(term(1), index(6)))).unwrap();
     drop(storage);

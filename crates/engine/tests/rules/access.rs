@@ -18,9 +18,9 @@ use atomix_variables::long::Long;
 use atomix_variables::long::op::{Add, Get, Watch};
 use bytes::Bytes;
 
-use crate::guarded::{FORBIDDEN, Open, certificate, opening, rule};
-use crate::solo::{CLUSTER, Solo, client, open};
-use crate::world::{CLIENTS, World};
+use crate::support::access_rules::{FORBIDDEN, Open, certificate, opening, rule};
+use crate::support::single_server::{CLUSTER, SingleServer, client, open};
+use crate::support::world::{CLIENTS, World};
 
 fn denied(denial: Denial) -> Frame {
     Frame::Response(ClientResponse::Denied(denial))
@@ -279,10 +279,10 @@ fn a_server_that_others_reach_without_tls_warns_in_its_status() {
 
 #[test]
 fn a1_a_server_that_may_have_old_rules_sends_no_backup() {
-    let mut solo = Solo::member(3);
-    let link = solo.greeted_by(client(None));
-    solo.ask(link, ClientRequest::Backup(BackupRequest::Read(Default::default(), 0)));
-    assert_eq!(solo.told(link), [ClientResponse::Backup(BackupAnswer::NotYet, Bytes::new())]);
+    let mut rig = SingleServer::member(3);
+    let link = rig.greeted_by(client(None));
+    rig.ask(link, ClientRequest::Backup(BackupRequest::Read(Default::default(), 0)));
+    assert_eq!(rig.told(link), [ClientResponse::Backup(BackupAnswer::NotYet, Bytes::new())]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use atomix_engine::Notice;
 use atomix_protocol::{ClusterId, ServerId};
 use atomix_session::SessionState;
 
-use crate::world::World;
+use crate::support::world::World;
 
 fn clusters(world: &World) -> Vec<Option<ClusterId>> {
     (0..world.servers.len()).map(|index| world.status(index).cluster).collect()

@@ -7,9 +7,9 @@ use atomix_protocol::access::Right;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
 
-use crate::guarded::certificate;
-use crate::solo::{CLUSTER, Solo, address, peer};
-use crate::world::{CLIENTS, World};
+use crate::support::access_rules::certificate;
+use crate::support::single_server::{CLUSTER, SingleServer, address, peer};
+use crate::support::world::{CLIENTS, World};
 
 #[test]
 fn a3_only_the_certificate_of_a_server_passes_for_that_server() {
@@ -26,22 +26,22 @@ fn a3_only_the_certificate_of_a_server_passes_for_that_server() {
         ("atomix://test/client/2 atomix://test/server/2", false),
         ("atomix://test/anonymous", false),
     ] {
-        let mut solo = Solo::member(3);
-        for link in [solo.accept(), solo.dialed(&address(2))] {
-            solo.step(Input::Identified(link, Origin::new(Some(name), "host:1")));
-            solo.hear(link, &Frame::Hello(peer(2)));
-            assert_eq!(solo.engine.is_member_link(link), passes, "wrong verdict on {name}");
+        let mut rig = SingleServer::member(3);
+        for link in [rig.accept(), rig.dialed(&address(2))] {
+            rig.step(Input::Identified(link, Origin::new(Some(name), "host:1")));
+            rig.hear(link, &Frame::Hello(peer(2)));
+            assert_eq!(rig.engine.is_member_link(link), passes, "wrong verdict on {name}");
         }
     }
 }
 
 #[test]
 fn a3_a_client_certificate_forms_and_joins_no_cluster() {
-    for mut solo in [Solo::empty(3), Solo::member(3)] {
-        let link = solo.accept();
-        solo.step(Input::Identified(link, Origin::new(Some(&certificate("operator")), "host:1")));
-        solo.hear(link, &Frame::Hello(Hello { cluster: None, server: None, ..peer(4) }));
-        assert!(solo.is_closed(link) && matches!(solo.sent(link)[..], [Frame::Refusal(_)]));
+    for mut rig in [SingleServer::empty(3), SingleServer::member(3)] {
+        let link = rig.accept();
+        rig.step(Input::Identified(link, Origin::new(Some(&certificate("operator")), "host:1")));
+        rig.hear(link, &Frame::Hello(Hello { cluster: None, server: None, ..peer(4) }));
+        assert!(rig.is_closed(link) && matches!(rig.sent(link)[..], [Frame::Refusal(_)]));
     }
 }
 

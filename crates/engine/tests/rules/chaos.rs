@@ -8,7 +8,7 @@ use atomix_protocol::client::Consistency;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
-use crate::world::World;
+use crate::support::world::World;
 
 pub(crate) fn disturb(world: &mut World, random: &mut Xoshiro256PlusPlus) {
     let count = world.servers.len();

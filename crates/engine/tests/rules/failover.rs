@@ -6,7 +6,7 @@ use atomix_engine::Stats;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
-use crate::world::World;
+use crate::support::world::World;
 
 /// A cluster with a small outbox, a writer and watchers.
 fn world(seed: u64) -> (World, usize, Vec<usize>) {

@@ -7,27 +7,27 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, Refusal, RefusalReason, Role};
 use atomix_protocol::{BootNonce, ClusterId, GroupId, Incarnation, LinkId, ServerId};
 
-use crate::solo::{CLUSTER, Solo, address, client, incarnation, leader, peer};
-use crate::world::World;
+use crate::support::single_server::{CLUSTER, SingleServer, address, client, incarnation, leader, peer};
+use crate::support::world::World;
 
 /// The answer of a member of three to a first frame.
 #[track_caller]
 fn check(hello: Hello, expected: Result<Role, RefusalReason>) {
-    let mut solo = Solo::member(3);
-    let link = solo.greeted_by(hello.clone());
-    match (expected, &solo.sent(link)[..]) {
+    let mut rig = SingleServer::member(3);
+    let link = rig.greeted_by(hello.clone());
+    match (expected, &rig.sent(link)[..]) {
         // After the handshake a client receives the addresses of the servers.
         (Ok(role), [Frame::Hello(answer)] | [Frame::Hello(answer), Frame::Response(_)]) => {
             assert_eq!(answer.role, role);
             assert_eq!((answer.cluster, answer.server), (Some(CLUSTER), Some(ServerId(1))));
             assert_eq!((answer.incarnation, answer.boot_nonce), (incarnation(1), BootNonce(1)));
-            assert!(!solo.is_closed(link));
+            assert!(!rig.is_closed(link));
         }
         (Err(reason), [Frame::Refusal(refusal)]) => {
             assert_eq!(refusal.reason, reason, "{hello:?}");
             assert!(!refusal.detail.is_empty());
-            assert!(solo.is_closed(link));
-            assert_eq!(solo.engine.status(solo.now).counters.frames_refused, 1);
+            assert!(rig.is_closed(link));
+            assert_eq!(rig.engine.status(rig.now).counters.frames_refused, 1);
         }
         (expected, sent) => panic!("{hello:?}: {sent:?} instead of {expected:?}"),
     }
@@ -77,11 +77,11 @@ fn i5_only_a_server_that_takes_part_in_the_cluster_has_a_duplicate_stopped() {
 
 #[test]
 fn i5_the_one_who_dials_speaks_first() {
-    let mut solo = Solo::member(3);
-    let accepted = solo.accept();
-    assert_eq!(solo.sent(accepted), []);
-    let dialed = solo.dialed(&address(2));
-    let [Frame::Hello(hello)] = &solo.sent(dialed)[..] else { panic!("{:?}", solo.sent(dialed)) };
+    let mut rig = SingleServer::member(3);
+    let accepted = rig.accept();
+    assert_eq!(rig.sent(accepted), []);
+    let dialed = rig.dialed(&address(2));
+    let [Frame::Hello(hello)] = &rig.sent(dialed)[..] else { panic!("{:?}", rig.sent(dialed)) };
     assert_eq!((hello.role, hello.server), (Role::Peer, Some(ServerId(1))));
 }
 
@@ -93,22 +93,22 @@ fn i5_a_dialled_server_must_be_the_one_meant() {
         Hello { cluster: Some(ClusterId(8)), ..peer(2) },
     ];
     for hello in wrong {
-        let mut solo = Solo::member(3);
-        let link = solo.dialed(&address(2));
-        solo.hear(link, &Frame::Hello(hello.clone()));
-        assert!(solo.is_closed(link), "{hello:?}");
+        let mut rig = SingleServer::member(3);
+        let link = rig.dialed(&address(2));
+        rig.hear(link, &Frame::Hello(hello.clone()));
+        assert!(rig.is_closed(link), "{hello:?}");
     }
-    let mut solo = Solo::member(3);
+    let mut rig = SingleServer::member(3);
     for (server, refused) in [(3, false), (2, true)] {
         // Server 3 is connected already, so it need not have moved to the address of server 2.
-        let link = solo.dialed(&address(server));
-        solo.hear(link, &Frame::Hello(peer(3)));
-        assert_eq!(solo.is_closed(link), refused);
+        let link = rig.dialed(&address(server));
+        rig.hear(link, &Frame::Hello(peer(3)));
+        assert_eq!(rig.is_closed(link), refused);
     }
-    let mut solo = Solo::member(3);
-    let link = solo.dialed(&address(2));
-    solo.hear(link, &Frame::Hello(peer(2)));
-    assert!(!solo.is_closed(link));
+    let mut rig = SingleServer::member(3);
+    let link = rig.dialed(&address(2));
+    rig.hear(link, &Frame::Hello(peer(2)));
+    assert!(!rig.is_closed(link));
 }
 
 #[test]
@@ -117,57 +117,57 @@ fn i5_nothing_else_is_parsed_before_the_handshake() {
     let mut other_group = Frame::Hello(peer(2)).encode(GroupId::DEFAULT).to_vec();
     other_group[1] = 9;
     for bytes in [&valid[..], b"GET / HTTP/1.1\r\n\r\n", b"", &[1; 3], &[40; 400]] {
-        let mut solo = Solo::member(3);
-        let link = solo.accept();
-        solo.hear_bytes(link, bytes);
-        assert!(solo.is_closed(link));
-        assert_eq!(solo.sent(link), []);
+        let mut rig = SingleServer::member(3);
+        let link = rig.accept();
+        rig.hear_bytes(link, bytes);
+        assert!(rig.is_closed(link));
+        assert_eq!(rig.sent(link), []);
     }
-    let mut solo = Solo::member(3);
-    let link = solo.accept();
-    solo.hear_bytes(link, &other_group);
-    assert!(matches!(&solo.sent(link)[..], [Frame::Refusal(r)] if r.reason == RefusalReason::UnknownGroup));
+    let mut rig = SingleServer::member(3);
+    let link = rig.accept();
+    rig.hear_bytes(link, &other_group);
+    assert!(matches!(&rig.sent(link)[..], [Frame::Refusal(r)] if r.reason == RefusalReason::UnknownGroup));
 }
 
 #[test]
 fn i5_a_link_without_a_handshake_closes_in_time() {
-    let mut solo = Solo::member(3);
-    let accepted = solo.accept();
-    let dialed = solo.dialed(&address(2));
-    solo.wait(Duration::from_millis(4_900));
-    assert!(!solo.is_closed(accepted) && !solo.is_closed(dialed));
-    solo.wait(Duration::from_millis(200));
-    assert!(solo.is_closed(accepted) && solo.is_closed(dialed));
+    let mut rig = SingleServer::member(3);
+    let accepted = rig.accept();
+    let dialed = rig.dialed(&address(2));
+    rig.wait(Duration::from_millis(4_900));
+    assert!(!rig.is_closed(accepted) && !rig.is_closed(dialed));
+    rig.wait(Duration::from_millis(200));
+    assert!(rig.is_closed(accepted) && rig.is_closed(dialed));
 }
 
 #[test]
 fn i5_too_many_links_are_refused_as_busy() {
-    let mut solo = Solo::member(1);
+    let mut rig = SingleServer::member(1);
     for _ in 0..10_000 {
-        solo.accept();
+        rig.accept();
     }
-    solo.outputs.clear();
-    let link = solo.accept();
-    assert!(matches!(&solo.sent(link)[..], [Frame::Refusal(r)] if r.reason == RefusalReason::Busy));
-    assert!(solo.is_closed(link));
+    rig.outputs.clear();
+    let link = rig.accept();
+    assert!(matches!(&rig.sent(link)[..], [Frame::Refusal(r)] if r.reason == RefusalReason::Busy));
+    assert!(rig.is_closed(link));
 }
 
 #[test]
 fn i5_clients_leave_room_for_servers() {
-    let mut solo = Solo::member(3);
-    let refused = |solo: &Solo, link| matches!(solo.sent(link).last(), Some(Frame::Refusal(_)));
-    let last = (0..10_000).map(|_| solo.greeted_by(client(None))).last().expect("many");
-    assert!(refused(&solo, last) && solo.is_closed(last));
-    let server = solo.greeted_by(peer(2));
-    assert!(matches!(solo.sent(server)[..], [Frame::Hello(_)]) && !solo.is_closed(server));
+    let mut rig = SingleServer::member(3);
+    let refused = |rig: &SingleServer, link| matches!(rig.sent(link).last(), Some(Frame::Refusal(_)));
+    let last = (0..10_000).map(|_| rig.greeted_by(client(None))).last().expect("many");
+    assert!(refused(&rig, last) && rig.is_closed(last));
+    let server = rig.greeted_by(peer(2));
+    assert!(matches!(rig.sent(server)[..], [Frame::Hello(_)]) && !rig.is_closed(server));
 }
 
 fn again(server: u64) -> Hello {
     Hello { boot_nonce: BootNonce(server * 10 + 1), ..peer(server) }
 }
 
-fn probe_on(solo: &Solo, link: LinkId) -> u64 {
-    let pings = solo.sent(link).into_iter().filter_map(|frame| match frame {
+fn probe_on(rig: &SingleServer, link: LinkId) -> u64 {
+    let pings = rig.sent(link).into_iter().filter_map(|frame| match frame {
         Frame::Ping(token) => Some(token),
         _ => None,
     });
@@ -176,112 +176,112 @@ fn probe_on(solo: &Solo, link: LinkId) -> u64 {
 
 #[test]
 fn i5_the_later_of_two_live_processes_is_refused() {
-    let mut solo = Solo::member(3);
-    let older = solo.greeted_by(peer(2));
-    let newer = solo.greeted_by(again(2));
-    assert_eq!(solo.sent(newer), [], "nothing is said before it is known which one stays");
-    let probe = probe_on(&solo, older);
-    solo.hear(older, &Frame::Pong(probe));
+    let mut rig = SingleServer::member(3);
+    let older = rig.greeted_by(peer(2));
+    let newer = rig.greeted_by(again(2));
+    assert_eq!(rig.sent(newer), [], "nothing is said before it is known which one stays");
+    let probe = probe_on(&rig, older);
+    rig.hear(older, &Frame::Pong(probe));
     assert!(
-        matches!(&solo.sent(newer)[..], [Frame::Refusal(r)] if r.reason == RefusalReason::DuplicateIdentity)
+        matches!(&rig.sent(newer)[..], [Frame::Refusal(r)] if r.reason == RefusalReason::DuplicateIdentity)
     );
-    assert!(solo.is_closed(newer) && !solo.is_closed(older));
-    assert_eq!(solo.engine.stats().duplicate_refused, 1);
+    assert!(rig.is_closed(newer) && !rig.is_closed(older));
+    assert_eq!(rig.engine.stats().duplicate_refused, 1);
 }
 
 #[test]
 fn i5_an_older_process_that_does_not_answer_goes() {
-    let mut solo = Solo::member(3);
-    let older = solo.greeted_by(peer(2));
-    let newer = solo.greeted_by(again(2));
-    solo.wait(Duration::from_millis(900));
-    assert!(!solo.is_closed(older));
-    solo.wait(Duration::from_millis(200));
-    assert!(solo.is_closed(older) && !solo.is_closed(newer));
-    assert!(matches!(&solo.sent(newer)[..], [Frame::Hello(_)]));
+    let mut rig = SingleServer::member(3);
+    let older = rig.greeted_by(peer(2));
+    let newer = rig.greeted_by(again(2));
+    rig.wait(Duration::from_millis(900));
+    assert!(!rig.is_closed(older));
+    rig.wait(Duration::from_millis(200));
+    assert!(rig.is_closed(older) && !rig.is_closed(newer));
+    assert!(matches!(&rig.sent(newer)[..], [Frame::Hello(_)]));
     // An answer that arrives now, for a closed link, changes nothing.
-    let probe = probe_on(&solo, older);
-    solo.hear(older, &Frame::Pong(probe));
-    assert!(!solo.is_closed(newer));
+    let probe = probe_on(&rig, older);
+    rig.hear(older, &Frame::Pong(probe));
+    assert!(!rig.is_closed(newer));
 }
 
 #[test]
 fn i5_an_older_process_whose_links_close_makes_room_at_once() {
-    let mut solo = Solo::member(3);
-    let older = solo.greeted_by(peer(2));
-    let newer = solo.greeted_by(again(2));
-    solo.step(Input::Closed(older));
-    assert!(matches!(&solo.sent(newer)[..], [Frame::Hello(_)]));
+    let mut rig = SingleServer::member(3);
+    let older = rig.greeted_by(peer(2));
+    let newer = rig.greeted_by(again(2));
+    rig.step(Input::Closed(older));
+    assert!(matches!(&rig.sent(newer)[..], [Frame::Hello(_)]));
 }
 
 #[test]
 fn i5_a_stranger_can_not_answer_for_the_older_process() {
-    let mut solo = Solo::member(3);
-    let older = solo.greeted_by(peer(2));
-    let newer = solo.greeted_by(again(2));
-    let bystander = solo.greeted_by(peer(3));
-    let client = solo.greeted_by(client(None));
-    let probe = probe_on(&solo, older);
+    let mut rig = SingleServer::member(3);
+    let older = rig.greeted_by(peer(2));
+    let newer = rig.greeted_by(again(2));
+    let bystander = rig.greeted_by(peer(3));
+    let client = rig.greeted_by(client(None));
+    let probe = probe_on(&rig, older);
     for link in [bystander, client, newer] {
-        solo.hear(link, &Frame::Pong(probe));
+        rig.hear(link, &Frame::Pong(probe));
     }
-    assert!(!solo.is_closed(newer));
-    solo.wait(Duration::from_millis(1_100));
-    assert!(solo.is_closed(older) && !solo.is_closed(newer));
+    assert!(!rig.is_closed(newer));
+    rig.wait(Duration::from_millis(1_100));
+    assert!(rig.is_closed(older) && !rig.is_closed(newer));
 }
 
 #[test]
 fn i5_a_later_process_that_is_dialled_is_refused_too() {
-    let mut solo = Solo::member(3);
-    let older = solo.greeted_by(peer(2));
-    let newer = solo.dialed(&address(2));
-    solo.hear(newer, &Frame::Hello(again(2)));
-    let probe = probe_on(&solo, older);
-    solo.hear(older, &Frame::Pong(probe));
-    let sent = solo.sent(newer);
+    let mut rig = SingleServer::member(3);
+    let older = rig.greeted_by(peer(2));
+    let newer = rig.dialed(&address(2));
+    rig.hear(newer, &Frame::Hello(again(2)));
+    let probe = probe_on(&rig, older);
+    rig.hear(older, &Frame::Pong(probe));
+    let sent = rig.sent(newer);
     assert!(
         matches!(&sent[..], [Frame::Hello(_), Frame::Refusal(r)] if r.reason == RefusalReason::DuplicateIdentity)
     );
-    assert!(solo.is_closed(newer));
+    assert!(rig.is_closed(newer));
 }
 
 /// Two processes wait for a silent one. The first takes its place, and then the second waits for the first.
 #[test]
 fn i5_no_process_goes_that_was_not_asked_whether_it_lives() {
     for lives in [true, false] {
-        let mut solo = Solo::member(3);
-        let oldest = solo.greeted_by(peer(2));
-        let older = solo.greeted_by(again(2));
-        solo.wait(Duration::from_millis(500));
-        let newest = solo.greeted_by(Hello { boot_nonce: BootNonce(77), ..peer(2) });
-        solo.wait(Duration::from_millis(600));
-        assert!(solo.is_closed(oldest) && !solo.is_closed(older) && !solo.is_closed(newest));
-        let probe = probe_on(&solo, older);
-        solo.wait(Duration::from_millis(500));
-        assert!(!solo.is_closed(older) && !solo.is_closed(newest), "it has its second from then on");
+        let mut rig = SingleServer::member(3);
+        let oldest = rig.greeted_by(peer(2));
+        let older = rig.greeted_by(again(2));
+        rig.wait(Duration::from_millis(500));
+        let newest = rig.greeted_by(Hello { boot_nonce: BootNonce(77), ..peer(2) });
+        rig.wait(Duration::from_millis(600));
+        assert!(rig.is_closed(oldest) && !rig.is_closed(older) && !rig.is_closed(newest));
+        let probe = probe_on(&rig, older);
+        rig.wait(Duration::from_millis(500));
+        assert!(!rig.is_closed(older) && !rig.is_closed(newest), "it has its second from then on");
         if lives {
-            solo.hear(older, &Frame::Pong(probe));
+            rig.hear(older, &Frame::Pong(probe));
         }
-        solo.wait(Duration::from_millis(500));
-        assert_eq!((solo.is_closed(older), solo.is_closed(newest)), (!lives, lives));
+        rig.wait(Duration::from_millis(500));
+        assert_eq!((rig.is_closed(older), rig.is_closed(newest)), (!lives, lives));
     }
 }
 
 #[test]
 fn i5_a_process_that_dials_anew_replaces_its_own_link() {
-    let mut solo = Solo::member(3);
-    let older = solo.greeted_by(peer(2));
-    let newer = solo.greeted_by(peer(2));
-    assert!(solo.is_closed(older) && !solo.is_closed(newer));
-    assert!(matches!(&solo.sent(newer)[..], [Frame::Hello(_)]));
+    let mut rig = SingleServer::member(3);
+    let older = rig.greeted_by(peer(2));
+    let newer = rig.greeted_by(peer(2));
+    assert!(rig.is_closed(older) && !rig.is_closed(newer));
+    assert!(matches!(&rig.sent(newer)[..], [Frame::Hello(_)]));
 }
 
 fn refusal(reason: RefusalReason) -> Frame {
     Frame::Refusal(Refusal { reason, detail: "because".into() })
 }
 
-fn stopped(solo: &Solo) -> Option<&StopReason> {
-    let reasons = solo.outputs.iter().map(|output| match output {
+fn stopped(rig: &SingleServer) -> Option<&StopReason> {
+    let reasons = rig.outputs.iter().map(|output| match output {
         Output::Stop(reason) => Some(reason),
         _ => None,
     });
@@ -290,14 +290,14 @@ fn stopped(solo: &Solo) -> Option<&StopReason> {
 
 #[test]
 fn i5_a_server_refused_as_a_duplicate_stops() {
-    let mut dialed = Solo::member(3);
+    let mut dialed = SingleServer::member(3);
     let link = dialed.dialed(&address(2));
     dialed.hear(link, &refusal(RefusalReason::DuplicateIdentity));
     assert!(matches!(stopped(&dialed), Some(StopReason::DuplicateIdentity(_))));
     dialed.wait(Duration::from_secs(1));
     assert!(stopped(&dialed).is_some(), "nothing follows a stop");
 
-    let mut accepted = Solo::member(3);
+    let mut accepted = SingleServer::member(3);
     let link = accepted.greeted_by(peer(2));
     accepted.hear(link, &refusal(RefusalReason::DuplicateIdentity));
     assert!(matches!(stopped(&accepted), Some(StopReason::DuplicateIdentity(_))));
@@ -305,35 +305,35 @@ fn i5_a_server_refused_as_a_duplicate_stops() {
 
 #[test]
 fn i5_a_client_can_not_stop_a_server() {
-    let mut solo = Solo::member(3);
-    let link = solo.greeted_by(client(None));
-    let silent = solo.accept();
+    let mut rig = SingleServer::member(3);
+    let link = rig.greeted_by(client(None));
+    let silent = rig.accept();
     for link in [link, silent] {
-        solo.hear(link, &refusal(RefusalReason::DuplicateIdentity));
-        assert!(solo.is_closed(link));
+        rig.hear(link, &refusal(RefusalReason::DuplicateIdentity));
+        assert!(rig.is_closed(link));
     }
-    assert_eq!(stopped(&solo), None);
+    assert_eq!(stopped(&rig), None);
 }
 
 #[test]
 fn i5_a_server_without_a_cluster_can_not_stop_another() {
-    let strangers = [Solo::member(3), Solo::empty(3)];
-    for mut solo in strangers {
-        let link = solo.greeted_by(Hello { cluster: None, server: None, ..peer(2) });
-        solo.hear(link, &refusal(RefusalReason::DuplicateIdentity));
-        assert_eq!(stopped(&solo), None);
-        assert!(solo.is_closed(link));
+    let strangers = [SingleServer::member(3), SingleServer::empty(3)];
+    for mut rig in strangers {
+        let link = rig.greeted_by(Hello { cluster: None, server: None, ..peer(2) });
+        rig.hear(link, &refusal(RefusalReason::DuplicateIdentity));
+        assert_eq!(stopped(&rig), None);
+        assert!(rig.is_closed(link));
     }
 }
 
 #[test]
 fn i5_a_server_that_nobody_knows_can_not_stop_another() {
-    let mut solo = Solo::member(3);
-    let link = solo.greeted_by(peer(9));
-    assert!(!solo.is_closed(link), "it may be newer than what is known");
-    solo.hear(link, &refusal(RefusalReason::DuplicateIdentity));
-    assert_eq!(stopped(&solo), None);
-    assert!(solo.is_closed(link));
+    let mut rig = SingleServer::member(3);
+    let link = rig.greeted_by(peer(9));
+    assert!(!rig.is_closed(link), "it may be newer than what is known");
+    rig.hear(link, &refusal(RefusalReason::DuplicateIdentity));
+    assert_eq!(stopped(&rig), None);
+    assert!(rig.is_closed(link));
 }
 
 #[test]
@@ -341,50 +341,51 @@ fn i5_other_refusals_are_tried_again_later() {
     for reason in
         [RefusalReason::Busy, RefusalReason::NotAMember, RefusalReason::Version, RefusalReason::WrongRole]
     {
-        let mut solo = Solo::member(3);
-        let link = solo.dialed(&address(2));
-        solo.hear(link, &refusal(reason));
-        solo.outputs.clear();
-        solo.wait(Duration::from_millis(200));
-        let dials =
-            |solo: &Solo| solo.outputs.iter().any(|o| matches!(o, Output::Dial(_, to) if *to == address(2)));
-        assert!(!dials(&solo), "slowly: {reason:?}");
-        solo.wait(Duration::from_millis(400));
-        assert!(dials(&solo), "{reason:?}");
+        let mut rig = SingleServer::member(3);
+        let link = rig.dialed(&address(2));
+        rig.hear(link, &refusal(reason));
+        rig.outputs.clear();
+        rig.wait(Duration::from_millis(200));
+        let dials = |rig: &SingleServer| {
+            rig.outputs.iter().any(|o| matches!(o, Output::Dial(_, to) if *to == address(2)))
+        };
+        assert!(!dials(&rig), "slowly: {reason:?}");
+        rig.wait(Duration::from_millis(400));
+        assert!(dials(&rig), "{reason:?}");
     }
 }
 
 #[test]
 fn i5_a_directory_among_strangers_stops() {
-    let mut solo = Solo::member(3);
+    let mut rig = SingleServer::member(3);
     for server in [2, 3] {
-        assert_eq!(stopped(&solo), None, "one stranger proves nothing");
-        let link = solo.dialed(&address(server));
-        solo.hear(link, &refusal(RefusalReason::ForeignCluster));
+        assert_eq!(stopped(&rig), None, "one stranger proves nothing");
+        let link = rig.dialed(&address(server));
+        rig.hear(link, &refusal(RefusalReason::ForeignCluster));
     }
-    assert!(matches!(stopped(&solo), Some(StopReason::ForeignCluster(_))));
+    assert!(matches!(stopped(&rig), Some(StopReason::ForeignCluster(_))));
 }
 
 #[test]
 fn i5_a_stranger_does_not_stop_a_server_that_met_its_own() {
-    let mut solo = Solo::listed(3, vec![address(1), address(2), address(3), address(4), address(5)]);
-    let link = solo.dialed(&address(2));
-    solo.hear(link, &Frame::Hello(peer(2)));
+    let mut rig = SingleServer::listed(3, vec![address(1), address(2), address(3), address(4), address(5)]);
+    let link = rig.dialed(&address(2));
+    rig.hear(link, &Frame::Hello(peer(2)));
     for server in [3, 4, 5] {
-        let link = solo.dialed(&address(server));
-        solo.hear(link, &refusal(RefusalReason::ForeignCluster));
+        let link = rig.dialed(&address(server));
+        rig.hear(link, &refusal(RefusalReason::ForeignCluster));
     }
-    assert_eq!(stopped(&solo), None);
+    assert_eq!(stopped(&rig), None);
 }
 
 #[test]
 fn i5_an_empty_server_among_strangers_does_not_stop() {
-    let mut solo = Solo::empty(3);
+    let mut rig = SingleServer::empty(3);
     for server in [2, 3] {
-        let link = solo.dialed(&address(server));
-        solo.hear(link, &refusal(RefusalReason::ForeignCluster));
+        let link = rig.dialed(&address(server));
+        rig.hear(link, &refusal(RefusalReason::ForeignCluster));
     }
-    assert_eq!(stopped(&solo), None);
+    assert_eq!(stopped(&rig), None);
 }
 
 #[test]

@@ -12,8 +12,10 @@ use atomix_protocol::{
 use bytes::Bytes;
 use codec::Frame;
 
-use crate::solo::{Solo, address, client, configuration, incarnation, on_disk, peer};
-use crate::world::World;
+use crate::support::single_server::{
+    SingleServer, address, client, configuration, incarnation, on_disk, peer,
+};
+use crate::support::world::World;
 
 /// The answer of server 1. Its configuration names servers 1, 2 and 4; server 3 was removed, and 5 is the
 /// next id.
@@ -23,14 +25,14 @@ fn check(hello: Hello, expected: Result<(), &str>) {
     let configuration = recovered.configuration.as_mut().expect("a member's");
     configuration.members.retain(|member| member.id != ServerId(3));
     configuration.index = Index(9);
-    let mut solo = Solo::recovered(recovered, Vec::new());
-    let link = solo.greeted_by(hello.clone());
-    match (expected, &solo.sent(link)[..]) {
+    let mut rig = SingleServer::recovered(recovered, Vec::new());
+    let link = rig.greeted_by(hello.clone());
+    match (expected, &rig.sent(link)[..]) {
         (Ok(()), [Frame::Hello(answer), ..]) => assert_eq!(answer.role, Role::Peer),
         (Err(words), [Frame::Refusal(refusal)]) => {
             assert_eq!(refusal.reason, RefusalReason::NotAMember);
             assert!(refusal.detail.contains(words), "{}", refusal.detail);
-            assert!(solo.is_closed(link));
+            assert!(rig.is_closed(link));
         }
         (expected, sent) => panic!("{hello:?}: {sent:?} instead of {expected:?}"),
     }
@@ -73,47 +75,47 @@ fn i14_a_word_of_consensus_is_heard_from_members_only() {
         client(None),
     ];
     for hello in strangers {
-        let mut solo = Solo::member(3);
-        let link = solo.greeted_by(hello.clone());
-        solo.hear(link, &Frame::Peer(heartbeat(5)));
-        assert_eq!(solo.engine.status(solo.now).term, Term(0), "a stranger is heard: {hello:?}");
-        assert!(solo.is_closed(link));
+        let mut rig = SingleServer::member(3);
+        let link = rig.greeted_by(hello.clone());
+        rig.hear(link, &Frame::Peer(heartbeat(5)));
+        assert_eq!(rig.engine.status(rig.now).term, Term(0), "a stranger is heard: {hello:?}");
+        assert!(rig.is_closed(link));
     }
-    let mut solo = Solo::member(3);
-    let link = solo.greeted_by(peer(2));
-    solo.hear(link, &Frame::Peer(heartbeat(5)));
-    assert_eq!(solo.engine.status(solo.now).term, Term(5));
+    let mut rig = SingleServer::member(3);
+    let link = rig.greeted_by(peer(2));
+    rig.hear(link, &Frame::Peer(heartbeat(5)));
+    assert_eq!(rig.engine.status(rig.now).term, Term(5));
 }
 
 #[test]
 fn i14_a_newer_member_leads_a_server_that_has_not_heard_of_it() {
-    let mut solo = Solo::member(3);
-    let link = solo.greeted_by(peer(4));
-    solo.hear(link, &Frame::Peer(heartbeat(5)));
-    assert_eq!(solo.engine.status(solo.now).leader, Some(ServerId(4)));
+    let mut rig = SingleServer::member(3);
+    let link = rig.greeted_by(peer(4));
+    rig.hear(link, &Frame::Peer(heartbeat(5)));
+    assert_eq!(rig.engine.status(rig.now).leader, Some(ServerId(4)));
 }
 
 #[test]
 fn i14_a_newer_member_is_answered_where_it_asks() {
-    let mut solo = Solo::member(3);
-    let answers = |solo: &Solo, link| {
+    let mut rig = SingleServer::member(3);
+    let answers = |rig: &SingleServer, link| {
         let reply = |frame: &Frame| matches!(frame, Frame::Peer(PeerMessage::AppendEntriesReply(_)));
-        solo.sent(link).iter().filter(|frame| reply(frame)).count()
+        rig.sent(link).iter().filter(|frame| reply(frame)).count()
     };
-    let link = solo.greeted_by(peer(4));
-    solo.hear(link, &Frame::Peer(heartbeat(5)));
-    solo.write();
-    assert_eq!(answers(&solo, link), 1, "nobody has said where server 4 is");
+    let link = rig.greeted_by(peer(4));
+    rig.hear(link, &Frame::Peer(heartbeat(5)));
+    rig.write();
+    assert_eq!(answers(&rig, link), 1, "nobody has said where server 4 is");
     // The member may have moved. Once it is connected at its own address, it is refused at another one.
-    let mut solo = Solo::member(3);
-    let link = solo.greeted_by(peer(2));
-    solo.hear(link, &Frame::Peer(heartbeat(5)));
-    solo.write();
-    assert_eq!(answers(&solo, link), 1);
-    let dialed = solo.dialed(&address(2));
-    solo.hear(dialed, &Frame::Hello(peer(2)));
-    solo.hear(link, &Frame::Peer(heartbeat(5)));
-    assert_eq!((answers(&solo, link), answers(&solo, dialed)), (1, 1));
+    let mut rig = SingleServer::member(3);
+    let link = rig.greeted_by(peer(2));
+    rig.hear(link, &Frame::Peer(heartbeat(5)));
+    rig.write();
+    assert_eq!(answers(&rig, link), 1);
+    let dialed = rig.dialed(&address(2));
+    rig.hear(dialed, &Frame::Hello(peer(2)));
+    rig.hear(link, &Frame::Peer(heartbeat(5)));
+    assert_eq!((answers(&rig, link), answers(&rig, dialed)), (1, 1));
 }
 
 /// A process pretends to be server 4, which has no record yet.
@@ -166,31 +168,31 @@ fn i14_a_stranger_under_an_id_that_is_given_later_does_not_speak_for_its_owner()
 
 #[test]
 fn i14_nothing_of_a_stranger_counts_from_the_entry_on_that_names_the_owner() {
-    let mut solo = Solo::member(3);
-    let stranger = solo.greeted_by(pretender());
-    let member = solo.greeted_by(peer(2));
+    let mut rig = SingleServer::member(3);
+    let stranger = rig.greeted_by(pretender());
+    let member = rig.greeted_by(peer(2));
     // Both happen at once, before the entry has any other effect.
-    let owner = solo.accept();
+    let owner = rig.accept();
     let frames = [
         (member, told(1, with_a_fourth())),
         (owner, Frame::Hello(peer(4))),
         (stranger, Frame::Peer(heartbeat(9))),
     ];
     for (link, frame) in frames {
-        solo.engine.step(solo.now, Input::Frame(link, frame.encode(GroupId::DEFAULT)));
+        rig.engine.step(rig.now, Input::Frame(link, frame.encode(GroupId::DEFAULT)));
     }
-    solo.step(Input::Tick);
-    assert_eq!((solo.engine.status(solo.now).term, solo.engine.status(solo.now).members.len()), (Term(1), 4));
-    assert!(solo.is_closed(stranger) && !solo.is_closed(member));
-    assert!(matches!(&solo.sent(owner)[..], [Frame::Hello(_)]), "{:?}", solo.sent(owner));
+    rig.step(Input::Tick);
+    assert_eq!((rig.engine.status(rig.now).term, rig.engine.status(rig.now).members.len()), (Term(1), 4));
+    assert!(rig.is_closed(stranger) && !rig.is_closed(member));
+    assert!(matches!(&rig.sent(owner)[..], [Frame::Hello(_)]), "{:?}", rig.sent(owner));
     // A process that sends nothing more keeps no place either.
-    let mut solo = Solo::member(3);
-    let stranger = solo.greeted_by(pretender());
-    let member = solo.greeted_by(peer(2));
-    solo.hear(member, &told(1, with_a_fourth()));
-    assert!(solo.is_closed(stranger));
-    let owner = solo.greeted_by(peer(4));
-    assert!(matches!(&solo.sent(owner)[..], [Frame::Hello(_)]), "{:?}", solo.sent(owner));
+    let mut rig = SingleServer::member(3);
+    let stranger = rig.greeted_by(pretender());
+    let member = rig.greeted_by(peer(2));
+    rig.hear(member, &told(1, with_a_fourth()));
+    assert!(rig.is_closed(stranger));
+    let owner = rig.greeted_by(peer(4));
+    assert!(matches!(&rig.sent(owner)[..], [Frame::Hello(_)]), "{:?}", rig.sent(owner));
 }
 
 /// A server without a record answers at a member's address. It may have replaced that member, or have moved
@@ -198,15 +200,15 @@ fn i14_nothing_of_a_stranger_counts_from_the_entry_on_that_names_the_owner() {
 #[test]
 fn i5_a_server_that_answers_elsewhere_is_reached_there() {
     for place in [2, 4] {
-        let mut solo = Solo::member(3);
-        let dialed = solo.dialed(&address(2));
-        solo.hear(dialed, &Frame::Hello(peer(4)));
-        assert!(!solo.is_closed(dialed), "nobody knows better");
-        let member = solo.greeted_by(peer(2));
+        let mut rig = SingleServer::member(3);
+        let dialed = rig.dialed(&address(2));
+        rig.hear(dialed, &Frame::Hello(peer(4)));
+        assert!(!rig.is_closed(dialed), "nobody knows better");
+        let member = rig.greeted_by(peer(2));
         let mut next = with_a_fourth();
         next.members[3].peer_address = address(place);
-        solo.hear(member, &told(1, next));
-        assert!(!solo.is_closed(dialed), "at {place}");
+        rig.hear(member, &told(1, next));
+        assert!(!rig.is_closed(dialed), "at {place}");
     }
 }
 
@@ -215,30 +217,30 @@ fn i5_a_server_that_answers_elsewhere_is_reached_there() {
 #[test]
 fn i5_of_two_directories_under_an_unknown_id_none_is_a_duplicate() {
     let contested = || {
-        let mut solo = Solo::member(3);
-        let stranger = solo.greeted_by(pretender());
-        let owner = solo.greeted_by(peer(4));
-        let probe = solo.sent(stranger).into_iter().find_map(|frame| match frame {
+        let mut rig = SingleServer::member(3);
+        let stranger = rig.greeted_by(pretender());
+        let owner = rig.greeted_by(peer(4));
+        let probe = rig.sent(stranger).into_iter().find_map(|frame| match frame {
             Frame::Ping(token) => Some(token),
             _ => None,
         });
-        (solo, stranger, owner, probe.expect("a probe"))
+        (rig, stranger, owner, probe.expect("a probe"))
     };
-    let (mut solo, stranger, owner, probe) = contested();
-    solo.hear(stranger, &Frame::Pong(probe));
-    let [Frame::Refusal(refusal)] = &solo.sent(owner)[..] else { panic!("{:?}", solo.sent(owner)) };
-    assert_eq!((refusal.reason, solo.engine.stats().duplicate_refused), (RefusalReason::NotAMember, 0));
+    let (mut rig, stranger, owner, probe) = contested();
+    rig.hear(stranger, &Frame::Pong(probe));
+    let [Frame::Refusal(refusal)] = &rig.sent(owner)[..] else { panic!("{:?}", rig.sent(owner)) };
+    assert_eq!((refusal.reason, rig.engine.stats().duplicate_refused), (RefusalReason::NotAMember, 0));
     // The record arrives while one of them waits. The one without the id is disconnected.
-    let (mut solo, stranger, owner, _) = contested();
-    let member = solo.greeted_by(peer(2));
-    solo.hear(member, &told(1, with_a_fourth()));
-    assert!(matches!(&solo.sent(owner)[..], [Frame::Hello(_), ..]) && solo.is_closed(stranger));
-    let (mut solo, stranger, owner, _) = contested();
-    let member = solo.greeted_by(peer(2));
+    let (mut rig, stranger, owner, _) = contested();
+    let member = rig.greeted_by(peer(2));
+    rig.hear(member, &told(1, with_a_fourth()));
+    assert!(matches!(&rig.sent(owner)[..], [Frame::Hello(_), ..]) && rig.is_closed(stranger));
+    let (mut rig, stranger, owner, _) = contested();
+    let member = rig.greeted_by(peer(2));
     let mut next = with_a_fourth();
     next.members[3].incarnation = incarnation(9);
-    solo.hear(member, &told(1, next));
-    assert!(solo.is_closed(owner) && !solo.is_closed(stranger));
+    rig.hear(member, &told(1, next));
+    assert!(rig.is_closed(owner) && !rig.is_closed(stranger));
 }
 
 /// Two clusters of three. Server 3 of the first one is gone, and server 3 of the second one answers at its
@@ -273,9 +275,9 @@ fn n12_another_cluster_at_a_members_address_is_refused_both_ways() {
 
 #[test]
 fn n12_a_client_of_another_cluster_is_refused() {
-    let mut solo = Solo::member(3);
-    let link = solo.greeted_by(client(Some(ClusterId(8))));
-    let [Frame::Refusal(refusal)] = &solo.sent(link)[..] else { panic!("{:?}", solo.sent(link)) };
+    let mut rig = SingleServer::member(3);
+    let link = rig.greeted_by(client(Some(ClusterId(8))));
+    let [Frame::Refusal(refusal)] = &rig.sent(link)[..] else { panic!("{:?}", rig.sent(link)) };
     assert_eq!(refusal.reason, RefusalReason::ForeignCluster);
 }
 
@@ -297,12 +299,12 @@ fn i5_links_to_a_removed_server_close_when_it_had_its_time() {
 /// A configuration reaches server 1, and is undone. The links follow both times.
 #[test]
 fn m5_links_follow_a_configuration_that_is_taken_back() {
-    let mut solo = Solo::member(3);
+    let mut rig = SingleServer::member(3);
     let mut next = configuration(4);
     next.members[3].kind = MemberKind::Learner;
-    let dials = |solo: &Solo| {
+    let dials = |rig: &SingleServer| {
         let to = |output: &&Output| matches!(output, Output::Dial(_, to) if *to == address(4));
-        solo.outputs.iter().filter(to).count()
+        rig.outputs.iter().filter(to).count()
     };
     let entry = |term: u64, kind, payload| Entry {
         id: EntryId::new(Term(term), Index(1)),
@@ -314,16 +316,16 @@ fn m5_links_follow_a_configuration_that_is_taken_back() {
         let PeerMessage::AppendEntries(append) = heartbeat(term) else { unreachable!("as made") };
         Frame::Peer(PeerMessage::AppendEntries(AppendEntries { entries: vec![entry], ..append }))
     };
-    let link = solo.greeted_by(peer(2));
+    let link = rig.greeted_by(peer(2));
     let payload = codec::to_bytes(&next);
-    solo.hear(link, &append(1, entry(1, EntryKind::Configuration, payload)));
-    solo.write();
-    assert_eq!((solo.engine.status(solo.now).members.len(), dials(&solo)), (4, 1));
-    let link = solo.greeted_by(peer(3));
-    solo.hear(link, &append(2, entry(2, EntryKind::NoOp, Bytes::new())));
-    solo.write();
-    assert_eq!(solo.engine.status(solo.now).members.len(), 3);
-    solo.outputs.clear();
-    solo.wait(Duration::from_secs(5));
-    assert_eq!(dials(&solo), 0);
+    rig.hear(link, &append(1, entry(1, EntryKind::Configuration, payload)));
+    rig.write();
+    assert_eq!((rig.engine.status(rig.now).members.len(), dials(&rig)), (4, 1));
+    let link = rig.greeted_by(peer(3));
+    rig.hear(link, &append(2, entry(2, EntryKind::NoOp, Bytes::new())));
+    rig.write();
+    assert_eq!(rig.engine.status(rig.now).members.len(), 3);
+    rig.outputs.clear();
+    rig.wait(Duration::from_secs(5));
+    assert_eq!(dials(&rig), 0);
 }

@@ -10,8 +10,8 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, Role};
 use atomix_protocol::{BootNonce, ClusterId, Index, LinkId, MemberKind, ServerId};
 
-use crate::solo::{self, Solo};
-use crate::world::World;
+use crate::support::single_server::{self, SingleServer};
+use crate::support::world::World;
 
 fn formed() -> World {
     let mut world = World::formed(3);
@@ -291,13 +291,13 @@ fn i3_a_join_request_from_before_a_removal_is_void() {
 /// old configuration sent it its earlier record, and it adopted that.
 #[test]
 fn i3_a_joiner_takes_no_place_that_it_is_known_to_have_lost() {
-    let mut joiner = Solo::empty(3);
-    let link = joiner.greeted_by(solo::peer(2));
-    let asked = joiner.dialed(&solo::address(3));
-    joiner.hear(asked, &Frame::Hello(solo::peer(3)));
+    let mut joiner = SingleServer::empty(3);
+    let link = joiner.greeted_by(rig::peer(2));
+    let asked = joiner.dialed(&rig::address(3));
+    joiner.hear(asked, &Frame::Hello(rig::peer(3)));
     // Servers 2 and 3, and this one if it has an id.
     let configuration = |index, own: Option<u64>| {
-        let mut configuration = solo::configuration(3);
+        let mut configuration = rig::configuration(3);
         (configuration.index, configuration.next_server_id) = (Index(index), 9);
         let mut place = configuration.members.remove(0);
         if let Some(id) = own {
@@ -306,8 +306,8 @@ fn i3_a_joiner_takes_no_place_that_it_is_known_to_have_lost() {
         }
         configuration
     };
-    let address = solo::address(3);
-    let incarnation = solo::incarnation(3);
+    let address = rig::address(3);
+    let incarnation = rig::incarnation(3);
     let report =
         BootstrapMessage::Report { address, incarnation, configuration: Some(configuration(7, None)) };
     joiner.hear(asked, &Frame::Bootstrap(report));
@@ -474,13 +474,13 @@ fn r7_the_place_in_an_uncommitted_configuration_is_told_to_nobody() {
 /// link was closed twice a second.
 #[test]
 fn r7_a_server_that_is_behind_does_not_hang_up_on_a_newer_member() {
-    let mut behind = Solo::member(3);
-    let link = behind.greeted_by(solo::peer(4));
+    let mut behind = SingleServer::member(3);
+    let link = behind.greeted_by(rig::peer(4));
     assert!(!behind.is_closed(link), "a newer member is let in");
     let newcomer = NewMember {
-        incarnation: solo::incarnation(4),
-        peer_address: solo::address(4),
-        client_address: solo::address(4),
+        incarnation: rig::incarnation(4),
+        peer_address: rig::address(4),
+        client_address: rig::address(4),
         kind: MemberKind::Voter,
         priority: 0,
     };
@@ -490,49 +490,49 @@ fn r7_a_server_that_is_behind_does_not_hang_up_on_a_newer_member() {
 
 /// A joining server that knows of servers 2, 3 and 4, and its links to them.
 struct Joiner {
-    solo: Solo,
+    rig: SingleServer,
     links: Vec<(u64, LinkId)>,
 }
 
 impl Joiner {
     fn new() -> Self {
-        let mut solo = Solo::with(Recovered::default(), Vec::new(), |options| {
-            options.join = [2, 3, 4].map(solo::address).into();
+        let mut rig = SingleServer::with(Recovered::default(), Vec::new(), |options| {
+            options.join = [2, 3, 4].map(rig::address).into();
         });
-        solo.write();
-        Joiner { solo, links: Vec::new() }
+        rig.write();
+        Joiner { rig, links: Vec::new() }
     }
 
     /// The server at an address reports that it is a member of a cluster.
     fn meets(&mut self, server: u64, cluster: ClusterId) {
-        let link = self.solo.dialed(&solo::address(server));
-        self.solo.hear(link, &Frame::Hello(Hello { cluster: Some(cluster), ..solo::peer(server) }));
-        let mut configuration = solo::configuration(4);
+        let link = self.server.dialed(&rig::address(server));
+        self.server.hear(link, &Frame::Hello(Hello { cluster: Some(cluster), ..rig::peer(server) }));
+        let mut configuration = rig::configuration(4);
         configuration.members.remove(0);
         configuration.cluster = cluster;
-        let address = solo::address(server);
-        let incarnation = solo::incarnation(server);
+        let address = rig::address(server);
+        let incarnation = rig::incarnation(server);
         let configuration = Some(configuration);
         let report = BootstrapMessage::Report { address, incarnation, configuration };
-        self.solo.hear(link, &Frame::Bootstrap(report));
+        self.server.hear(link, &Frame::Bootstrap(report));
         self.links.push((server, link));
     }
 
     fn loses(&mut self, server: u64) {
         let place = self.links.iter().position(|(of, _)| *of == server).expect("a link");
         let (_, link) = self.links.remove(place);
-        self.solo.step(Input::Closed(link));
+        self.server.step(Input::Closed(link));
     }
 
     /// The servers to which it repeats its join request.
     fn asks(&mut self) -> Vec<u64> {
-        self.solo.outputs.retain(|output| !matches!(output, Output::Send(..)));
+        self.server.outputs.retain(|output| !matches!(output, Output::Send(..)));
         for (_, link) in self.links.clone() {
-            self.solo.hear(link, &Frame::Pong(0));
+            self.server.hear(link, &Frame::Pong(0));
         }
-        self.solo.wait(Duration::from_secs(1));
+        self.server.wait(Duration::from_secs(1));
         let join = |frame: &Frame| matches!(frame, Frame::Bootstrap(BootstrapMessage::Join(_)));
-        let asked = self.links.iter().filter(|(_, link)| self.solo.sent(*link).iter().any(join));
+        let asked = self.links.iter().filter(|(_, link)| self.server.sent(*link).iter().any(join));
         asked.map(|(server, _)| *server).collect()
     }
 }
@@ -544,9 +544,9 @@ fn r7_a_joiner_asks_the_cluster_that_most_of_its_list_belong_to() {
     let mut joiner = Joiner::new();
     joiner.meets(2, ClusterId(8));
     assert_eq!(joiner.asks(), [2], "as far as it knows");
-    joiner.meets(3, solo::CLUSTER);
+    joiner.meets(3, rig::CLUSTER);
     assert_eq!(joiner.asks(), [2], "between equals it stays with the first");
-    joiner.meets(4, solo::CLUSTER);
+    joiner.meets(4, rig::CLUSTER);
     assert_eq!(joiner.asks(), [3, 4]);
 }
 
@@ -555,9 +555,9 @@ fn r7_a_joiner_leaves_a_cluster_that_is_not_reached_any_more() {
     let mut joiner = Joiner::new();
     joiner.meets(2, ClusterId(8));
     joiner.loses(2);
-    joiner.meets(3, solo::CLUSTER);
+    joiner.meets(3, rig::CLUSTER);
     assert_eq!(joiner.asks(), [3]);
-    joiner.meets(4, solo::CLUSTER);
+    joiner.meets(4, rig::CLUSTER);
     joiner.loses(3);
     joiner.loses(4);
     joiner.meets(2, ClusterId(8));

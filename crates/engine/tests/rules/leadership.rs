@@ -6,8 +6,8 @@ use atomix_engine::Output;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
 
-use crate::solo::{Solo, address, peer};
-use crate::world::World;
+use crate::support::single_server::{SingleServer, address, peer};
+use crate::support::world::World;
 
 #[test]
 fn r4_a_closed_link_from_the_leader_brings_another_leader_soon() {
@@ -38,20 +38,20 @@ fn a_vanished_server_comes_back_over_its_half_open_links() {
 fn a_dialled_link_without_answers_is_given_up() {
     let forming = Hello { cluster: None, server: None, ..peer(2) };
     for (answers, hello) in [(true, peer(2)), (false, peer(2)), (true, forming.clone()), (false, forming)] {
-        let mut solo = if hello.cluster.is_some() { Solo::member(3) } else { Solo::empty(3) };
-        let link = solo.dialed(&address(2));
-        solo.hear(link, &Frame::Hello(hello));
+        let mut rig = if hello.cluster.is_some() { SingleServer::member(3) } else { SingleServer::empty(3) };
+        let link = rig.dialed(&address(2));
+        rig.hear(link, &Frame::Hello(hello));
         for _ in 0..15 {
-            solo.wait(Duration::from_millis(450));
-            for frame in solo.sent(link) {
+            rig.wait(Duration::from_millis(450));
+            for frame in rig.sent(link) {
                 if let (Frame::Ping(token), true) = (frame, answers) {
-                    solo.hear(link, &Frame::Pong(token));
+                    rig.hear(link, &Frame::Pong(token));
                 }
             }
         }
-        assert_eq!(solo.is_closed(link), !answers);
+        assert_eq!(rig.is_closed(link), !answers);
         let dials =
-            solo.outputs.iter().filter(|o| matches!(o, Output::Dial(_, to) if *to == address(2))).count();
+            rig.outputs.iter().filter(|o| matches!(o, Output::Dial(_, to) if *to == address(2))).count();
         assert_eq!(dials, if answers { 1 } else { 2 }, "it dials again");
     }
 }
@@ -59,15 +59,15 @@ fn a_dialled_link_without_answers_is_given_up() {
 #[test]
 fn an_accepted_link_without_probes_is_given_up() {
     for hello in [peer(2), Hello { cluster: None, server: None, ..peer(2) }] {
-        let mut solo = Solo::member(3);
-        let link = solo.greeted_by(hello);
+        let mut rig = SingleServer::member(3);
+        let link = rig.greeted_by(hello);
         for _ in 0..30 {
-            solo.wait(Duration::from_secs(1));
-            solo.hear(link, &Frame::Ping(1));
+            rig.wait(Duration::from_secs(1));
+            rig.hear(link, &Frame::Ping(1));
         }
-        assert!(!solo.is_closed(link));
-        solo.wait(Duration::from_secs(21));
-        assert!(solo.is_closed(link));
+        assert!(!rig.is_closed(link));
+        rig.wait(Duration::from_secs(21));
+        assert!(rig.is_closed(link));
     }
 }
 

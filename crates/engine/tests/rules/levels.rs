@@ -6,7 +6,7 @@ use atomix_protocol::MemberKind;
 use atomix_protocol::envelope::{Envelope, OpenResource, Sharing};
 use bytes::Bytes;
 
-use crate::world::World;
+use crate::support::world::World;
 
 const OLD: &[(&str, u16)] = &[("map", 2)];
 const NEW: &[(&str, u16)] = &[("lock", 1), ("map", 3)];
@@ -51,7 +51,7 @@ fn open(kind: &str) -> Bytes {
 fn opening(world: &mut World, client: usize, kind: &str) -> String {
     let now = world.now;
     let sequence = world.clients[client].core.submit(now, open(kind), None).expect("room");
-    world.drain(crate::world::CLIENTS + client);
+    world.drain(crate::support::world::CLIENTS + client);
     world.until("an end", |world| world.clients[client].endings.contains_key(&sequence.0));
     match &world.clients[client].endings[&sequence.0] {
         Ok(_) => "done".into(),

@@ -17,9 +17,11 @@ use atomix_variables::long::Long;
 use atomix_variables::long::op::Add;
 use bytes::Bytes;
 
-use crate::guarded::{certificate, opening};
-use crate::solo::{Solo, address, client, command, leader_with, on_disk, open, peer};
-use crate::world::{CLIENTS, World};
+use crate::support::access_rules::{certificate, opening};
+use crate::support::single_server::{
+    SingleServer, address, client, command, leader_with, on_disk, open, peer,
+};
+use crate::support::world::{CLIENTS, World};
 
 /// Submits commands at once. Returns how many are done. The others must be refused for this reason.
 fn done(world: &mut World, client: usize, bodies: impl IntoIterator<Item = Bytes>, reason: NotDone) -> usize {
@@ -53,13 +55,13 @@ fn a4_connections_count_by_name_or_else_by_host() {
 #[test]
 fn a4_clients_leave_connections_for_servers() {
     let list = (1..=3).map(address).collect();
-    let mut solo =
-        Solo::with(on_disk(3), list, |options| options.limits = [(Limit::AllConnections, 20)].into());
-    let links = [(); 30].map(|()| solo.greeted_by(client(None)));
-    assert_eq!(links.iter().filter(|link| solo.is_closed(**link)).count(), 17);
-    assert!(solo.engine.named_counters().contains(&("max_connections_refusals_total".into(), 17)));
-    let link = solo.greeted_by(peer(2));
-    assert!(solo.engine.is_member_link(link));
+    let mut rig =
+        SingleServer::with(on_disk(3), list, |options| options.limits = [(Limit::AllConnections, 20)].into());
+    let links = [(); 30].map(|()| rig.greeted_by(client(None)));
+    assert_eq!(links.iter().filter(|link| rig.is_closed(**link)).count(), 17);
+    assert!(rig.engine.named_counters().contains(&("max_connections_refusals_total".into(), 17)));
+    let link = rig.greeted_by(peer(2));
+    assert!(rig.engine.is_member_link(link));
 }
 
 #[test]
@@ -129,8 +131,7 @@ fn a4_bytes_in_flight_are_free_again_after_the_reply() {
 
 #[test]
 fn a4_waiting_queries_count_until_their_link_closes() {
-    let (mut solo, mut link, _) =
-        leader_with(|options| options.limits = [(Limit::BytesInFlight, 600)].into());
+    let (mut rig, mut link, _) = leader_with(|options| options.limits = [(Limit::BytesInFlight, 600)].into());
     for _ in 0..2 {
         for ticket in 0..3 {
             let header = QueryHeader {
@@ -139,15 +140,15 @@ fn a4_waiting_queries_count_until_their_link_closes() {
                 after_index: Index(99),
                 after_sequence: Sequence::ZERO,
             };
-            solo.ask(link, ClientRequest::Query(header, Bytes::new()));
+            rig.ask(link, ClientRequest::Query(header, Bytes::new()));
         }
         assert_eq!(
-            solo.told(link)[1..],
+            rig.told(link)[1..],
             [ClientResponse::NotAnswered { ticket: 2, reason: NotAnswered::Busy }]
         );
-        solo.step(Input::Closed(link));
-        link = solo.greeted_by(client(None));
-        solo.ask(link, ClientRequest::Open(open(1)));
+        rig.step(Input::Closed(link));
+        link = rig.greeted_by(client(None));
+        rig.ask(link, ClientRequest::Open(open(1)));
     }
 }
 
@@ -180,12 +181,12 @@ fn a4_defaults_apply_only_with_tls_or_rules() {
 
 #[test]
 fn a4_an_earlier_client_finds_the_server_busy() {
-    let (mut solo, _, session) = leader_with(|options| options.limits = [(Limit::BytesInFlight, 1)].into());
-    let link = solo.greeted_by(Hello { feature_level: 1, ..client(None) });
-    solo.ask(link, ClientRequest::Open(open(1)));
-    (1..=2).for_each(|sequence| solo.hear(link, &command(session, sequence)));
+    let (mut rig, _, session) = leader_with(|options| options.limits = [(Limit::BytesInFlight, 1)].into());
+    let link = rig.greeted_by(Hello { feature_level: 1, ..client(None) });
+    rig.ask(link, ClientRequest::Open(open(1)));
+    (1..=2).for_each(|sequence| rig.hear(link, &command(session, sequence)));
     assert_eq!(
-        solo.told(link).pop(),
+        rig.told(link).pop(),
         Some(ClientResponse::NotLogged { sequence: Sequence(2), reason: NotLogged::Busy })
     );
 }

@@ -9,8 +9,8 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::{Address, MemberKind, ServerId};
 use atomix_session::SessionState;
 
-use crate::operator::Desk;
-use crate::world::World;
+use crate::support::operator::Desk;
+use crate::support::world::World;
 
 /// A cluster of three, and a fourth server with an empty directory that is in no list.
 fn with_a_stranger() -> World {

@@ -17,9 +17,9 @@ use atomix_session::SessionEnd;
 use atomix_variables::long::Long;
 use bytes::Bytes;
 
-use crate::guarded::{Open, certificate, opening, rule};
-use crate::solo::{client, header, open};
-use crate::world::{CLIENTS, World};
+use crate::support::access_rules::{Open, certificate, opening, rule};
+use crate::support::single_server::{client, header, open};
+use crate::support::world::{CLIENTS, World};
 
 const NEWS: &str = "/app/news";
 /// Longest delay of a writer in virtual time: the timeout of readers, and time for a few entries.

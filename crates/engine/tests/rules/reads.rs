@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use atomix_protocol::client::Consistency;
 
-use crate::world::{World, words};
+use crate::support::world::{World, words};
 
 #[test]
 fn q3_a_linearizable_read_sees_what_completed_before() {

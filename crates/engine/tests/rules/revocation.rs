@@ -13,8 +13,8 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
 use crate::chaos::{disturb, mend};
-use crate::guarded::{FORBIDDEN, Open, rule};
-use crate::world::World;
+use crate::support::access_rules::{FORBIDDEN, Open, rule};
+use crate::support::world::World;
 
 /// Number of changes after which the watcher has lost its right for good.
 const WATCHER_REVOKED: usize = 2;

@@ -6,7 +6,7 @@ use atomix_engine::Notice;
 use atomix_protocol::client::Consistency;
 use atomix_session::SessionState;
 
-use crate::world::{World, words};
+use crate::support::world::{World, words};
 
 /// All commands were applied once and in order, whatever happened to the servers meanwhile.
 fn stream_through(mut disturb: impl FnMut(&mut World)) -> World {

@@ -8,8 +8,8 @@ use atomix_protocol::peer::{AppendEntries, InstallSnapshot, PeerMessage, Snapsho
 use atomix_protocol::{ClusterTime, Entry, EntryId, EntryKind, Index, LinkId, Round, Term};
 use bytes::Bytes;
 
-use crate::solo::{Solo, configuration, on_disk, peer};
-use crate::world::World;
+use crate::support::single_server::{SingleServer, configuration, on_disk, peer};
+use crate::support::world::World;
 
 fn world_with_small_log() -> World {
     let mut world = World::new(3);
@@ -199,20 +199,20 @@ fn r6_a_follower_a_little_behind_gets_entries_though_a_snapshot_covers_them() {
 }
 
 /// A follower whose log has outgrown its snapshot, and the link from its leader.
-fn follower_with_a_due_snapshot() -> (Solo, LinkId, SnapshotMeta) {
-    let (solo, link) = follower_with_entries(200);
-    let meta = solo.outputs.iter().find_map(|output| match output {
+fn follower_with_a_due_snapshot() -> (SingleServer, LinkId, SnapshotMeta) {
+    let (rig, link) = follower_with_entries(200);
+    let meta = rig.outputs.iter().find_map(|output| match output {
         Output::TakeSnapshot(meta, _) => Some(meta.clone()),
         _ => None,
     });
-    (solo, link, meta.expect("a snapshot is due"))
+    (rig, link, meta.expect("a snapshot is due"))
 }
 
 /// A follower with five entries, and the link from its leader.
-fn follower_with_entries(snapshot_log_bytes: u64) -> (Solo, LinkId) {
-    let mut solo =
-        Solo::with(on_disk(3), Vec::new(), |options| options.snapshot_log_bytes = snapshot_log_bytes);
-    let link = solo.greeted_by(peer(2));
+fn follower_with_entries(snapshot_log_bytes: u64) -> (SingleServer, LinkId) {
+    let mut rig =
+        SingleServer::with(on_disk(3), Vec::new(), |options| options.snapshot_log_bytes = snapshot_log_bytes);
+    let link = rig.greeted_by(peer(2));
     let entry = |index| Entry {
         id: EntryId::new(Term(1), Index(index)),
         time: ClusterTime(1),
@@ -229,9 +229,9 @@ fn follower_with_entries(snapshot_log_bytes: u64) -> (Solo, LinkId) {
         round: Round(1),
         entries: (1..=5).map(entry).collect(),
     };
-    solo.hear(link, &Frame::Peer(PeerMessage::AppendEntries(append)));
-    solo.write();
-    (solo, link)
+    rig.hear(link, &Frame::Peer(PeerMessage::AppendEntries(append)));
+    rig.write();
+    (rig, link)
 }
 
 fn first_chunk() -> Frame {
@@ -252,8 +252,8 @@ fn first_chunk() -> Frame {
     }))
 }
 
-fn position(solo: &Solo, of: fn(&Output) -> bool) -> Option<usize> {
-    solo.outputs.iter().position(of)
+fn position(rig: &SingleServer, of: fn(&Output) -> bool) -> Option<usize> {
+    rig.outputs.iter().position(of)
 }
 
 const TAKE: fn(&Output) -> bool = |output| matches!(output, Output::TakeSnapshot(..));
@@ -263,42 +263,42 @@ const COMPACT: fn(&Output) -> bool = |output| matches!(output, Output::Compact(_
 
 #[test]
 fn r6_an_own_snapshot_gives_way_to_a_received_one() {
-    let (mut solo, link, meta) = follower_with_a_due_snapshot();
-    solo.hear(link, &first_chunk());
-    solo.write();
-    assert!(position(&solo, WRITE_CHUNK).is_some());
-    solo.step(Input::SnapshotTaken(meta));
-    assert_eq!(position(&solo, PUBLISH), None, "what the writer dropped is not published");
-    assert_eq!(solo.engine.stats().snapshots_abandoned, 1);
+    let (mut rig, link, meta) = follower_with_a_due_snapshot();
+    rig.hear(link, &first_chunk());
+    rig.write();
+    assert!(position(&rig, WRITE_CHUNK).is_some());
+    rig.step(Input::SnapshotTaken(meta));
+    assert_eq!(position(&rig, PUBLISH), None, "what the writer dropped is not published");
+    assert_eq!(rig.engine.stats().snapshots_abandoned, 1);
 }
 
 /// Entries that no snapshot covers can't be compacted. On a full disk only that makes room, and no command
 /// comes that would make a snapshot due.
 #[test]
 fn d5_on_a_full_disk_a_snapshot_is_due_sooner_and_the_log_is_compacted() {
-    let (mut solo, _) = follower_with_entries(1_000);
-    assert_eq!((position(&solo, TAKE), position(&solo, COMPACT)), (None, None));
-    solo.step(Input::Room(false));
-    assert!(position(&solo, COMPACT).is_some(), "what an earlier one covers goes at once");
-    assert!(position(&solo, TAKE).is_some());
-    let (mut solo, _) = follower_with_entries(10_000);
-    solo.step(Input::Room(false));
-    assert_eq!(position(&solo, TAKE), None, "it would bring too little");
+    let (mut rig, _) = follower_with_entries(1_000);
+    assert_eq!((position(&rig, TAKE), position(&rig, COMPACT)), (None, None));
+    rig.step(Input::Room(false));
+    assert!(position(&rig, COMPACT).is_some(), "what an earlier one covers goes at once");
+    assert!(position(&rig, TAKE).is_some());
+    let (mut rig, _) = follower_with_entries(10_000);
+    rig.step(Input::Room(false));
+    assert_eq!(position(&rig, TAKE), None, "it would bring too little");
 }
 
 #[test]
 fn r6_a_chunk_waits_for_the_publication_of_an_own_snapshot() {
-    let (mut solo, link, meta) = follower_with_a_due_snapshot();
+    let (mut rig, link, meta) = follower_with_a_due_snapshot();
     let last = meta.last;
-    solo.step(Input::SnapshotTaken(meta));
-    assert!(position(&solo, PUBLISH).is_some());
-    solo.hear(link, &first_chunk());
-    solo.write();
-    assert_eq!(position(&solo, WRITE_CHUNK), None, "beginning anew would drop what is not published yet");
-    solo.step(Input::Published(last));
-    let compact = position(&solo, COMPACT);
-    let chunk = position(&solo, WRITE_CHUNK);
+    rig.step(Input::SnapshotTaken(meta));
+    assert!(position(&rig, PUBLISH).is_some());
+    rig.hear(link, &first_chunk());
+    rig.write();
+    assert_eq!(position(&rig, WRITE_CHUNK), None, "beginning anew would drop what is not published yet");
+    rig.step(Input::Published(last));
+    let compact = position(&rig, COMPACT);
+    let chunk = position(&rig, WRITE_CHUNK);
     assert!(compact.is_some() && chunk.is_some() && compact < chunk);
-    assert_eq!(solo.engine.status(solo.now).snapshot_index, last.index);
-    assert_eq!(solo.engine.status(solo.now).counters.snapshots_taken, 1);
+    assert_eq!(rig.engine.status(rig.now).snapshot_index, last.index);
+    assert_eq!(rig.engine.status(rig.now).counters.snapshots_taken, 1);
 }

@@ -3,7 +3,7 @@
 use atomix_protocol::Index;
 use atomix_raft::Role;
 
-use crate::harness::{Cluster, Settings};
+use crate::support::{Cluster, Settings};
 
 /// Server 1 and server 2 commit entries that server 3 lacks. Server 2 loses its copy and restarts twice. It
 /// must still not vote. Otherwise server 3 wins when server 1 is down, and committed entries are lost.

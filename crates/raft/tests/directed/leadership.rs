@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use atomix_raft::Config;
 
-use crate::harness::{Cluster, Settings};
+use crate::support::{Cluster, Settings};
 
 /// The leader's clock is slow, and those of the followers are fast, within the allowed drift. The leader is
 /// cut off, and the others elect a new one. The old leader still answers reads by its lease. Its lease must

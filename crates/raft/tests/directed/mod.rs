@@ -6,8 +6,8 @@ mod leadership;
 use atomix_protocol::{HardState, Index, ServerId, Term};
 use atomix_raft::Config;
 
-use crate::harness::Cluster;
-use crate::harness::text::entries;
+use crate::support::Cluster;
+use crate::support::text::entries;
 
 /// Returns voters whose logs have entries of these terms.
 fn cluster(voters: u64, config: Config, terms: &[(u64, &[u64])]) -> Cluster {

@@ -8,8 +8,8 @@ use atomix_protocol::{ClusterTime, Configuration, EntryId, HardState, Index, Mem
 use atomix_raft::{ChunkOutcome, Config, Input, Recovered, Role};
 use bytes::Bytes;
 
-use crate::harness::Machine;
-use crate::harness::words::*;
+use crate::support::Machine;
+use crate::support::words::*;
 
 /// Returns one of three voters in term 2. These entries are left of a log that had acknowledged entries
 /// through `until`.

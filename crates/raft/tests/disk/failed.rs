@@ -6,8 +6,8 @@ use atomix_protocol::peer::{AppendEntriesReply, PeerMessage, TimeoutNow};
 use atomix_protocol::{Index, Term};
 use atomix_raft::Config;
 
-use crate::harness::words::*;
-use crate::harness::{Cluster, Machine};
+use crate::support::words::*;
+use crate::support::{Cluster, Machine};
 
 /// Returns a leader of term 1. Entry 2 is durable, and its disk has not written entry 3. Servers 2 and 3 sent
 /// these replies, so at least entry 2 is committed.

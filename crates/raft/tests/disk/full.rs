@@ -4,8 +4,8 @@ use atomix_protocol::Index;
 use atomix_protocol::peer::{AppendEntriesReply, PeerMessage};
 use atomix_raft::{Config, Input, Refused};
 
-use crate::harness::words::*;
-use crate::harness::{Cluster, Machine};
+use crate::support::words::*;
+use crate::support::{Cluster, Machine};
 
 /// Runs three servers with these priorities for a while, under server 1. These disks are full.
 fn led(priorities: &[u8], full: &[u64]) -> Cluster {

@@ -7,8 +7,8 @@ use atomix_protocol::peer::PeerMessage;
 use atomix_protocol::{Index, MemberKind, ServerId};
 use atomix_raft::{Config, Output};
 
-use crate::harness::words::*;
-use crate::harness::{Cluster, Machine, Settings};
+use crate::support::words::*;
+use crate::support::{Cluster, Machine, Settings};
 
 const LEADER: u64 = 1;
 const DAMAGED: u64 = 3;

@@ -3,8 +3,8 @@
 use atomix_protocol::*;
 use atomix_raft::{Config, Input, Output, Role};
 
-use crate::harness::Machine;
-use crate::harness::words::*;
+use crate::support::Machine;
+use crate::support::words::*;
 
 /// databendlabs/openraft#1802: acknowledged indexes were not sorted before the median was taken, so entries
 /// were committed without a quorum.

@@ -4,8 +4,8 @@ use atomix_protocol::peer::*;
 use atomix_protocol::*;
 use atomix_raft::{Config, Input, Output};
 
-use crate::harness::Machine;
-use crate::harness::words::*;
+use crate::support::Machine;
+use crate::support::words::*;
 
 /// canonical/raft#320: the leader sent an entry, and then its own write failed. It gave the same index to
 /// another entry in the same term.

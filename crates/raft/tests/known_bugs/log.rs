@@ -4,8 +4,8 @@ use atomix_protocol::peer::*;
 use atomix_protocol::*;
 use atomix_raft::{Config, Input, Output, Raft, Recovered};
 
-use crate::harness::Machine;
-use crate::harness::words::*;
+use crate::support::Machine;
+use crate::support::words::*;
 
 /// Returns a leader of term 1. Memory has dropped its entries 1 and 2, and storage is reading them for
 /// follower 3.

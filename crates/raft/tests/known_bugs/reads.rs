@@ -3,8 +3,8 @@
 use atomix_protocol::*;
 use atomix_raft::{Config, Output, Role};
 
-use crate::harness::Machine;
-use crate::harness::words::*;
+use crate::support::Machine;
+use crate::support::words::*;
 
 /// etcd-io/etcd#20418 and etcd-io/raft#397: a leader was deposed during a pause. After the pause it took old
 /// replies for the answers to a new read.

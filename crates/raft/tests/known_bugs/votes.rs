@@ -4,8 +4,8 @@ use atomix_protocol::peer::*;
 use atomix_protocol::*;
 use atomix_raft::{Input, Output, Role};
 
-use crate::harness::Machine;
-use crate::harness::words::*;
+use crate::support::Machine;
+use crate::support::words::*;
 
 /// sofastack/sofa-jraft#1243: a vote was granted although the disk had not written it.
 #[test]

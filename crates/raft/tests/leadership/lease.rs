@@ -8,7 +8,7 @@ use atomix_protocol::{ClusterTime, EntryId, Index, LocalTime, MemberKind, Round,
 use atomix_raft::{Config, ConfigError, Input, Output, Role};
 
 use super::single::{Single, append_reply, later_term};
-use crate::harness::Cluster;
+use crate::support::Cluster;
 
 const PROMISE: Duration = Duration::from_millis(300);
 

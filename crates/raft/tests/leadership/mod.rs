@@ -10,7 +10,7 @@ use atomix_protocol::Term;
 use atomix_protocol::peer::PeerMessage;
 use atomix_raft::{Config, Role};
 
-use crate::harness::Cluster;
+use crate::support::Cluster;
 
 /// Returns three running servers under leader 1.
 fn three() -> Cluster {

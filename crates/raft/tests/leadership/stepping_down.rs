@@ -5,7 +5,7 @@ use atomix_protocol::{HardState, Term};
 use atomix_raft::{Config, Role};
 
 use super::{role, term, three, told_to_campaign};
-use crate::harness::Cluster;
+use crate::support::Cluster;
 
 // Disks that hang.
 

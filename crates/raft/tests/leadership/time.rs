@@ -6,7 +6,7 @@ use atomix_protocol::ClusterTime;
 use atomix_raft::Config;
 
 use super::{led, three};
-use crate::harness::Cluster;
+use crate::support::Cluster;
 
 /// An entry that sets a deadline.
 struct Deadline {

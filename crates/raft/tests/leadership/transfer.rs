@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::single::Single;
 use super::{led, role, term, three, told_to_campaign};
-use crate::harness::Cluster;
+use crate::support::Cluster;
 
 #[test]
 fn the_server_named_takes_over_at_once() {

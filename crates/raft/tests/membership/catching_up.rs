@@ -7,7 +7,7 @@ use atomix_raft::{Raft, Recovered, Role};
 use bytes::Bytes;
 
 use super::*;
-use crate::harness::members::member;
+use crate::support::members::member;
 
 /// A server that was away does not know the current leader and voters. It still accepts their entries, and
 /// votes for them (§4.1).

@@ -10,8 +10,8 @@ use atomix_protocol::{ClusterTime, Entry, EntryKind, HardState, LocalTime, Membe
 use atomix_raft::{Input, Raft, Recovered, Role};
 
 use super::*;
-use crate::harness::members::member;
-use crate::harness::words::{entry, id};
+use crate::support::members::member;
+use crate::support::words::{entry, id};
 
 fn kind(cluster: &Cluster, id: u64) -> Option<MemberKind> {
     in_use(cluster, id).member(server(id)).map(|member| member.kind)

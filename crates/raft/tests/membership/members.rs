@@ -6,7 +6,7 @@ use atomix_protocol::{HardState, LocalTime, MemberKind, Round, Term};
 use atomix_raft::{Input, Output, Raft, Recovered, Role};
 
 use super::*;
-use crate::harness::members::member;
+use crate::support::members::member;
 
 /// Learners count neither for commits and reads nor for check-quorum, and they never campaign (fault M7).
 #[test]

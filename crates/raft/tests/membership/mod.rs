@@ -13,8 +13,8 @@ use atomix_protocol::change::{Change, NewMember};
 use atomix_protocol::{Configuration, EntryId, Index, Member, MemberKind, ServerId};
 use atomix_raft::Config;
 
-use crate::harness::members::new_member;
-use crate::harness::{Cluster, Settings};
+use crate::support::members::new_member;
+use crate::support::{Cluster, Settings};
 
 const fn server(id: u64) -> ServerId {
     ServerId(id)

@@ -6,7 +6,7 @@ use atomix_protocol::{Address, Index, MemberKind, limits};
 use atomix_raft::Config;
 
 use super::*;
-use crate::harness::{Cluster, Settings};
+use crate::support::{Cluster, Settings};
 
 fn refuses(cluster: &mut Cluster, of: u64, change: &Change, expected: ChangeRefused) {
     let before = in_use(cluster, of).clone();

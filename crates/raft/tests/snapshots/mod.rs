@@ -12,7 +12,7 @@ use atomix_protocol::peer::{InstallOutcome, PeerMessage};
 use atomix_protocol::{HardState, Index, ServerId, Term};
 use atomix_raft::{Config, Input, Role};
 
-use crate::harness::{Cluster, Settings};
+use crate::support::{Cluster, Settings};
 
 const LEADER: u64 = 1;
 const OTHER: u64 = 2;

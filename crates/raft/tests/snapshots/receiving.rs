@@ -6,8 +6,8 @@ use atomix_protocol::{ClusterTime, Configuration, EntryId, Round, Term};
 use atomix_raft::{ChunkOutcome, Input, Output};
 use bytes::Bytes;
 
-use crate::harness::Machine;
-use crate::harness::words::{append, configuration, id, said};
+use crate::support::Machine;
+use crate::support::words::{append, configuration, id, said};
 
 const LAST: (u64, u64) = (2, 9);
 

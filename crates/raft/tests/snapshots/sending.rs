@@ -7,8 +7,8 @@ use atomix_protocol::{ClusterTime, EntryId, HardState, ServerId, Term};
 use atomix_raft::{Config, Input, Output, Recovered, Role};
 use bytes::Bytes;
 
-use crate::harness::Machine;
-use crate::harness::words::{configuration, durable, entry, id, mismatch, vote_granted};
+use crate::support::Machine;
+use crate::support::words::{configuration, durable, entry, id, mismatch, vote_granted};
 
 /// Number of heartbeats in a minute.
 const MINUTE: u64 = 20 * 60;

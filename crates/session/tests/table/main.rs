@@ -4,7 +4,8 @@
 mod commands;
 mod deliveries;
 mod events;
-#[path = "../ledger/mod.rs"]
+#[path = "../support/ledger.rs"]
 mod ledger;
 mod model;
+#[path = "../support/replica.rs"]
 mod replica;

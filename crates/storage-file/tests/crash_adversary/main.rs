@@ -4,12 +4,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
-#[path = "../crash_disk/mod.rs"]
-mod crash_disk;
 mod moves;
 mod oracle;
 mod owed;
 mod player;
+#[path = "../support/mod.rs"]
+mod support;
 
 use std::cell::RefCell;
 

@@ -3,7 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::crash_disk::Image;
+use crate::support::Image;
 
 /// Files that stay undamaged while the mark is lost.
 pub(crate) const BESIDE_THE_MARK: &[&str] = &["log", "snap", "manifest"];

@@ -3,10 +3,10 @@
 use atomix_protocol::{Entry, EntryId};
 use atomix_storage::{Recovered, StorageError};
 
-use crate::crash_disk::workload::{Model, append, index};
-use crate::crash_disk::{CrashDisk, Fate, Image, Opened, open};
 use crate::moves::Move;
 use crate::player::Player;
+use crate::support::workload::{Model, append, index};
+use crate::support::{CrashDisk, Fate, Image, OpenStorage, open};
 
 impl Player {
     pub(crate) fn reopen(&mut self, image: Image, allowed: &[Model], damaged: bool) {
@@ -66,7 +66,7 @@ impl Player {
     }
 
     /// Checks what is found after damage, and while it is being repaired.
-    fn weigh(&mut self, found: &Opened, allowed: &[Model]) {
+    fn weigh(&mut self, found: &OpenStorage, allowed: &[Model]) {
         let recovered = &found.recovered;
         let entries = &found.entries;
         let fields = |recovered: &Recovered| {
@@ -136,7 +136,7 @@ impl Player {
 }
 
 /// Whether the model matches. While a server has no vote, the remains of a torn repair may prolong that.
-fn same(model: &Model, found: &Opened) -> bool {
+fn same(model: &Model, found: &OpenStorage) -> bool {
     let until = found.recovered.abstention;
     let put_off = model.recovered.abstention.is_some() && until > model.recovered.abstention;
     let until = if put_off { until } else { model.recovered.abstention };

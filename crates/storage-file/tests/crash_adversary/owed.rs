@@ -3,11 +3,11 @@
 //! room, this becomes durable.
 
 use crate::check;
-use crate::crash_disk::workload::index;
 use crate::moves::Damage;
 use crate::moves::How::{Cut, Flip, Lose};
 use crate::moves::Move::{self, Append, Compact, Crash, Full, HasRoom, Install, Repair, Restart, Truncate};
 use crate::player::Player;
+use crate::support::workload::index;
 
 fn append(lengths: &[usize]) -> Move {
     Append { raise: 0, lengths: lengths.to_vec() }

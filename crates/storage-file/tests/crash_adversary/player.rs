@@ -7,11 +7,11 @@ use atomix_storage::{Storage, StorageError};
 use atomix_storage_file::FileStorage;
 
 use crate::Met;
-use crate::crash_disk::workload::{
+use crate::moves::{BESIDE_THE_MARK, Move, inflict, lacks_a_copy};
+use crate::support::workload::{
     Model, Step, append, configure, entry, id, identify, index, repair_until, replace, run, term, vote,
 };
-use crate::crash_disk::{CrashDisk, Fate, Image, Operation};
-use crate::moves::{BESIDE_THE_MARK, Move, inflict, lacks_a_copy};
+use crate::support::{CrashDisk, Fate, Image, Operation};
 
 /// Length of a complete mark file.
 const MARK_BYTES: usize = 1_024;

@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use atomix_protocol::WriteBatch;
 use atomix_storage::{Recovered, Storage, StorageError};
 
-use crate::crash_disk::workload::{self, Model, SEGMENT, Step, entries, run, term, vote};
-use crate::crash_disk::{CrashDisk, Image, Opened, open};
+use crate::support::workload::{self, Model, SEGMENT, Step, entries, run, term, vote};
+use crate::support::{CrashDisk, Image, OpenStorage, open};
 
 /// Most operations of a workload.
 pub(crate) const ACTS: usize = 12;
@@ -67,7 +67,7 @@ pub(crate) fn after(begin: &Begin, steps: &[Step]) -> CrashDisk {
 impl Begin {
     /// Starts with a directory as it is, damaged or not.
     pub(crate) fn with(image: Image) -> Begin {
-        let Opened { recovered, entries, .. } = open(&CrashDisk::new(image.clone()), SEGMENT).unwrap();
+        let OpenStorage { recovered, entries, .. } = open(&CrashDisk::new(image.clone()), SEGMENT).unwrap();
         let base = recovered.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
         let recovered = Recovered { damage: Vec::new(), ..recovered };
         Begin { image, model: Model { recovered, base, log: entries } }
@@ -136,7 +136,7 @@ pub(crate) fn ran(workload: &Workload) -> Ran {
 
 /// Whether the model matches. While a server has no vote because of damage, the remains of a torn repair may
 /// prolong that.
-pub(crate) fn found(model: &Model, found: &Opened) -> bool {
+pub(crate) fn found(model: &Model, found: &OpenStorage) -> bool {
     let put_off =
         found.recovered.abstention > model.recovered.abstention && !found.recovered.damage.is_empty();
     let mut model = model.clone();

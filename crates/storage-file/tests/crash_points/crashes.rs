@@ -1,9 +1,9 @@
 //! Plays every crash of a workload, and continues afterwards.
 
 use crate::acts::{Ran, Workload, ran};
-use crate::crash_disk::workload::{Model, append, entry, run, term};
-use crate::crash_disk::{CrashDisk, Fate, Opened};
 use crate::images::{Fingerprints, Seen, each_image, salt};
+use crate::support::workload::{Model, append, entry, run, term};
+use crate::support::{CrashDisk, Fate, OpenStorage};
 use crate::tally::Tally;
 
 /// Fate of everything that is not durable after a second crash.
@@ -58,7 +58,7 @@ fn survives(disk: &CrashDisk, model: Model, tally: &mut Tally, text: &dyn Fn() -
 /// bytes behind them would be noticed.
 fn goes_on(
     disk: &CrashDisk,
-    mut opened: Opened,
+    mut opened: OpenStorage,
     mut model: Model,
     tally: &mut Tally,
     text: &dyn Fn() -> String,

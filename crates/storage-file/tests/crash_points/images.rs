@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use crate::crash_disk::{CrashPoint, Fate, Image, Operation, SECTOR};
+use crate::support::{CrashPoint, Fate, Image, Operation, SECTOR};
 
 /// Number of last unsynced operations for which every combination of all fates is tried.
 const COMBINED: usize = 3;

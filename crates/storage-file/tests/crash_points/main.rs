@@ -12,10 +12,10 @@
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
 mod acts;
-#[path = "../crash_disk/mod.rs"]
-mod crash_disk;
 mod crashes;
 mod images;
+#[path = "../support/mod.rs"]
+mod support;
 mod tally;
 mod workloads;
 
@@ -23,8 +23,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use acts::{ACTS, ran};
-use crash_disk::Operation;
 use crashes::crashes;
+use support::Operation;
 use tally::Tally;
 use workloads::{all, named};
 

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use atomix_protocol::Entry;
 
 use crate::acts::found;
-use crate::crash_disk::workload::{Model, SEGMENT};
-use crate::crash_disk::{CrashDisk, Image, Opened, open};
 use crate::images::Seen;
+use crate::support::workload::{Model, SEGMENT};
+use crate::support::{CrashDisk, Image, OpenStorage, open};
 
 /// Number of tested images, and all failures.
 #[derive(Debug, Default)]
@@ -45,7 +45,7 @@ impl Tally {
         image: Image,
         allowed: &[Model],
         text: &dyn Fn() -> String,
-    ) -> Option<(CrashDisk, Opened, Model)> {
+    ) -> Option<(CrashDisk, OpenStorage, Model)> {
         self.check_disk(CrashDisk::new(image), allowed, text)
     }
 
@@ -54,7 +54,7 @@ impl Tally {
         disk: CrashDisk,
         allowed: &[Model],
         text: &dyn Fn() -> String,
-    ) -> Option<(CrashDisk, Opened, Model)> {
+    ) -> Option<(CrashDisk, OpenStorage, Model)> {
         let opened = match open(&disk, SEGMENT) {
             Ok(opened) => opened,
             Err(error) => {

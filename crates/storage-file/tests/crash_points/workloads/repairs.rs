@@ -3,10 +3,10 @@
 use atomix_protocol::{Entry, EntryId};
 
 use crate::acts::{Act, Begin, Workload, after, steps, workload};
-use crate::crash_disk::workload::{
+use crate::support::workload::{
     Step, append, entries, id, identify, index, repair_until, replace, term, vote,
 };
-use crate::crash_disk::{Fate, Image};
+use crate::support::{Fate, Image};
 
 pub(crate) fn all() -> Vec<Workload> {
     let of = |name, begin: Begin, acts: Vec<Act>| Workload { begin, ..workload(name, acts) };

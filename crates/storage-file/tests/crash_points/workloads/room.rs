@@ -2,7 +2,7 @@
 
 use super::repairs::hole;
 use crate::acts::{Act, Begin, Workload, after, both, workload};
-use crate::crash_disk::workload::{
+use crate::support::workload::{
     Step, append, entries, id, identify, index, repair_until, replace, term, vote,
 };
 

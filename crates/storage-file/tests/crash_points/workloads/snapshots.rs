@@ -1,7 +1,7 @@
 //! Snapshots, compaction, and reused segments.
 
 use crate::acts::{Act, Begin, Workload, after, steps, workload};
-use crate::crash_disk::workload::{Step, append, entries, id, identify, index, replace, term};
+use crate::support::workload::{Step, append, entries, id, identify, index, replace, term};
 
 pub(crate) fn all() -> Vec<Workload> {
     let prepared = Workload { prepares: true, ..workload("recycled and prepared segments", recycled()) };

@@ -4,10 +4,10 @@ use atomix_protocol::EntryId;
 
 use super::repairs::broken_off;
 use crate::acts::{Act, Begin, Workload, after, both, workload};
-use crate::crash_disk::workload::{
+use crate::support::workload::{
     Step, append, entries, id, identify, index, repair_until, replace, term, vote,
 };
-use crate::crash_disk::{CrashDisk, Fate, Image, Operation};
+use crate::support::{CrashDisk, Fate, Image, Operation};
 
 pub(crate) fn all() -> Vec<Workload> {
     let of = |name, begin: Begin, acts: Vec<Act>| Workload { begin, ..workload(name, acts) };

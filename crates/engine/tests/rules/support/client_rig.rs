@@ -9,15 +9,15 @@ use atomix_protocol::session::{CommandHeader, SessionEntry};
 use atomix_protocol::{ClientId, Index, LinkId, Sequence, SessionId};
 use bytes::Bytes;
 
-use crate::disk::Disk;
-use crate::solo::{KEY, Solo, address, client, configuration, incarnation};
+use crate::support::disk::Disk;
+use crate::support::single_server::{KEY, SingleServer, address, client, configuration, incarnation};
 
 /// Timeout of every session.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(1_000);
 const HEARTBEAT: Duration = Duration::from_millis(50);
 
-pub(crate) struct Lone {
-    pub(crate) solo: Solo,
+pub(crate) struct ClientRig {
+    pub(crate) server: SingleServer,
     pub(crate) disk: Disk,
     change: fn(&mut Options),
     clients: u64,
@@ -30,26 +30,26 @@ pub(crate) struct User {
     pub(crate) link: LinkId,
 }
 
-impl Lone {
+impl ClientRig {
     pub(crate) fn new(change: fn(&mut Options)) -> Self {
         let identity = Some(atomix_protocol::Identity { incarnation: incarnation(1) });
         let mut disk = Disk::default();
         (disk.identity, disk.configuration) = (identity, Some(configuration(1)));
-        let solo = Solo::with(disk.recover(), vec![address(1)], change);
-        let mut lone = Lone { solo, disk, change, clients: 0 };
-        lone.lead();
-        lone
+        let server = SingleServer::with(disk.recover(), vec![address(1)], change);
+        let mut rig = ClientRig { server, disk, change, clients: 0 };
+        rig.lead();
+        rig
     }
 
     fn lead(&mut self) {
-        self.solo.wait(Duration::from_secs(2));
+        self.server.wait(Duration::from_secs(2));
         self.work();
-        assert_eq!(self.solo.engine.status(self.solo.now).role, "leader");
+        assert_eq!(self.server.engine.status(self.server.now).role, "leader");
     }
 
     /// Restarts the process, which becomes another leader.
     pub(crate) fn restart(&mut self) {
-        self.solo = Solo::with(self.disk.recover(), vec![address(1)], self.change);
+        self.server = SingleServer::with(self.disk.recover(), vec![address(1)], self.change);
         self.lead();
     }
 
@@ -58,39 +58,39 @@ impl Lone {
         let waits = |output: &Output| {
             !matches!(output, Output::Send(..) | Output::Close(_) | Output::Notice(_) | Output::Dial(..))
         };
-        while let Some(place) = self.solo.outputs.iter().position(waits) {
-            let output = self.solo.outputs.remove(place);
+        while let Some(place) = self.server.outputs.iter().position(waits) {
+            let output = self.server.outputs.remove(place);
             for answer in self.disk.carry_out(output) {
-                self.solo.step(answer);
+                self.server.step(answer);
             }
         }
     }
 
     /// Lets time pass, with every heartbeat and a keep-alive of each of these clients.
     pub(crate) fn pass(&mut self, duration: Duration, alive: &[User]) {
-        let end = self.solo.now + duration;
-        while self.solo.now < end {
+        let end = self.server.now + duration;
+        while self.server.now < end {
             for user in alive {
-                let contact = self.solo.now.0 / 1_000;
+                let contact = self.server.now.0 / 1_000;
                 self.keep_alive(*user, contact, 0);
             }
-            self.solo.wait(HEARTBEAT);
+            self.server.wait(HEARTBEAT);
             self.work();
         }
     }
 
     pub(crate) fn ask(&mut self, link: LinkId, request: ClientRequest) {
-        self.solo.ask(link, request);
+        self.server.ask(link, request);
         self.work();
     }
 
     pub(crate) fn open(&mut self) -> User {
         self.clients += 1;
-        let link = self.solo.greeted_by(client(None));
+        let link = self.server.greeted_by(client(None));
         let timeout_ms = u64::try_from(TIMEOUT.as_millis()).expect("short");
         let client = ClientId(self.clients.into());
         self.ask(link, ClientRequest::Open(OpenSession { client, attempt: 1, key: KEY, timeout_ms }));
-        User { session: self.solo.opened(link).expect("a session"), link }
+        User { session: self.server.opened(link).expect("a session"), link }
     }
 
     /// Opens a session that receives all events.
@@ -102,7 +102,7 @@ impl Lone {
 
     /// Gives the session another link, and sends the last event that the client has.
     pub(crate) fn attach(&mut self, user: &mut User, last_event: u64) {
-        user.link = self.solo.greeted_by(client(None));
+        user.link = self.server.greeted_by(client(None));
         let session = user.session;
         let last_event = Index(last_event);
         self.ask(
@@ -112,7 +112,7 @@ impl Lone {
     }
 
     pub(crate) fn hang_up(&mut self, user: User) {
-        self.solo.step(Input::Closed(user.link));
+        self.server.step(Input::Closed(user.link));
     }
 
     pub(crate) fn command(&mut self, user: User, sequence: u64, body: &str) -> u64 {
@@ -146,21 +146,21 @@ impl Lone {
     }
 
     pub(crate) fn last_index(&self) -> u64 {
-        self.solo.engine.status(self.solo.now).last_index.0
+        self.server.engine.status(self.server.now).last_index.0
     }
 
     pub(crate) fn stats(&self) -> atomix_engine::Stats {
-        *self.solo.engine.stats()
+        *self.server.engine.stats()
     }
 
     /// Indexes of the events in a session's outbox.
     pub(crate) fn outbox(&self, user: User) -> Vec<u64> {
-        let table = self.solo.engine.table();
+        let table = self.server.engine.table();
         table.events(user.session, Index::ZERO).map(|(index, _)| index.0).collect()
     }
 
     pub(crate) fn is_open(&self, user: User) -> bool {
-        self.solo.engine.table().session(user.session).is_some()
+        self.server.engine.table().session(user.session).is_some()
     }
 
     /// What a client received on its link: `eI<P:a+b` for events of index I after P (`E` if atomic), `rS@I`
@@ -191,13 +191,13 @@ impl Lone {
             ClientResponse::Ended { .. } => "ended".into(),
             _ => String::new(),
         };
-        let words: Vec<String> = self.solo.told(user.link).into_iter().map(word).collect();
+        let words: Vec<String> = self.server.told(user.link).into_iter().map(word).collect();
         words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
     }
 
     /// The last confirmed contact on a client's link.
     pub(crate) fn confirmed(&self, user: User) -> Option<u64> {
-        self.solo.told(user.link).into_iter().rev().find_map(|response| match response {
+        self.server.told(user.link).into_iter().rev().find_map(|response| match response {
             ClientResponse::Confirmed { contact } => Some(contact),
             _ => None,
         })

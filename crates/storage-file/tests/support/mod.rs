@@ -465,15 +465,15 @@ impl Disk for CrashDisk {
 }
 
 /// A storage on the disk, and the data that it found.
-pub struct Opened {
+pub struct OpenStorage {
     pub storage: FileStorage,
     pub recovered: Recovered,
     pub entries: Vec<Entry>,
 }
 
-pub fn open(disk: &CrashDisk, segment_bytes: u64) -> Result<Opened, StorageError> {
+pub fn open(disk: &CrashDisk, segment_bytes: u64) -> Result<OpenStorage, StorageError> {
     let mut storage = FileStorage::open(Box::new(disk.clone()), FileOptions { segment_bytes })?;
     let mut entries = Vec::new();
     let recovered = storage.recover(&mut |entry| entries.push(entry))?;
-    Ok(Opened { storage, recovered, entries })
+    Ok(OpenStorage { storage, recovered, entries })
 }

@@ -10,7 +10,7 @@ use atomix_protocol::{
 use atomix_storage::{Recovered, Storage, StorageError};
 use bytes::Bytes;
 
-use super::{CrashDisk, Image, Opened, Operation, open};
+use super::{CrashDisk, Image, OpenStorage, Operation, open};
 
 /// Default length of a segment. Most workloads need several segments.
 pub const SEGMENT: u64 = 1_024;
@@ -201,7 +201,7 @@ impl Model {
         }
     }
 
-    pub fn is(&self, found: &Opened) -> bool {
+    pub fn is(&self, found: &OpenStorage) -> bool {
         let found_state = Recovered { damage: Vec::new(), ..found.recovered.clone() };
         self.recovered == found_state && self.handed_out() == found.entries
     }

@@ -4,7 +4,7 @@ use atomix_protocol::client::Consistency;
 use atomix_protocol::{Sequence, SessionId};
 use bytes::Bytes;
 
-use crate::world::{CLIENTS, Ending, World};
+use crate::support::world::{CLIENTS, Ending, World};
 
 impl World {
     pub(crate) fn submit(&mut self, client: usize, command: &str) -> Sequence {

@@ -6,9 +6,9 @@ use atomix_engine::{Notice, Recovered, StopReason};
 use atomix_protocol::durable::REACH_UNKNOWN;
 use atomix_protocol::{Index, MemberKind};
 
-use crate::disk::DAMAGE;
-use crate::solo::{Solo, address, configuration, on_disk};
-use crate::world::World;
+use crate::support::disk::DAMAGE;
+use crate::support::single_server::{SingleServer, address, configuration, on_disk};
+use crate::support::world::World;
 
 /// Three servers with six lines. One of them, a follower or the leader, has lost all lines when it restarts.
 fn damaged(leads: bool) -> (World, usize, usize) {
@@ -223,11 +223,11 @@ fn d4_only_the_only_voter_stops() {
         configuration.members[0].kind = own_kind;
         let repair_until = Some(Index(7));
         let recovered = Recovered { configuration: Some(configuration), repair_until, ..on_disk(3) };
-        let mut solo = Solo::recovered(recovered, vec![]);
-        solo.wait(Duration::from_secs(5));
-        let stopped = solo.outputs.iter().any(|output| matches!(output, atomix_engine::Output::Stop(_)));
+        let mut rig = SingleServer::recovered(recovered, vec![]);
+        rig.wait(Duration::from_secs(5));
+        let stopped = rig.outputs.iter().any(|output| matches!(output, atomix_engine::Output::Stop(_)));
         assert_eq!(stopped, stops, "{own_kind:?}, {voters} voters");
-        assert!(!solo.engine.status(solo.now).votes);
+        assert!(!rig.engine.status(rig.now).votes);
     }
 }
 
@@ -246,9 +246,9 @@ fn d4_who_is_no_member_is_none_with_damage_either() {
     let empty =
         Recovered { configuration: None, damage: damage(), repair_until: Some(Index(9)), ..on_disk(3) };
     for (recovered, role) in [(removed(3), "removed"), (removed(0), "joiner"), (empty, "forming")] {
-        let mut solo = Solo::recovered(recovered, vec![address(1), address(2)]);
-        solo.wait(Duration::from_secs(5));
-        let status = solo.engine.status(solo.now);
+        let mut rig = SingleServer::recovered(recovered, vec![address(1), address(2)]);
+        rig.wait(Duration::from_secs(5));
+        let status = rig.engine.status(rig.now);
         assert_eq!((status.role.as_str(), status.votes), (role, false));
         assert_eq!(status.damage, damage());
     }
@@ -262,11 +262,11 @@ fn d4_a_damaged_log_does_not_show_that_a_server_never_was_what_it_wants_to_be() 
         let mut configuration = configuration(3);
         configuration.members[0].kind = MemberKind::Learner;
         let recovered = Recovered { configuration: Some(configuration), damage, ..on_disk(3) };
-        let solo = Solo::with(recovered, vec![], |options| {
+        let rig = SingleServer::with(recovered, vec![], |options| {
             options.join = vec![address(2)];
             options.kind = MemberKind::Voter;
         });
-        let says_not = solo
+        let says_not = rig
             .outputs
             .iter()
             .any(|output| matches!(output, atomix_engine::Output::Notice(Notice::PromotionNotRequested)));

@@ -22,8 +22,10 @@ use atomix_protocol::{
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use crate::solo::{Solo, address, client, command, configuration, incarnation, leader, open, peer};
-use crate::world::World;
+use crate::support::single_server::{
+    SingleServer, address, client, command, configuration, incarnation, leader, open, peer,
+};
+use crate::support::world::World;
 
 fn id(term: u64, index: u64) -> EntryId {
     EntryId::new(Term(term), Index(index))
@@ -114,54 +116,54 @@ fn frames(a: u64, b: u64) -> Vec<Frame> {
     frames
 }
 
-fn solo_in(state: u8) -> (Solo, LinkId) {
+fn solo_in(state: u8) -> (SingleServer, LinkId) {
     match state {
         0 => {
-            let mut solo = Solo::member(3);
-            let link = solo.accept();
-            (solo, link)
+            let mut rig = SingleServer::member(3);
+            let link = rig.accept();
+            (rig, link)
         }
         1 => {
-            let mut solo = Solo::member(3);
-            let link = solo.dialed(&address(2));
-            (solo, link)
+            let mut rig = SingleServer::member(3);
+            let link = rig.dialed(&address(2));
+            (rig, link)
         }
         2 => {
-            let mut solo = Solo::member(3);
-            let link = solo.greeted_by(peer(2));
-            (solo, link)
+            let mut rig = SingleServer::member(3);
+            let link = rig.greeted_by(peer(2));
+            (rig, link)
         }
         3 => {
-            let mut solo = Solo::member(3);
-            let link = solo.dialed(&address(2));
-            solo.hear(link, &Frame::Hello(peer(2)));
-            (solo, link)
+            let mut rig = SingleServer::member(3);
+            let link = rig.dialed(&address(2));
+            rig.hear(link, &Frame::Hello(peer(2)));
+            (rig, link)
         }
         4 => {
-            let mut solo = Solo::member(3);
-            solo.greeted_by(peer(2));
-            let link = solo.greeted_by(Hello { boot_nonce: BootNonce(77), ..peer(2) });
-            (solo, link)
+            let mut rig = SingleServer::member(3);
+            rig.greeted_by(peer(2));
+            let link = rig.greeted_by(Hello { boot_nonce: BootNonce(77), ..peer(2) });
+            (rig, link)
         }
         5 => {
-            let mut solo = Solo::empty(3);
-            let link = solo.greeted_by(Hello { cluster: None, server: None, ..peer(2) });
-            (solo, link)
+            let mut rig = SingleServer::empty(3);
+            let link = rig.greeted_by(Hello { cluster: None, server: None, ..peer(2) });
+            (rig, link)
         }
         6 => {
-            let mut solo = Solo::empty(3);
-            let link = solo.dialed(&address(2));
-            solo.hear(link, &Frame::Hello(Hello { cluster: None, server: None, ..peer(2) }));
-            (solo, link)
+            let mut rig = SingleServer::empty(3);
+            let link = rig.dialed(&address(2));
+            rig.hear(link, &Frame::Hello(Hello { cluster: None, server: None, ..peer(2) }));
+            (rig, link)
         }
         7 => {
-            let mut solo = Solo::member(3);
-            let link = solo.greeted_by(client(None));
-            (solo, link)
+            let mut rig = SingleServer::member(3);
+            let link = rig.greeted_by(client(None));
+            (rig, link)
         }
         _ => {
-            let (solo, link, _) = leader();
-            (solo, link)
+            let (rig, link, _) = leader();
+            (rig, link)
         }
     }
 }
@@ -182,10 +184,10 @@ fn broken_frames_never_panic() {
             let mut broken = bytes.to_vec();
             broken[at] ^= flip;
             decoded += usize::from(Frame::decode(&broken.clone().into()).is_ok());
-            for (mut solo, link) in (0..STATES).map(solo_in) {
-                solo.hear_bytes(link, &broken);
-                solo.write();
-                solo.wait(Duration::from_secs(2));
+            for (mut rig, link) in (0..STATES).map(solo_in) {
+                rig.hear_bytes(link, &broken);
+                rig.write();
+                rig.wait(Duration::from_secs(2));
             }
         }
         assert!(decoded > 0 || bytes.len() == FIXED, "no broken copy of {frame:?} has reached the engine");
@@ -199,9 +201,9 @@ fn bytes_that_are_no_frame_close_their_link() {
     let of_another_group = Frame::Ping(300).encode(GroupId(1));
     for bytes in [&[][..], &[0xff; FIXED], cut, &[&ping[..], &[0]].concat(), &of_another_group] {
         for state in 0..STATES {
-            let (mut solo, link) = solo_in(state);
-            solo.hear_bytes(link, bytes);
-            assert!(solo.is_closed(link), "state {state}: {bytes:?}");
+            let (mut rig, link) = solo_in(state);
+            rig.hear_bytes(link, bytes);
+            assert!(rig.is_closed(link), "state {state}: {bytes:?}");
         }
     }
 }
@@ -216,19 +218,19 @@ proptest! {
         // frame of a stranger.
         frames in prop::collection::vec((any::<prop::sample::Index>(), 0u64..6, 0u64..6), 1..12),
     ) {
-        let (mut solo, link) = solo_in(state);
+        let (mut rig, link) = solo_in(state);
         for (which, a, b) in frames {
             let all = self::frames(a, b);
-            solo.hear(link, which.get(&all));
-            solo.write();
+            rig.hear(link, which.get(&all));
+            rig.write();
         }
-        solo.wait(Duration::from_secs(2));
+        rig.wait(Duration::from_secs(2));
     }
 }
 
 #[test]
 fn a_frame_that_does_not_belong_closes_its_link_and_no_other() {
-    let (mut solo, good, session) = leader();
+    let (mut rig, good, session) = leader();
     let wrong = [
         Frame::Hello(client(None)),
         Frame::Peer(PeerMessage::TimeoutNow(TimeoutNow { term: Term(9), round: Round(9) })),
@@ -237,24 +239,24 @@ fn a_frame_that_does_not_belong_closes_its_link_and_no_other() {
         Frame::Refusal(Refusal { reason: RefusalReason::DuplicateIdentity, detail: String::new() }),
     ];
     for (count, frame) in (1..).zip(wrong) {
-        let link = solo.greeted_by(client(None));
-        solo.hear(link, &frame);
-        assert!(solo.is_closed(link), "{frame:?}");
-        assert_eq!(solo.engine.status(solo.now).counters.frames_refused, count);
+        let link = rig.greeted_by(client(None));
+        rig.hear(link, &frame);
+        assert!(rig.is_closed(link), "{frame:?}");
+        assert_eq!(rig.engine.status(rig.now).counters.frames_refused, count);
     }
-    solo.hear(good, &command(session, 1));
-    solo.write();
+    rig.hear(good, &command(session, 1));
+    rig.write();
     assert!(
-        matches!(solo.sent(good).last(), Some(Frame::Response(ClientResponse::Reply(header, _))) if header.sequence == Sequence(1))
+        matches!(rig.sent(good).last(), Some(Frame::Response(ClientResponse::Reply(header, _))) if header.sequence == Sequence(1))
     );
 }
 
 #[test]
 fn a_command_of_another_session_is_refused() {
-    let (mut solo, link, session) = leader();
-    solo.hear(link, &command(SessionId(session.0 + 1), 1));
-    assert!(matches!(solo.sent(link).last(), Some(Frame::Response(ClientResponse::Refused { .. }))));
-    assert!(solo.is_closed(link));
+    let (mut rig, link, session) = leader();
+    rig.hear(link, &command(SessionId(session.0 + 1), 1));
+    assert!(matches!(rig.sent(link).last(), Some(Frame::Response(ClientResponse::Refused { .. }))));
+    assert!(rig.is_closed(link));
 }
 
 #[test]
@@ -265,14 +267,14 @@ fn consensus_passes_between_members_only() {
         granted: true,
     }));
     for state in [2, 3] {
-        let (mut solo, link) = solo_in(state);
-        solo.hear(link, &vote);
-        assert!(!solo.is_closed(link), "state {state}");
+        let (mut rig, link) = solo_in(state);
+        rig.hear(link, &vote);
+        assert!(!rig.is_closed(link), "state {state}");
     }
     for state in [5, 7] {
-        let (mut solo, link) = solo_in(state);
-        solo.hear(link, &vote);
-        assert!(solo.is_closed(link), "state {state}");
+        let (mut rig, link) = solo_in(state);
+        rig.hear(link, &vote);
+        assert!(rig.is_closed(link), "state {state}");
     }
 }
 
@@ -304,26 +306,26 @@ fn a_configuration_that_can_not_be_is_not_taken() {
     many.members[3..].iter_mut().for_each(|member| member.kind = MemberKind::Learner);
     bad.push(many);
     for configuration in bad {
-        let (mut solo, link) = solo_in(5);
-        solo.hear(link, &Frame::Bootstrap(BootstrapMessage::Form { configuration: configuration.clone() }));
-        assert!(!solo.outputs.iter().any(|output| matches!(output, Output::Write(..))), "{configuration:?}");
+        let (mut rig, link) = solo_in(5);
+        rig.hear(link, &Frame::Bootstrap(BootstrapMessage::Form { configuration: configuration.clone() }));
+        assert!(!rig.outputs.iter().any(|output| matches!(output, Output::Write(..))), "{configuration:?}");
     }
-    let (mut solo, link) = solo_in(5);
-    solo.hear(link, &Frame::Bootstrap(BootstrapMessage::Form { configuration: sound }));
-    assert!(solo.engine.raft().is_none(), "not before it is durable");
-    solo.write();
-    assert!(solo.engine.raft().is_some());
-    assert!(matches!(solo.sent(link).last(), Some(Frame::Bootstrap(BootstrapMessage::Formed { .. }))));
+    let (mut rig, link) = solo_in(5);
+    rig.hear(link, &Frame::Bootstrap(BootstrapMessage::Form { configuration: sound }));
+    assert!(rig.engine.raft().is_none(), "not before it is durable");
+    rig.write();
+    assert!(rig.engine.raft().is_some());
+    assert!(matches!(rig.sent(link).last(), Some(Frame::Bootstrap(BootstrapMessage::Formed { .. }))));
 }
 
 #[test]
 fn inputs_for_links_that_are_gone_change_nothing() {
-    let mut solo = Solo::member(3);
+    let mut rig = SingleServer::member(3);
     for link in [LinkId(0), LinkId(5_000)] {
-        solo.step(Input::Dialed(link));
-        solo.step(Input::Closed(link));
-        solo.hear(link, &Frame::Ping(1));
-        assert_eq!(solo.sent(link), []);
+        rig.step(Input::Dialed(link));
+        rig.step(Input::Closed(link));
+        rig.hear(link, &Frame::Ping(1));
+        assert_eq!(rig.sent(link), []);
     }
 }
 
@@ -423,19 +425,19 @@ fn m3_what_servers_say_of_their_binaries_is_limited() {
         Frame::Kinds((0..count).map(|kind| (format!("{kind:0>length$}"), 1)).collect())
     };
     for (said, goes_on) in [(kinds(1_024, 512), true), (kinds(1_025, 4), false), (kinds(1, 513), false)] {
-        let mut solo = Solo::member(3);
-        let link = solo.greeted_by(peer(2));
-        solo.hear(link, &said);
-        assert_eq!(!solo.is_closed(link), goes_on);
+        let mut rig = SingleServer::member(3);
+        let link = rig.greeted_by(peer(2));
+        rig.hear(link, &said);
+        assert_eq!(!rig.is_closed(link), goes_on);
     }
     // Levels of servers without a record are kept only up to a limit. Those of members are always kept.
-    let mut solo = Solo::member(3);
-    let strangers: Vec<LinkId> = (4..100).map(|server| solo.greeted_by(peer(server))).collect();
+    let mut rig = SingleServer::member(3);
+    let strangers: Vec<LinkId> = (4..100).map(|server| rig.greeted_by(peer(server))).collect();
     for link in &strangers {
-        solo.hear(*link, &kinds(1, 1));
+        rig.hear(*link, &kinds(1, 1));
     }
-    assert_eq!(strangers.iter().filter(|link| !solo.is_closed(**link)).count(), limits::MEMBERS);
-    let member = solo.greeted_by(peer(2));
-    solo.hear(member, &kinds(1, 1));
-    assert!(!solo.is_closed(member));
+    assert_eq!(strangers.iter().filter(|link| !rig.is_closed(**link)).count(), limits::MEMBERS);
+    let member = rig.greeted_by(peer(2));
+    rig.hear(member, &kinds(1, 1));
+    assert!(!rig.is_closed(member));
 }

@@ -11,9 +11,9 @@ use atomix_resource::Resource;
 use atomix_variables::long::Long;
 use atomix_variables::long::op::{Add, Watch};
 
-use crate::guarded::Open;
-use crate::solo::client;
-use crate::world::{CLIENTS, World};
+use crate::support::access_rules::Open;
+use crate::support::single_server::client;
+use crate::support::world::{CLIENTS, World};
 
 fn of_server(name: impl std::fmt::Display) -> String {
     format!("atomix://test/server/{name}")

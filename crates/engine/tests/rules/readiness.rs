@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use atomix_protocol::MemberKind;
 
-use crate::world::World;
+use crate::support::world::World;
 
 fn formed() -> (World, usize) {
     let mut world = World::formed(3);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use atomix_protocol::{Address, Member};
 
-use crate::world::World;
+use crate::support::world::World;
 
 /// Restarts a server at another address and with another list.
 fn restart(world: &mut World, server: usize, address: &Address, list: &[Address]) {

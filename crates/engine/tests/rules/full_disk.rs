@@ -8,8 +8,8 @@ use atomix_protocol::client::Consistency;
 use atomix_session::SessionState;
 use bytes::Bytes;
 
-use crate::solo::{Solo, address};
-use crate::world::World;
+use crate::support::single_server::{SingleServer, address};
+use crate::support::world::World;
 
 const FULL: &str = "not done: the servers' disks are full";
 
@@ -116,7 +116,7 @@ fn d5_a_window_full_of_commands_is_refused_one_by_one() {
         sequences.iter().all(|sequence| world.clients[client].endings.contains_key(sequence))
     });
     for sequence in sequences {
-        assert_eq!(crate::world::words(&world.clients[client].endings[&sequence]), FULL);
+        assert_eq!(crate::support::world::words(&world.clients[client].endings[&sequence]), FULL);
     }
     assert_eq!(world.lines(leader), "a");
 }
@@ -161,7 +161,7 @@ fn d5_what_is_given_back_waits_for_room() {
     let now = world.now;
     let given =
         world.clients[client].core.submit_detached(now, Bytes::from_static(b"given back")).expect("open");
-    world.drain(crate::world::CLIENTS + client);
+    world.drain(crate::support::world::CLIENTS + client);
     world.run(Duration::from_secs(3));
     assert!(!world.clients[client].endings.contains_key(&given.next().0));
     empty_two(&mut world, leader);
@@ -182,27 +182,27 @@ fn d5_the_configuration_changes_on_what_is_kept_in_reserve() {
 /// some.
 #[test]
 fn d5_an_identity_without_room_is_written_later() {
-    let mut solo = Solo::recovered(Recovered::default(), vec![address(1)]);
-    let write = |solo: &mut Solo| {
-        let place = solo.outputs.iter().position(|output| matches!(output, Output::Write(..)));
-        place.map(|place| match solo.outputs.remove(place) {
+    let mut rig = SingleServer::recovered(Recovered::default(), vec![address(1)]);
+    let write = |rig: &mut SingleServer| {
+        let place = rig.outputs.iter().position(|output| matches!(output, Output::Write(..)));
+        place.map(|place| match rig.outputs.remove(place) {
             Output::Write(token, batch) => (token, batch),
             _ => unreachable!(),
         })
     };
-    let (token, batch) = write(&mut solo).expect("its identity");
+    let (token, batch) = write(&mut rig).expect("its identity");
     assert!(batch.identity.is_some());
-    solo.step(Input::NotWritten(token, batch.clone()));
-    assert!(write(&mut solo).is_none(), "not at once");
-    solo.step(Input::Room(false));
-    let (token, again) = write(&mut solo).expect("with every word of room");
+    rig.step(Input::NotWritten(token, batch.clone()));
+    assert!(write(&mut rig).is_none(), "not at once");
+    rig.step(Input::Room(false));
+    let (token, again) = write(&mut rig).expect("with every word of room");
     assert_eq!(again, batch);
-    solo.step(Input::Written(token));
-    solo.step(Input::Room(true));
-    solo.write();
-    solo.wait(Duration::from_secs(5));
-    solo.write();
-    assert_eq!(solo.engine.status(solo.now).role, "leader");
+    rig.step(Input::Written(token));
+    rig.step(Input::Room(true));
+    rig.write();
+    rig.wait(Duration::from_secs(5));
+    rig.write();
+    assert_eq!(rig.engine.status(rig.now).role, "leader");
 }
 
 /// The server learned of the full disk before it was a member.

@@ -8,8 +8,8 @@ use atomix_protocol::client::{ManageAction, ManageOutcome};
 use atomix_protocol::{ServerId, Term};
 use atomix_session::SessionState;
 
-use crate::operator::not_transferred;
-use crate::world::World;
+use crate::support::operator::not_transferred;
+use crate::support::world::World;
 
 fn formed() -> World {
     let mut world = World::formed(3);

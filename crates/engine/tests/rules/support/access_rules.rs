@@ -20,7 +20,7 @@ use atomix_session::{NotDone, SessionError};
 use atomix_variables::long::Long;
 use bytes::Bytes;
 
-use crate::world::{CLIENTS, Ending, World};
+use crate::support::world::{CLIENTS, Ending, World};
 
 pub(crate) const FORBIDDEN: Ending = Err(SessionError::NotDone(NotDone::Forbidden));
 

@@ -7,8 +7,8 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
 use atomix_protocol::{Address, Configuration, GroupId, LinkId, MemberKind, ServerId};
 
-use crate::solo::client;
-use crate::world::World;
+use crate::support::single_server::client;
+use crate::support::world::World;
 
 /// An operator's link to one server.
 #[derive(Clone, Copy)]

@@ -15,9 +15,9 @@ use atomix_session::core::{Core, Input as ClientInput, Options as ClientOptions,
 use atomix_session::{Outcome, SessionError, StateMachine};
 use bytes::Bytes;
 
-use crate::disk::Disk;
-use crate::journal::Journal;
-pub(crate) use crate::users::words;
+use crate::support::disk::Disk;
+use crate::support::journal::Journal;
+pub(crate) use crate::support::users::words;
 
 const LATENCY: Duration = Duration::from_micros(500);
 const WRITE: Duration = Duration::from_micros(300);

@@ -14,8 +14,8 @@ use atomix_protocol::status::Status;
 use atomix_protocol::{ClusterTime, EntryId, Index, LinkId, Sequence, ServerId, Term};
 use bytes::Bytes;
 
-use crate::solo::{self, KEY, Solo, client, command, peer};
-use crate::world::World;
+use crate::support::single_server::{self, KEY, SingleServer, client, command, peer};
+use crate::support::world::World;
 
 const WHY: &str = "sync of log segment 7: Input/output error";
 
@@ -114,7 +114,7 @@ fn d5_a_failed_server_answers_what_it_is_and_sends_everybody_else_away() {
     assert!(matches!(&told[..], [ClientResponse::Status(status)] if status.role == "failed"), "{told:?}");
     let attach =
         |read_only| ClientRequest::Attach(Attach { session, key: KEY, last_event: Index::ZERO, read_only });
-    for request in [ClientRequest::Open(solo::open(1)), attach(false), attach(true)] {
+    for request in [ClientRequest::Open(rig::open(1)), attach(false), attach(true)] {
         let told = asked(&mut world, leader, request.clone());
         assert!(
             matches!(&told[..], [ClientResponse::NotLeader { leader, .. }] if *leader == there),
@@ -159,9 +159,9 @@ fn for_the_disk(outputs: &[Output]) -> Vec<String> {
     outputs.iter().filter(others).map(|output| format!("{output:?}")).collect()
 }
 
-fn status(solo: &mut Solo, link: LinkId) -> Status {
-    solo.ask(link, ClientRequest::Status);
-    match solo.told(link).pop() {
+fn status(rig: &mut SingleServer, link: LinkId) -> Status {
+    rig.ask(link, ClientRequest::Status);
+    match rig.told(link).pop() {
         Some(ClientResponse::Status(status)) => *status,
         other => panic!("{other:?}"),
     }
@@ -170,18 +170,18 @@ fn status(solo: &mut Solo, link: LinkId) -> Status {
 /// No input changes anything, from outside or late from the server's own threads.
 #[test]
 fn d5_nothing_is_asked_of_a_failed_disk_again() {
-    let (mut solo, link, session) = solo::leader();
-    let asker = solo.greeted_by(client(None));
+    let (mut rig, link, session) = rig::leader();
+    let asker = rig.greeted_by(client(None));
     // In the same turn, outputs for the disk from before the failure are withdrawn.
     let body = command(session, 1).encode(atomix_protocol::GroupId::DEFAULT);
-    solo.engine.step(solo.now, Input::Frame(link, body));
-    solo.outputs.clear();
-    solo.step(Input::DiskFailed(WHY.into()));
-    solo.hear(link, &command(session, 2));
+    rig.engine.step(rig.now, Input::Frame(link, body));
+    rig.outputs.clear();
+    rig.step(Input::DiskFailed(WHY.into()));
+    rig.hear(link, &command(session, 2));
     let meta = SnapshotMeta {
         last: EntryId::new(Term(1), Index(1)),
         time: ClusterTime(0),
-        configuration: solo::configuration(1),
+        configuration: rig::configuration(1),
         size: 0,
         checksum: 0,
     };
@@ -200,47 +200,47 @@ fn d5_nothing_is_asked_of_a_failed_disk_again() {
         Input::Room(true),
         Input::DiskFailed("another".into()),
     ] {
-        solo.step(input);
+        rig.step(input);
     }
-    solo.wait(Duration::from_secs(30));
-    assert_eq!(for_the_disk(&solo.outputs), [""; 0]);
-    assert!(!solo.engine.is_handing_over());
-    let status = status(&mut solo, asker);
+    rig.wait(Duration::from_secs(30));
+    assert_eq!(for_the_disk(&rig.outputs), [""; 0]);
+    assert!(!rig.engine.is_handing_over());
+    let status = status(&mut rig, asker);
     assert_eq!((status.role.as_str(), status.term), ("failed", Term(1)));
     assert!(status.notice.contains(WHY), "the first reason counts: {}", status.notice);
 }
 
 #[test]
 fn d5_a_failed_server_speaks_to_no_other() {
-    let mut solo = Solo::member(3);
-    let before = solo.greeted_by(peer(2));
-    let dialed = solo.dialed(&solo::address(2));
-    solo.hear(dialed, &Frame::Hello(peer(2)));
-    solo.step(Input::DiskFailed(WHY.into()));
-    assert!(solo.is_closed(before) && solo.is_closed(dialed));
-    solo.outputs.clear();
-    solo.wait(Duration::from_secs(30));
-    assert!(!solo.outputs.iter().any(|output| matches!(output, Output::Dial(..))));
+    let mut rig = SingleServer::member(3);
+    let before = rig.greeted_by(peer(2));
+    let dialed = rig.dialed(&rig::address(2));
+    rig.hear(dialed, &Frame::Hello(peer(2)));
+    rig.step(Input::DiskFailed(WHY.into()));
+    assert!(rig.is_closed(before) && rig.is_closed(dialed));
+    rig.outputs.clear();
+    rig.wait(Duration::from_secs(30));
+    assert!(!rig.outputs.iter().any(|output| matches!(output, Output::Dial(..))));
     for hello in
         [peer(2), peer(9), atomix_protocol::handshake::Hello { cluster: None, server: None, ..peer(2) }]
     {
-        let link = solo.greeted_by(hello);
-        let sent = solo.sent(link);
+        let link = rig.greeted_by(hello);
+        let sent = rig.sent(link);
         assert!(
             matches!(&sent[..], [Frame::Refusal(refusal)] if refusal.reason == RefusalReason::Busy),
             "{sent:?}"
         );
-        assert!(solo.is_closed(link));
+        assert!(rig.is_closed(link));
     }
 }
 
 /// Clients that read here are redirected too, whatever consistency they need.
 #[test]
 fn d5_reads_of_a_failed_server_go_elsewhere() {
-    let (mut solo, link, session) = solo::leader();
-    let reader = solo.greeted_by(client(None));
+    let (mut rig, link, session) = rig::leader();
+    let reader = rig.greeted_by(client(None));
     let attach = Attach { session, key: KEY, last_event: Index::ZERO, read_only: true };
-    solo.ask(reader, ClientRequest::Attach(attach));
+    rig.ask(reader, ClientRequest::Attach(attach));
     // The read waits for an index that is not applied.
     let header = QueryHeader {
         ticket: 5,
@@ -248,24 +248,26 @@ fn d5_reads_of_a_failed_server_go_elsewhere() {
         after_index: Index(1_000),
         after_sequence: Sequence::ZERO,
     };
-    solo.ask(reader, ClientRequest::Query(header, Bytes::new()));
-    solo.step(Input::DiskFailed(WHY.into()));
+    rig.ask(reader, ClientRequest::Query(header, Bytes::new()));
+    rig.step(Input::DiskFailed(WHY.into()));
     let redirected = ClientResponse::NotAnswered { ticket: 5, reason: NotAnswered::Redirect(None) };
-    assert!(solo.told(reader).contains(&redirected), "{:?}", solo.told(reader));
-    assert!(solo.is_closed(reader) && solo.is_closed(link));
-    let left = solo.told(link);
+    assert!(rig.told(reader).contains(&redirected), "{:?}", rig.told(reader));
+    assert!(rig.is_closed(reader) && rig.is_closed(link));
+    let left = rig.told(link);
     assert!(matches!(left.last(), Some(ClientResponse::NotLeader { leader: None, .. })), "{left:?}");
 }
 
 #[test]
 fn d5_a_disk_may_fail_before_there_is_a_cluster() {
-    for mut solo in [Solo::empty(3), Solo::recovered(atomix_engine::Recovered::default(), vec![])] {
-        solo.step(Input::DiskFailed(WHY.into()));
-        solo.outputs.clear();
-        solo.wait(Duration::from_secs(5));
-        let link = solo.greeted_by(client(None));
-        let status = status(&mut solo, link);
+    for mut rig in
+        [SingleServer::empty(3), SingleServer::recovered(atomix_engine::Recovered::default(), vec![])]
+    {
+        rig.step(Input::DiskFailed(WHY.into()));
+        rig.outputs.clear();
+        rig.wait(Duration::from_secs(5));
+        let link = rig.greeted_by(client(None));
+        let status = status(&mut rig, link);
         assert_eq!((status.role.as_str(), status.server), ("failed", None));
-        assert_eq!(for_the_disk(&solo.outputs), [""; 0]);
+        assert_eq!(for_the_disk(&rig.outputs), [""; 0]);
     }
 }

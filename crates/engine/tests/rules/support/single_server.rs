@@ -13,7 +13,7 @@ use atomix_protocol::{
 };
 use bytes::Bytes;
 
-use crate::journal::Journal;
+use crate::support::journal::Journal;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(7);
 pub(crate) const KEY: SessionKey = SessionKey(6);
@@ -49,30 +49,33 @@ pub(crate) fn on_disk(count: u64) -> Recovered {
     }
 }
 
-pub(crate) struct Solo {
+pub(crate) struct SingleServer {
     pub(crate) engine: Engine,
     pub(crate) now: LocalTime,
     pub(crate) outputs: Vec<Output>,
 }
 
-impl Solo {
+impl SingleServer {
     /// Server 1 of `count`, with a directory in use and the given list.
     pub(crate) fn member(count: u64) -> Self {
-        Solo::listed(count, (1..=count).map(address).collect())
+        SingleServer::listed(count, (1..=count).map(address).collect())
     }
 
     pub(crate) fn listed(count: u64, list: Vec<Address>) -> Self {
-        Solo::recovered(on_disk(count), list)
+        SingleServer::recovered(on_disk(count), list)
     }
 
     /// A server whose directory holds only an incarnation.
     pub(crate) fn empty(count: u64) -> Self {
         let identity = Some(Identity { incarnation: incarnation(1) });
-        Solo::recovered(Recovered { identity, ..Recovered::default() }, (1..=count).map(address).collect())
+        SingleServer::recovered(
+            Recovered { identity, ..Recovered::default() },
+            (1..=count).map(address).collect(),
+        )
     }
 
     pub(crate) fn recovered(recovered: Recovered, list: Vec<Address>) -> Self {
-        Solo::with(recovered, list, |_| ())
+        SingleServer::with(recovered, list, |_| ())
     }
 
     pub(crate) fn with(recovered: Recovered, list: Vec<Address>, change: impl FnOnce(&mut Options)) -> Self {
@@ -83,9 +86,9 @@ impl Solo {
         change(&mut options);
         let now = LocalTime::from_millis(1);
         let engine = Engine::new(options, recovered, Box::new(Journal::default()), now).expect("no snapshot");
-        let mut solo = Solo { engine, now, outputs: Vec::new() };
-        solo.drain();
-        solo
+        let mut rig = SingleServer { engine, now, outputs: Vec::new() };
+        rig.drain();
+        rig
     }
 
     fn drain(&mut self) {
@@ -185,20 +188,20 @@ pub(crate) fn client(cluster: Option<ClusterId>) -> Hello {
 }
 
 /// A leader of one server, with a session on a link.
-pub(crate) fn leader() -> (Solo, LinkId, SessionId) {
+pub(crate) fn leader() -> (SingleServer, LinkId, SessionId) {
     leader_with(|_| ())
 }
 
 /// The same with other options.
-pub(crate) fn leader_with(change: impl FnOnce(&mut Options)) -> (Solo, LinkId, SessionId) {
-    let mut solo = Solo::with(on_disk(1), vec![address(1)], change);
-    solo.wait(Duration::from_secs(2));
-    solo.write();
-    let link = solo.greeted_by(client(None));
-    solo.ask(link, ClientRequest::Open(open(1)));
-    solo.write();
-    let session = solo.opened(link).expect("a session");
-    (solo, link, session)
+pub(crate) fn leader_with(change: impl FnOnce(&mut Options)) -> (SingleServer, LinkId, SessionId) {
+    let mut rig = SingleServer::with(on_disk(1), vec![address(1)], change);
+    rig.wait(Duration::from_secs(2));
+    rig.write();
+    let link = rig.greeted_by(client(None));
+    rig.ask(link, ClientRequest::Open(open(1)));
+    rig.write();
+    let session = rig.opened(link).expect("a session");
+    (rig, link, session)
 }
 
 /// A request of one client to open a session, for each attempt.
@@ -223,7 +226,7 @@ pub(crate) fn command(session: SessionId, sequence: u64) -> Frame {
     Frame::Request(ClientRequest::Command(entry(session, sequence, b"x").encode()))
 }
 
-impl Solo {
+impl SingleServer {
     pub(crate) fn ask(&mut self, link: LinkId, request: ClientRequest) {
         self.hear(link, &Frame::Request(request));
     }

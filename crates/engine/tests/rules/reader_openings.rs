@@ -14,8 +14,8 @@ use atomix_resource::{Operations, Resource};
 use atomix_variables::long::Long;
 use bytes::Bytes;
 
-use crate::guarded::{FORBIDDEN, opening};
-use crate::world::{CLIENTS, World};
+use crate::support::access_rules::{FORBIDDEN, opening};
+use crate::support::world::{CLIENTS, World};
 
 const PATH: &str = "/shared";
 

@@ -1,0 +1,39 @@
+//! Rules of Figure 3.1 (the RPCs and what servers do) and of docs/internals/protocol.md, one test each. Every
+//! scenario and random history checks the properties of Figure 3.2 after each step.
+//!
+//! A [`Machine`] is one server. The test plays the other servers.
+
+mod append_entries;
+mod clients;
+mod compaction;
+mod durability;
+mod elections;
+mod memory;
+mod odd_messages;
+mod request_vote;
+mod servers;
+
+use std::time::Duration;
+
+use atomix_protocol::peer::*;
+use atomix_protocol::*;
+use atomix_raft::{ChunkOutcome, Config, Input, Output, Raft, Recovered, Refused, Role};
+use bytes::Bytes;
+
+use crate::support::Machine;
+use crate::support::words::*;
+
+/// Proposes a command, which is sent at once.
+fn propose(machine: &mut Machine) -> Result<EntryId, Refused> {
+    let proposed = machine.propose_quietly(b"command");
+    machine.drain();
+    proposed
+}
+
+fn append_outcomes(messages: &[PeerMessage]) -> Vec<AppendOutcome> {
+    let replies = messages.iter().filter_map(|message| match message {
+        PeerMessage::AppendEntriesReply(reply) => Some(reply.outcome.clone()),
+        _ => None,
+    });
+    replies.collect()
+}
