@@ -70,7 +70,7 @@ async fn nobody_answers_in_time() {
 
 /// If a server refuses new sessions, the client reports the server's reason and not a time-out.
 #[tokio::test]
-async fn who_gets_no_session_learns_why() {
+async fn a_client_that_gets_no_session_learns_why() {
     let network = MemoryNetwork::new();
     let mut full = network.listen("full").await.expect("the address is free");
     let refuse = async {
@@ -94,7 +94,7 @@ async fn who_gets_no_session_learns_why() {
 }
 
 #[test]
-fn who_waits_learns_that_the_driver_is_gone() {
+fn a_waiting_caller_learns_that_the_driver_is_gone() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
     let (session, command, query) = runtime.block_on(async {
         let network = MemoryNetwork::new();

@@ -44,7 +44,7 @@ async fn a_server_that_is_down_or_silent_fails_no_client() {
 }
 
 #[tokio::test]
-async fn who_names_the_cluster_is_not_refused() {
+async fn a_client_that_names_its_cluster_is_not_refused() {
     let (network, _frozen) = servers(&[("a", 1), ("b", 2)]).await;
     for cluster in [1, 2] {
         let mut options = options(&["a", "b"]);

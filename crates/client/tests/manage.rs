@@ -125,7 +125,7 @@ async fn the_leader_that_is_named_is_asked() {
 }
 
 #[tokio::test]
-async fn it_waits_for_a_leader() {
+async fn an_operators_request_waits_for_a_leader() {
     let network = MemoryNetwork::new();
     let nobody = ClientResponse::NotLeader { leader: None, term: Term(4) };
     let script = [

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_more_goes_on_there_and_who_has_less_begins_anew() {
+    fn sending_continues_at_the_offset_that_the_follower_reports() {
         let mut sender = sender(10);
         pump(&mut sender);
         assert_eq!(hear(&mut sender, 6, 4), Reaction::Nothing, "a reply to an earlier transfer");
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_all_but_the_last_chunk_is_waited_for_longer_and_not_for_ever() {
+    fn a_follower_that_installs_gets_a_longer_timeout() {
         let mut sender = sender(4);
         pump(&mut sender);
         assert!(stuck_at(&sender, 1));

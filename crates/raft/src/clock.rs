@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn it_runs_only_under_a_leader_and_never_back() {
+    fn cluster_time_runs_only_under_a_leader_and_never_back() {
         let mut clock = Clock::default();
         let mut log = empty();
         append(&mut log, 1, 100);

@@ -4,7 +4,6 @@
 use atomix_protocol::Index;
 use atomix_protocol::peer::SnapshotMeta;
 
-use crate::progress::Progress;
 use crate::server::Server;
 use crate::state::State;
 use crate::{Output, Raft};

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn it_lasts_from_the_sending_and_is_shortened_for_drift() {
+    fn a_lease_lasts_from_the_sending_and_is_shortened_for_drift() {
         let mut lease = lease();
         assert_eq!(lease.length, Duration::from_millis(190));
         for round in 1..=3 {

@@ -66,7 +66,7 @@ async fn within<T>(future: impl Future<Output = T>) -> T {
 }
 
 #[tokio::test]
-async fn it_is_found_again_as_it_was() {
+async fn a_restarted_server_finds_its_state() {
     let network = MemoryNetwork::new();
     let storage = MemoryStorage::new();
     let mut before = None;

@@ -378,7 +378,7 @@ fn rule_e6_a_write_is_told_once_everybody_has_its_event_and_holds_back_only_its_
 }
 
 #[test]
-fn rule_e6_who_never_acknowledges_falls_silent_and_holds_nothing_any_more() {
+fn rule_e6_a_client_that_never_acknowledges_falls_silent_and_holds_no_reply_back() {
     let mut world = watching(7);
     world.silence(1, 10_000);
     let held = world.submit(0, "!tell", None).expect("submitted");

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn truncations() {
+    fn a_truncation_shortens_or_restarts_the_catalog() {
         for (to, last, next) in [
             (id(1, 3), id(1, 3), (2, 900)),
             (id(2, 6), id(2, 6), (2, 900)),
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn drops_segments() {
+    fn the_catalog_drops_whole_segments() {
         let mut catalog = catalog();
         assert_eq!(catalog.last_until(1), id(1, 4));
         catalog.drop_until(1);

@@ -34,12 +34,12 @@ fn segments_that_hold_one_batch() {
 }
 
 #[test]
-fn one_segment_that_holds_all() {
+fn the_storage_conforms_with_a_single_segment() {
     check_in_memory(1 << 20);
 }
 
 #[test]
-fn in_a_folder() {
+fn the_storage_conforms_in_a_folder() {
     check(8 << 10, || {
         let folder = Rc::new(tempfile::tempdir().unwrap());
         Box::new(move || Box::new(FolderDisk::open(folder.path().join("data")).unwrap()) as Box<dyn Disk>)

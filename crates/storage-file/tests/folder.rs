@@ -30,7 +30,7 @@ fn contents(disk: &mut FolderDisk, name: &str) -> Vec<u8> {
 }
 
 #[test]
-fn files() {
+fn a_folder_stores_files() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("a/b");
     let mut disk = FolderDisk::open(&path).unwrap();

@@ -53,7 +53,7 @@ fn bytes(hex: &str) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_written() {
+fn written_files_match_the_golden_bytes() {
     let image = after(Image::default(), &steps()).image();
     assert_eq!(image.names(), FILES.map(|(name, _)| name));
     for (name, golden) in FILES {
@@ -62,7 +62,7 @@ fn what_is_written() {
 }
 
 #[test]
-fn what_is_read() {
+fn the_golden_bytes_are_read_back() {
     let mut image = Image::default();
     for (name, golden) in FILES {
         let mut file = bytes(golden);

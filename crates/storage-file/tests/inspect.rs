@@ -268,7 +268,7 @@ fn row_a_gap() {
 
 /// Damage to a file that a start does not need is found too. The row follows from the files that it needs.
 #[test]
-fn everything_is_checked() {
+fn damage_is_found_in_files_that_a_start_does_not_need() {
     let image = written(&with_snapshots());
     let snapshots = image.named("snapshot-");
     row(&flipped(&image, &snapshots[0], 70), "clean", &[&snapshots[0], "does not verify", "nothing is lost"]);
@@ -337,7 +337,7 @@ fn flipped_bytes() {
 
 /// The traces of a crash are not damage.
 #[test]
-fn crashes() {
+fn the_remains_of_a_crash_are_no_damage() {
     let disk = CrashDisk::new(Image::default());
     let mut opened = open(&disk, SEGMENT).unwrap();
     with_snapshots().iter().for_each(|step| run(&mut opened.storage, step).unwrap());

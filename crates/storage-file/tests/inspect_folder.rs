@@ -115,7 +115,7 @@ fn a_disk_that_only_reads() {
 }
 
 #[test]
-fn what_is_no_data_directory() {
+fn a_path_that_is_no_data_directory_is_refused() {
     let place = tempfile::tempdir().unwrap();
     let missing = place.path().join("missing");
     assert!(matches!(Inspection::of_directory(&missing), Err(StorageError::Unusable(_))));

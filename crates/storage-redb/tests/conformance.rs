@@ -7,7 +7,7 @@ use atomix_storage_redb::{RedbOptions, RedbStorage};
 use atomix_testkit::conformance::storage;
 
 #[test]
-fn in_a_directory() {
+fn the_storage_conforms_in_a_directory() {
     storage::suite(&mut || {
         let folder = Rc::new(tempfile::tempdir().expect("a temporary directory"));
         Box::new(move || {
@@ -18,7 +18,7 @@ fn in_a_directory() {
 }
 
 #[test]
-fn one_at_a_time() {
+fn only_one_storage_opens_a_directory() {
     storage::exclusive(&mut || {
         let folder = Rc::new(tempfile::tempdir().expect("a temporary directory"));
         Box::new(move || {

@@ -4,7 +4,7 @@ use atomix_storage::{MemoryStorage, Storage};
 use atomix_testkit::conformance::storage;
 
 #[test]
-fn memory() {
+fn the_storage_in_memory_conforms() {
     storage::suite(&mut || {
         // Clones share what is stored: each plays the process that starts next.
         let place = MemoryStorage::new();

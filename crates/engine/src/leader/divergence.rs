@@ -290,9 +290,12 @@ mod tests {
         }
         let mut judge = |now| detector.judge(&own(), now, PROGRAM, Index(6), VOTERS[0], &VOTERS);
         let first = judge(LocalTime::ZERO);
-        let detector = first.or_else(|| judge(LocalTime::ZERO + after));
-        assert!(detector.as_ref().is_none_or(|detector| detector.key == key(6)), "the first that differs");
-        (detector, detector.map(|detector| detector.remedy))
+        let divergence = first.or_else(|| judge(LocalTime::ZERO + after));
+        assert!(
+            divergence.as_ref().is_none_or(|divergence| divergence.key == key(6)),
+            "the first that differs"
+        );
+        (detector, divergence.map(|divergence| divergence.remedy))
     }
 
     #[test]
@@ -318,8 +321,8 @@ mod tests {
         let (mut detector, _) = judge([Some(9), None], Duration::ZERO);
         detector.hear(VOTERS[2], LinkId(3), DigestReport { traces: vec![(key(5), 1)], ..report(6, 0) });
         let judge = |detector: &mut DivergenceDetector| {
-            let detector = detector.judge(&own(), LocalTime::ZERO, PROGRAM, Index(6), VOTERS[0], &VOTERS);
-            detector.map(|detector| detector.remedy)
+            let divergence = detector.judge(&own(), LocalTime::ZERO, PROGRAM, Index(6), VOTERS[0], &VOTERS);
+            divergence.map(|divergence| divergence.remedy)
         };
         assert_eq!(judge(&mut detector), None);
         detector.hear(VOTERS[2], LinkId(3), DigestReport { traces: vec![(key(6), 9)], ..report(6, 0) });
@@ -343,8 +346,8 @@ mod tests {
             }
             detector.judge(&own, LocalTime::ZERO, PROGRAM, Index(5), VOTERS[0], &VOTERS)
         };
-        let detector = |remedy| Some(Divergence { key: keys[1], remedy });
-        assert_eq!(judge([1, 1]), detector(Remedy::TransferLeadership(vec![VOTERS[2]])));
+        let divergence = |remedy| Some(Divergence { key: keys[1], remedy });
+        assert_eq!(judge([1, 1]), divergence(Remedy::TransferLeadership(vec![VOTERS[2]])));
     }
 
     #[test]
@@ -356,17 +359,17 @@ mod tests {
         for (server, wrong) in [(VOTERS[1], 1), (VOTERS[2], 2)] {
             detector.hear(server, LinkId(server.0), DigestReport { traces: traces(wrong), ..report(5, 0) });
         }
-        let detector = detector.judge(&own, LocalTime::ZERO, PROGRAM, Index(5), VOTERS[0], &VOTERS);
+        let divergence = detector.judge(&own, LocalTime::ZERO, PROGRAM, Index(5), VOTERS[0], &VOTERS);
         let stops = Remedy::Stop(vec![VOTERS[1], VOTERS[2]]);
-        assert_eq!(detector, Some(Divergence { key: keys[0], remedy: stops }));
+        assert_eq!(divergence, Some(Divergence { key: keys[0], remedy: stops }));
     }
 
     #[test]
     fn m6_a_resource_whose_copies_are_replaced_again_and_again_stops() {
         let (mut detector, _) = judge([Some(1), Some(9)], REPORT_TIMEOUT);
         let judge = |detector: &mut DivergenceDetector| {
-            let detector = detector.judge(&own(), LocalTime::ZERO, PROGRAM, Index(6), VOTERS[0], &VOTERS);
-            detector.map(|detector| detector.remedy)
+            let divergence = detector.judge(&own(), LocalTime::ZERO, PROGRAM, Index(6), VOTERS[0], &VOTERS);
+            divergence.map(|divergence| divergence.remedy)
         };
         detector.hear(VOTERS[2], LinkId(4), report(6, 9));
         assert_eq!(
@@ -388,8 +391,8 @@ mod tests {
         let mut detector = DivergenceDetector::default();
 
         let judge = |detector: &mut DivergenceDetector, now| {
-            let detector = detector.judge(&own(), now, PROGRAM, Index(6), VOTERS[0], &VOTERS);
-            detector.map(|detector| detector.remedy)
+            let divergence = detector.judge(&own(), now, PROGRAM, Index(6), VOTERS[0], &VOTERS);
+            divergence.map(|divergence| divergence.remedy)
         };
         let late = LocalTime::ZERO + REPORT_TIMEOUT;
         detector.hear(VOTERS[1], LinkId(2), DigestReport { program: 8, ..report(6, 9) });

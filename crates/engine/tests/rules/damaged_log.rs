@@ -65,7 +65,7 @@ fn d4_a_server_with_a_damaged_log_says_so_and_votes_when_it_is_whole_again() {
 /// Two of three servers have lost entries that the third never had. No leader is elected, and the entries are
 /// not lost.
 #[test]
-fn d4_what_only_those_have_who_are_away_is_waited_for() {
+fn d4_no_leader_is_elected_without_entries_that_only_damaged_servers_had() {
     let (mut world, server, client) = damaged(false);
     world.start(server);
     let leader = world.leader().expect("one");
@@ -122,7 +122,7 @@ fn d4_the_only_voter_stops_for_nobody_can_repair_it() {
 /// A log segment is missing together with its mark, so the number of lost entries is unknown. The notice
 /// gives no number.
 #[test]
-fn d4_what_is_lost_and_nobody_knows_how_much_is_said_in_words() {
+fn d4_the_notice_describes_a_loss_of_unknown_length() {
     let (mut world, server, _) = damaged(false);
     world.servers[server].disk.repair_until = Some(REACH_UNKNOWN);
     world.start(server);
@@ -141,7 +141,7 @@ fn d4_what_is_lost_and_nobody_knows_how_much_is_said_in_words() {
 /// Two of three servers are damaged, and all three are up. The third can't lead, and its notice names the
 /// servers without a vote.
 #[test]
-fn d4_where_too_few_have_a_vote_it_is_said_who_gives_none() {
+fn d4_the_notice_names_the_servers_without_a_vote() {
     let (mut world, server, _) = damaged(false);
     let leader = world.leader().expect("one");
     let third = (0..3).find(|other| ![server, leader].contains(other)).expect("three");
@@ -233,7 +233,7 @@ fn d4_only_the_only_voter_stops() {
 
 /// Damage does not change what a directory is that was removed, or never was a member's.
 #[test]
-fn d4_who_is_no_member_is_none_with_damage_either() {
+fn d4_damage_does_not_turn_a_non_member_into_a_member() {
     let damage = || vec![DAMAGE.to_owned()];
     let removed = |index: u64| {
         let mut configuration = configuration(4);

@@ -421,7 +421,7 @@ fn e6_the_end_of_a_session_ends_the_wait_for_it() {
 }
 
 #[test]
-fn e6_who_leaves_an_atomic_event_unacknowledged_counts_as_silent() {
+fn e6_a_client_that_leaves_an_atomic_event_unacknowledged_counts_as_silent() {
     let mut rig = ClientRig::new(|_| ());
     let slow = rig.watcher();
     let other = rig.open();

@@ -76,7 +76,7 @@ fn i5_only_a_server_that_takes_part_in_the_cluster_has_a_duplicate_stopped() {
 }
 
 #[test]
-fn i5_the_one_who_dials_speaks_first() {
+fn i5_the_dialling_server_sends_its_handshake_first() {
     let mut rig = SingleServer::member(3);
     let accepted = rig.accept();
     assert_eq!(rig.sent(accepted), []);

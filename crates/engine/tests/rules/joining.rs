@@ -112,7 +112,7 @@ fn r7_a_server_becomes_what_it_wants_to_be_and_no_more() {
 }
 
 #[test]
-fn r7_nobody_asks_again_for_a_vote_that_an_operator_took() {
+fn r7_a_server_does_not_ask_again_for_a_vote_that_an_operator_took() {
     let mut world = formed();
     let fourth = world.joiner(&[0]);
     world.start(fourth);
@@ -160,7 +160,7 @@ fn r7_a_joiner_that_was_interrupted_goes_on_when_it_is_started_again() {
 
 /// Its log no longer shows its earlier role. An operator may have taken its vote.
 #[test]
-fn r7_nobody_asks_who_can_not_tell_whether_he_had_a_vote() {
+fn r7_a_server_that_may_have_had_a_vote_does_not_ask_for_one() {
     let mut world = formed();
     world.options = |options| options.snapshot_log_bytes = 512;
     let fourth = world.joiner(&[0]);

@@ -76,7 +76,7 @@ fn r7_a_plan_is_answered_at_once_and_changes_nothing() {
 }
 
 #[test]
-fn r7_who_does_not_lead_says_who_does() {
+fn r7_a_follower_names_the_leader_to_an_operator() {
     let mut world = World::formed(3);
     world.until("one cluster", |world| (0..3).all(|server| world.status(server).leader.is_some()));
     let (leader, change) = world.change_at_leader(|change| change.remove = vec![ServerId(1)]);
@@ -152,7 +152,7 @@ fn r7_a_change_whose_leader_is_deposed_is_unknown() {
 }
 
 #[test]
-fn r7_who_hung_up_is_not_answered() {
+fn r7_an_operator_that_has_disconnected_gets_no_answer() {
     let mut world = World::formed(3);
     let (leader, change) = world.change_at_leader(|change| change.set_priority = vec![(ServerId(1), 3)]);
     let desk = world.desk(leader);

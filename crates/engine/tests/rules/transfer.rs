@@ -41,7 +41,7 @@ fn leadership_is_handed_over_on_request() {
 }
 
 #[test]
-fn what_can_not_be_handed_over_is_refused() {
+fn an_impossible_transfer_is_refused() {
     let mut world = formed();
     let leader = world.leader().expect("one");
     let desk = world.desk(leader);
@@ -156,7 +156,7 @@ fn a_leader_that_is_shut_down_hands_over_first() {
 }
 
 #[test]
-fn who_does_not_lead_or_has_nobody_to_hand_over_to_is_shut_down_at_once() {
+fn a_follower_or_a_leader_without_a_successor_shuts_down_at_once() {
     let mut world = formed();
     let follower = (world.leader().expect("one") + 1) % 3;
     world.step(follower, Input::HandOver);
@@ -180,7 +180,7 @@ fn a_shutdown_waits_for_nobody_longer_than_two_election_timeouts() {
 /// Found with the real binary: a removed leader waited for a successor that had no reason to send it
 /// anything. Its clients waited too.
 #[test]
-fn nobody_waits_at_a_leader_that_was_removed() {
+fn no_request_waits_at_a_leader_that_was_removed() {
     let mut world = formed();
     let leader = world.leader().expect("one");
     let id = world.id(leader);

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn one_known_beforehand_counts_until_the_log_has_come_to_it() {
+    fn a_configuration_known_beforehand_counts_until_the_log_reaches_it() {
         for (last, used) in [(1, 3), (2, 3), (3, 3), (4, 4), (5, 5)] {
             assert_eq!(through(3, last).latest().index, Index(used), "{last}");
         }
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_committed_stands_for_all_before_it() {
+    fn a_committed_configuration_replaces_all_before_it() {
         let mut configurations = through(0, 4);
         let committed = |known, commit| {
             through(0, 4).committed(Index(known), Index(commit)).map(|c| c.index.0).collect::<Vec<_>>()
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_log_says_behind_a_place_where_it_contradicts_what_is_committed_counts_no_more() {
+    fn configurations_behind_a_conflict_with_a_committed_one_count_no_more() {
         let carry = |index: u64, next_server_id| Entry {
             id: EntryId::new(Term(1), Index(index)),
             time: ClusterTime(0),

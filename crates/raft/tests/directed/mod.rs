@@ -55,7 +55,7 @@ fn figure_8() {
 /// A follower has uncommitted entries at the end of its log. A heartbeat brings a higher commit index, but
 /// does not confirm these entries. The follower must not commit them.
 #[test]
-fn commit_bound() {
+fn a_follower_commits_only_entries_that_its_leader_has_confirmed() {
     let config = Config { log_memory_bytes: 1, ..Config::default() };
     let mut cluster = cluster(3, config, &[(1, &[1]), (2, &[1, 1, 1]), (3, &[1])]);
     // Server 1 leads term 2 and commits indexes 2 and 3 with server 3. Server 2 has other entries there and
@@ -86,7 +86,7 @@ fn commit_bound() {
 /// A leader gets an acknowledgement from an earlier term. The acknowledged entries were overwritten since.
 /// The acknowledgement must not count.
 #[test]
-fn late_acknowledgement() {
+fn an_acknowledgement_of_an_earlier_term_does_not_count() {
     let propose = |cluster: &mut Cluster| (0..4).for_each(|_| assert!(cluster.propose(1, "x").is_ok()));
     let mut cluster = cluster(5, Config::default(), &[(1, &[1]), (2, &[1]), (3, &[1]), (4, &[1]), (5, &[1])]);
     // Server 1 leads term 2. Only server 2 stores its entries. The acknowledgement of server 2 is delayed.

@@ -51,7 +51,7 @@ fn is_silent(said: &[PeerMessage]) -> bool {
 }
 
 #[test]
-fn d4_it_gives_nobody_its_vote_and_says_no() {
+fn d4_a_damaged_server_refuses_every_vote() {
     let mut machine = damaged(5, &[1, 1]);
     assert_eq!(machine.raft.repair_until(), Some(Index(5)));
     let reply = pre_vote_reply(&machine.hear(2, pre_vote(3, id(2, 9))));
@@ -68,7 +68,7 @@ fn d4_it_gives_nobody_its_vote_and_says_no() {
 }
 
 #[test]
-fn d4_it_campaigns_for_no_reason() {
+fn d4_a_damaged_server_never_campaigns() {
     let mut machine = damaged(5, &[1, 1]);
     for _ in 0..50 {
         assert!(is_silent(&said(&machine.pass(700))));
@@ -99,7 +99,7 @@ fn d4_alone_it_never_leads() {
 /// During the repair the server acknowledges what is durable now, even if that is less than before, and
 /// answers rounds.
 #[test]
-fn d4_it_acknowledges_what_it_has_now() {
+fn d4_a_damaged_server_acknowledges_what_it_has_now() {
     let mut machine = damaged(5, &[1, 1]);
     let replies = append_replies(&machine.hear(2, send(2, id(2, 5), &[], 5, 6)));
     assert_eq!(replies[0].outcome, AppendOutcome::Mismatch { prev: id(2, 5), hint: id(1, 2) });
@@ -114,7 +114,7 @@ fn d4_it_acknowledges_what_it_has_now() {
 }
 
 #[test]
-fn d4_it_ends_when_the_log_is_whole_and_the_leader_has_committed_an_entry_of_its_own() {
+fn d4_a_repair_ends_when_the_log_is_whole_and_the_leader_has_committed_an_entry_of_its_own() {
     // Entries 1 and 2 of term 1 are left. The old log reached `until`, and the leader's log reaches `last`.
     // The leader sends entries of these terms, and the commit index.
     for (until, last, terms, commit, ended) in [
@@ -149,7 +149,7 @@ fn d4_it_ends_when_the_log_is_whole_and_the_leader_has_committed_an_entry_of_its
 
 /// The rest of the log is complete and known to be committed, so no entries need to be sent.
 #[test]
-fn d4_it_ends_without_an_entry_if_none_is_missing() {
+fn d4_a_repair_ends_without_an_entry_if_none_is_missing() {
     let mut machine = damaged(9, &[1, 2]);
     machine.hear(2, send(2, EntryId::ZERO, &[], 2, 2));
     assert!(!ends(&machine), "it is unknown whether the logs agree");
@@ -159,7 +159,7 @@ fn d4_it_ends_without_an_entry_if_none_is_missing() {
 }
 
 #[test]
-fn d4_it_votes_only_once_the_end_is_durable() {
+fn d4_a_server_votes_only_once_the_end_of_its_repair_is_durable() {
     let mut machine = damaged(3, &[1, 2]);
     machine.hear(2, send(2, id(2, 2), &[2], 3, 3));
     machine.persist();

@@ -47,7 +47,7 @@ fn d5_the_voter_with_the_furthest_log_is_told_to_campaign() {
 }
 
 #[test]
-fn d5_who_does_not_lead_or_is_alone_says_nothing() {
+fn d5_a_follower_or_a_sole_leader_sends_no_last_message() {
     let follower = Machine::follower(1, &[1]);
     assert_eq!(follower.raft.abdicate(follower.now), None);
     let alone = Machine::leader(Config::default(), 1, 0, 0, &[]);
@@ -59,7 +59,7 @@ fn d5_who_does_not_lead_or_is_alone_says_nothing() {
 
 /// Two simultaneous candidates would only split the votes.
 #[test]
-fn d5_who_was_told_already_is_not_crossed_by_another() {
+fn d5_a_failed_leader_names_no_second_successor() {
     let mut machine = leader(says(3, false), says(3, false));
     machine.raft.transfer(machine.now, Some(server(3))).unwrap();
     assert_eq!(machine.raft.abdicate(machine.now), None);

@@ -103,7 +103,7 @@ fn d5_nothing_is_taken_while_a_leader_with_room_is_sought() {
 
 /// A voter that lacks committed entries could not win an election.
 #[test]
-fn d5_only_who_has_caught_up_is_given_way_to() {
+fn d5_a_full_leader_transfers_only_to_a_voter_that_has_caught_up() {
     let mut machine = Machine::leader(Config::default(), 3, 0, 0, &[]);
     machine.persist();
     let answer = |room: bool, index: u64| {

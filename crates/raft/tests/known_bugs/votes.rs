@@ -148,7 +148,7 @@ fn deliver(one: &mut Machine, other: &mut Machine, mut outputs: Vec<Output>) {
 /// tikv/raft-rs#84: with pre-vote and check-quorum, messages of an earlier term were ignored. A server with a
 /// later term then left the cluster without a leader.
 #[test]
-fn whoever_is_behind_in_term_is_told() {
+fn a_sender_of_an_earlier_term_learns_the_current_one() {
     let mut machine = Machine::follower(5, &[1]);
     let reply = pre_vote_reply(&machine.hear(2, pre_vote(4, id(3, 9))));
     assert_eq!((reply.granted, reply.current), (false, Term(5)));

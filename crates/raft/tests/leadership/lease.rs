@@ -47,7 +47,7 @@ fn without_a_promise_there_is_no_lease() {
 }
 
 #[test]
-fn it_lasts_as_long_as_the_drift_allows_from_the_last_round_that_a_quorum_answered() {
+fn a_lease_lasts_as_long_as_the_drift_allows_from_the_last_round_that_a_quorum_answered() {
     let mut cluster = led(config());
     cluster.isolate(1);
     let length = 300 * 95 / 105;
@@ -118,7 +118,7 @@ fn granted(said: &[PeerMessage]) -> bool {
 }
 
 #[test]
-fn within_a_promise_nobody_gets_a_vote_or_a_pre_vote() {
+fn within_a_promise_a_follower_grants_no_vote_or_pre_vote() {
     // No server gets a vote, not even the leader itself, and whatever the term of its request.
     for (from, message) in [
         (2, pre_vote(4)),
@@ -142,7 +142,7 @@ fn within_a_promise_nobody_gets_a_vote_or_a_pre_vote() {
 }
 
 #[test]
-fn within_a_promise_nobody_campaigns() {
+fn within_a_promise_a_follower_does_not_campaign() {
     let mut machine = promised();
     machine.input(Input::LinkClosed { from: ServerId(1) });
     for _ in 0..299 {

@@ -39,7 +39,7 @@ fn hashicorp_raft_503_a_leader_whose_disk_hangs_hands_over() {
 }
 
 #[test]
-fn d6_it_stops_leading_if_nobody_takes_over() {
+fn d6_a_leader_with_a_hung_disk_steps_down_if_no_voter_takes_over() {
     let mut cluster = three();
     (1..=3).for_each(|id| cluster.hang(id, true));
     cluster.propose(1, "command").unwrap();

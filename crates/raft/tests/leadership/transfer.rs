@@ -24,7 +24,7 @@ fn the_server_named_takes_over_at_once() {
 }
 
 #[test]
-fn who_is_not_named_is_the_best_placed() {
+fn a_transfer_without_a_target_chooses_the_best_voter() {
     // The highest priority among the servers that answer decides, then the longest log.
     for (priorities, silent, expected) in
         [(&[0, 1, 2, 2][..], 0, 3), (&[0, 1, 2, 2], 3, 4), (&[9, 1, 1, 0], 2, 3), (&[0, 0, 0, 0], 0, 2)]
@@ -44,7 +44,7 @@ fn who_is_not_named_is_the_best_placed() {
 }
 
 #[test]
-fn what_can_not_be_handed_over_is_refused() {
+fn an_impossible_transfer_is_refused() {
     let mut cluster = three();
     let address = Some(Address::new("1"));
     assert_eq!(cluster.transfer(2, None), Err(TransferRefused::NotLeader { leader: address }));

@@ -72,7 +72,7 @@ fn configuration_in_a_snapshot() {
 /// All learners have an entry, and no voter but the leader has it. The entry must not be committed
 /// (atomix/copycat PR 155).
 #[test]
-fn learners_alone() {
+fn learners_alone_commit_nothing() {
     let mut cluster = led_by_1(3, 2);
     cluster.isolate(2);
     cluster.isolate(3);

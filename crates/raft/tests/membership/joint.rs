@@ -204,7 +204,7 @@ fn every_size_grows_and_shrinks() {
 }
 
 #[test]
-fn one_becomes_three_and_one_again() {
+fn a_cluster_grows_from_one_voter_to_three_and_back() {
     let mut cluster = led_by_1(1, 0);
     let (two, three) = (join(&mut cluster, Learner), join(&mut cluster, Learner));
     assert_eq!((two, three), (2, 3));

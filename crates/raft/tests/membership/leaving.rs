@@ -62,7 +62,7 @@ fn the_only_other_voter_takes_over_from_a_leader_that_leaves() {
 }
 
 #[test]
-fn whoever_leaves_is_told_so_and_forgotten_then() {
+fn a_removed_server_learns_of_its_removal_and_is_then_forgotten() {
     let mut cluster = led_by_1(3, 1);
     let change = remove(&cluster, 1, &[3, 4]);
     let begun = complete(&mut cluster, &change);

@@ -27,7 +27,7 @@ fn only_a_leader_changes_anything_and_others_name_it() {
 }
 
 #[test]
-fn not_before_an_entry_of_its_own_term_is_committed() {
+fn a_change_is_refused_before_an_entry_of_the_term_is_committed() {
     let mut cluster = Cluster::new(Settings::default());
     cluster.campaign(1);
     while cluster.leader().is_none() {
@@ -43,7 +43,7 @@ fn not_before_an_entry_of_its_own_term_is_committed() {
 }
 
 #[test]
-fn not_while_another_is_on_its_way() {
+fn a_change_is_refused_while_another_is_pending() {
     let mut cluster = led_by_1(3, 1);
     let early = make(&cluster, 1, &[(4, Voter)]);
     let late = add(&cluster, 1, Learner);
@@ -63,7 +63,7 @@ fn not_while_another_is_on_its_way() {
 }
 
 #[test]
-fn not_for_a_configuration_that_is_not_in_use() {
+fn a_change_of_a_configuration_that_is_not_in_use_is_refused() {
     let mut cluster = led_by_1(3, 0);
     let change = Change { expected: Index(9), ..add(&cluster, 1, Learner) };
     refuses(&mut cluster, 1, &change, ChangeRefused::Changed(Index(0)));
@@ -71,7 +71,7 @@ fn not_for_a_configuration_that_is_not_in_use() {
 }
 
 #[test]
-fn not_while_the_leader_hands_over() {
+fn a_change_is_refused_during_a_transfer_of_leadership() {
     let mut cluster = led_by_1(3, 0);
     let change = add(&cluster, 1, Learner);
     cluster.transfer(1, Some(2)).unwrap();
@@ -79,7 +79,7 @@ fn not_while_the_leader_hands_over() {
 }
 
 #[test]
-fn not_beyond_the_memory_bound() {
+fn a_change_is_refused_beyond_the_memory_bound() {
     let mut cluster = led_by_1_with(3, 0, Config { log_memory_bytes: 640, ..Config::default() });
     cluster.isolate(2);
     cluster.isolate(3);
@@ -94,7 +94,7 @@ fn not_beyond_the_memory_bound() {
 }
 
 #[test]
-fn not_if_it_says_nothing_or_contradicts_itself() {
+fn an_empty_or_contradictory_change_is_refused() {
     let mut cluster = led_by_1(3, 1);
     let base = unchanged(&cluster, 1);
     let (two, four) = (server(2), server(4));
@@ -122,7 +122,7 @@ fn not_if_it_says_nothing_or_contradicts_itself() {
 }
 
 #[test]
-fn not_of_members_that_are_none_or_are_there_already() {
+fn a_change_that_names_an_unknown_member_or_adds_a_known_one_is_refused() {
     let mut cluster = led_by_1(3, 1);
     for change in [
         remove(&cluster, 1, &[9]),
@@ -147,7 +147,7 @@ fn only_learners_become_voters() {
 }
 
 #[test]
-fn one_to_seven_vote() {
+fn a_change_must_leave_one_to_seven_voters() {
     let mut cluster = led_by_1(7, 1);
     let change = make(&cluster, 1, &[(8, Voter)]);
     refuses(&mut cluster, 1, &change, ChangeRefused::Voters(8));
@@ -157,7 +157,7 @@ fn one_to_seven_vote() {
 }
 
 #[test]
-fn so_many_members_and_no_more() {
+fn a_change_beyond_the_limit_of_members_is_refused() {
     let mut cluster = led_by_1(3, 1);
     let adding = |cluster: &Cluster, count: u64| Change {
         add: (5..5 + count).map(|id| new_member(id, Reserve)).collect(),
@@ -201,7 +201,7 @@ fn no_address_is_longer_than_any_may_be() {
 
 /// A server that is down, or was never up, does not become a voter (fault M8).
 #[test]
-fn who_does_not_answer_is_not_promoted() {
+fn a_learner_that_does_not_answer_is_not_promoted() {
     let mut cluster = led_by_1(3, 1);
     let change = add(&cluster, 1, Learner);
     complete(&mut cluster, &change);
@@ -218,7 +218,7 @@ fn who_does_not_answer_is_not_promoted() {
 /// Found by the simulator (full, seed 7001626). After a pause, a leader processed an old reply of a learner
 /// and made it a voter. The learner had lost its log since, so it could not vote.
 #[test]
-fn not_on_the_strength_of_an_answer_that_is_late() {
+fn a_late_answer_does_not_promote_a_learner() {
     let mut cluster = led_by_1(1, 1);
     cluster.tick_one(1);
     cluster.deliver_link(1, 2);
@@ -234,7 +234,7 @@ fn not_on_the_strength_of_an_answer_that_is_late() {
 }
 
 #[test]
-fn not_if_the_new_voters_that_answer_are_no_quorum() {
+fn a_change_is_refused_if_no_quorum_of_the_new_voters_answers() {
     let mut cluster = led_by_1(3, 0);
     cluster.isolate(3);
     cluster.run(310);

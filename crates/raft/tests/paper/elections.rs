@@ -35,7 +35,7 @@ fn r1_a_server_that_is_cut_off_does_not_raise_its_term() {
 }
 
 #[test]
-fn r1_who_hears_a_leader_votes_for_nobody_else() {
+fn r1_a_follower_that_hears_a_leader_votes_for_no_other_server() {
     let mut machine = Machine::follower(3, &[]);
     machine.hear(2, append(3, EntryId::ZERO, vec![], 0));
     machine.pass(250);

@@ -59,7 +59,7 @@ fn r6_answers_name_what_is_written() {
 /// Another leader sends the same snapshot while chunks are still being written. The replies go to the new
 /// leader.
 #[test]
-fn r6_whoever_sends_the_very_same_next_is_answered() {
+fn r6_replies_go_to_the_leader_that_continues_the_same_snapshot() {
     let mut machine = Machine::follower(3, &[]);
     hear(&mut machine, 2, chunk(3, 0));
     machine.hear(3, append(4, EntryId::ZERO, vec![], 0));

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_never_sink() {
+    fn levels_never_decrease() {
         let known = |kind: &str, level| KindLevel { kind: kind.into(), level };
         let mut levels: Levels = [known("map", 3), known("lock", 1)].into_iter().collect();
         levels.raise("map".into(), 2);

@@ -22,7 +22,7 @@ const FIRST: usize = 0;
 
 /// A truncation to an empty log removes the damaged part. Then nothing is missing.
 #[test]
-fn it_ends_when_a_truncation_covers_the_damage() {
+fn the_abstention_ends_when_a_truncation_covers_the_damage() {
     let moves = [
         append(&[449]),
         append(&[33, 657, 0]),
@@ -57,7 +57,7 @@ fn owing() -> Player {
 
 /// The visible damage must not get damaged too while nothing else shows the loss.
 #[test]
-fn it_stands_on_what_shows_the_damage() {
+fn the_abstention_rests_on_the_files_that_show_the_damage() {
     for lost in [&[Full(false)][..], &[]] {
         let mut player = owing();
         lost.iter().for_each(|next| player.play(next));
@@ -69,7 +69,7 @@ fn it_stands_on_what_shows_the_damage() {
 
 /// The next start with room makes the loss of the vote durable. After that the mark may be lost.
 #[test]
-fn it_is_durable_at_the_next_start_with_room() {
+fn the_abstention_is_durable_at_the_next_start_with_room() {
     let mut player = owing();
     for next in [HasRoom, Restart, Full(false), Restart] {
         assert!(player.is_repairing());
@@ -86,7 +86,7 @@ fn it_is_durable_at_the_next_start_with_room() {
 /// The loss of the vote becomes durable during a repair. When that repair is interrupted, the damaged files
 /// are no longer part of the log.
 #[test]
-fn it_outlives_a_repair_that_is_broken_off() {
+fn the_abstention_outlives_an_interrupted_repair() {
     let moves = [
         Install { ahead: 1 },
         append(&[0, 641]),

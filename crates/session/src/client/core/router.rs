@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn patience_grows_with_each_round_in_vain() {
+    fn the_attempt_timeout_grows_with_each_round_in_vain() {
         let mut router = router();
         for expected in [1, 1, 1, 2, 2, 2, 4] {
             assert_eq!(router.attempt_timeout(), ATTEMPT * expected);

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn places() {
+    fn a_sequence_is_next_or_consumed_or_beyond_the_window() {
         let table = [
             (0, 9, SequenceOrder::Consumed),
             (4, 9, SequenceOrder::Consumed),

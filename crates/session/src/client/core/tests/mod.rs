@@ -531,7 +531,7 @@ fn s2_what_is_submitted_from_drop_is_never_refused_for_want_of_room() {
 }
 
 #[test]
-fn l2_who_counts_on_a_session_is_woken_by_its_close_also_when_it_was_in_doubt_before() {
+fn l2_closing_a_suspended_session_wakes_the_tasks_that_count_on_it() {
     let mut rig = Rig::connected();
     rig.core.step(rig.now, Input::Closed(MAIN));
     assert_eq!(rig.core.state(), SessionState::Suspended);
