@@ -17,7 +17,7 @@
 //! | `reads` | queries, and links that only read |
 //! | `readiness` | whether this member has caught up, and has its vote |
 //! | `snapshots` | own and received snapshots, and backups for clients |
-//! | `digests` | hashes that show whether servers have equal copies of a program's own resources |
+//! | `digests` | hashes of a program's own resources, in which the leader looks for a divergence |
 //!
 //! The parts work on `node`, which holds what they share: consensus, the replicated state, the links, and the
 //! outputs. `node` calls no part, and no part calls the engine. A part that needs another one gets it as an

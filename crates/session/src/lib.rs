@@ -1,9 +1,9 @@
 //! Client sessions on top of the replicated log: each command takes effect once, and replies and events
 //! arrive in order.
 //!
-//! The crate holds both ends of a session. Servers keep the replicated [`table`], and the leader adds its own
-//! [`liveness`] and [`deliveries`]. The client's part is the [`core`]. With both ends in one crate, tests can
-//! join them by an unreliable link, without a cluster.
+//! The crate holds both ends of a session, in the folders `server` and `client`. Servers keep the replicated
+//! [`table`], and the leader adds its own [`liveness`] and [`deliveries`]. The client's part is the [`core`].
+//! With both ends in one crate, tests can join them by an unreliable link, without a cluster.
 //!
 //! A resource implements [`StateMachine`] on the servers and uses [`Session`] in the client.
 //! The crate has no consensus, sockets, files, threads, clocks or runtime.

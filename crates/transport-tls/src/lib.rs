@@ -23,6 +23,7 @@
 //! | `authority` | issues certificates: `Authority`, with the feature `issue` |
 
 #![forbid(unsafe_code)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(any(test, feature = "issue"))]
 mod authority;
@@ -41,6 +42,7 @@ mod verifier;
 mod workers;
 
 #[cfg(any(test, feature = "issue"))]
+#[cfg_attr(docsrs, doc(cfg(feature = "issue")))]
 pub use authority::{Authority, Issued, Validity};
 pub use files::{TlsError, TlsFiles};
 /// The version of rustls whose providers [`TlsFiles::provider`] takes.

@@ -114,7 +114,7 @@ fn d5_a_failed_server_answers_what_it_is_and_sends_everybody_else_away() {
     assert!(matches!(&told[..], [ClientResponse::Status(status)] if status.role == "failed"), "{told:?}");
     let attach =
         |read_only| ClientRequest::Attach(Attach { session, key: KEY, last_event: Index::ZERO, read_only });
-    for request in [ClientRequest::Open(rig::open(1)), attach(false), attach(true)] {
+    for request in [ClientRequest::Open(single_server::open(1)), attach(false), attach(true)] {
         let told = asked(&mut world, leader, request.clone());
         assert!(
             matches!(&told[..], [ClientResponse::NotLeader { leader, .. }] if *leader == there),
@@ -170,7 +170,7 @@ fn status(rig: &mut SingleServer, link: LinkId) -> Status {
 /// No input changes anything, from outside or late from the server's own threads.
 #[test]
 fn d5_nothing_is_asked_of_a_failed_disk_again() {
-    let (mut rig, link, session) = rig::leader();
+    let (mut rig, link, session) = single_server::leader();
     let asker = rig.greeted_by(client(None));
     // In the same turn, outputs for the disk from before the failure are withdrawn.
     let body = command(session, 1).encode(atomix_protocol::GroupId::DEFAULT);
@@ -181,7 +181,7 @@ fn d5_nothing_is_asked_of_a_failed_disk_again() {
     let meta = SnapshotMeta {
         last: EntryId::new(Term(1), Index(1)),
         time: ClusterTime(0),
-        configuration: rig::configuration(1),
+        configuration: single_server::configuration(1),
         size: 0,
         checksum: 0,
     };
@@ -214,7 +214,7 @@ fn d5_nothing_is_asked_of_a_failed_disk_again() {
 fn d5_a_failed_server_speaks_to_no_other() {
     let mut rig = SingleServer::member(3);
     let before = rig.greeted_by(peer(2));
-    let dialed = rig.dialed(&rig::address(2));
+    let dialed = rig.dialed(&single_server::address(2));
     rig.hear(dialed, &Frame::Hello(peer(2)));
     rig.step(Input::DiskFailed(WHY.into()));
     assert!(rig.is_closed(before) && rig.is_closed(dialed));
@@ -237,7 +237,7 @@ fn d5_a_failed_server_speaks_to_no_other() {
 /// Clients that read here are redirected too, whatever consistency they need.
 #[test]
 fn d5_reads_of_a_failed_server_go_elsewhere() {
-    let (mut rig, link, session) = rig::leader();
+    let (mut rig, link, session) = single_server::leader();
     let reader = rig.greeted_by(client(None));
     let attach = Attach { session, key: KEY, last_event: Index::ZERO, read_only: true };
     rig.ask(reader, ClientRequest::Attach(attach));

@@ -292,12 +292,12 @@ fn i3_a_join_request_from_before_a_removal_is_void() {
 #[test]
 fn i3_a_joiner_takes_no_place_that_it_is_known_to_have_lost() {
     let mut joiner = SingleServer::empty(3);
-    let link = joiner.greeted_by(rig::peer(2));
-    let asked = joiner.dialed(&rig::address(3));
-    joiner.hear(asked, &Frame::Hello(rig::peer(3)));
+    let link = joiner.greeted_by(single_server::peer(2));
+    let asked = joiner.dialed(&single_server::address(3));
+    joiner.hear(asked, &Frame::Hello(single_server::peer(3)));
     // Servers 2 and 3, and this one if it has an id.
     let configuration = |index, own: Option<u64>| {
-        let mut configuration = rig::configuration(3);
+        let mut configuration = single_server::configuration(3);
         (configuration.index, configuration.next_server_id) = (Index(index), 9);
         let mut place = configuration.members.remove(0);
         if let Some(id) = own {
@@ -306,8 +306,8 @@ fn i3_a_joiner_takes_no_place_that_it_is_known_to_have_lost() {
         }
         configuration
     };
-    let address = rig::address(3);
-    let incarnation = rig::incarnation(3);
+    let address = single_server::address(3);
+    let incarnation = single_server::incarnation(3);
     let report =
         BootstrapMessage::Report { address, incarnation, configuration: Some(configuration(7, None)) };
     joiner.hear(asked, &Frame::Bootstrap(report));
@@ -475,12 +475,12 @@ fn r7_the_place_in_an_uncommitted_configuration_is_told_to_nobody() {
 #[test]
 fn r7_a_server_that_is_behind_does_not_hang_up_on_a_newer_member() {
     let mut behind = SingleServer::member(3);
-    let link = behind.greeted_by(rig::peer(4));
+    let link = behind.greeted_by(single_server::peer(4));
     assert!(!behind.is_closed(link), "a newer member is let in");
     let newcomer = NewMember {
-        incarnation: rig::incarnation(4),
-        peer_address: rig::address(4),
-        client_address: rig::address(4),
+        incarnation: single_server::incarnation(4),
+        peer_address: single_server::address(4),
+        client_address: single_server::address(4),
         kind: MemberKind::Voter,
         priority: 0,
     };
@@ -490,28 +490,29 @@ fn r7_a_server_that_is_behind_does_not_hang_up_on_a_newer_member() {
 
 /// A joining server that knows of servers 2, 3 and 4, and its links to them.
 struct Joiner {
-    rig: SingleServer,
+    server: SingleServer,
     links: Vec<(u64, LinkId)>,
 }
 
 impl Joiner {
     fn new() -> Self {
-        let mut rig = SingleServer::with(Recovered::default(), Vec::new(), |options| {
-            options.join = [2, 3, 4].map(rig::address).into();
+        let mut server = SingleServer::with(Recovered::default(), Vec::new(), |options| {
+            options.join = [2, 3, 4].map(single_server::address).into();
         });
-        rig.write();
-        Joiner { rig, links: Vec::new() }
+        server.write();
+        Joiner { server, links: Vec::new() }
     }
 
     /// The server at an address reports that it is a member of a cluster.
     fn meets(&mut self, server: u64, cluster: ClusterId) {
-        let link = self.server.dialed(&rig::address(server));
-        self.server.hear(link, &Frame::Hello(Hello { cluster: Some(cluster), ..rig::peer(server) }));
-        let mut configuration = rig::configuration(4);
+        let link = self.server.dialed(&single_server::address(server));
+        self.server
+            .hear(link, &Frame::Hello(Hello { cluster: Some(cluster), ..single_server::peer(server) }));
+        let mut configuration = single_server::configuration(4);
         configuration.members.remove(0);
         configuration.cluster = cluster;
-        let address = rig::address(server);
-        let incarnation = rig::incarnation(server);
+        let address = single_server::address(server);
+        let incarnation = single_server::incarnation(server);
         let configuration = Some(configuration);
         let report = BootstrapMessage::Report { address, incarnation, configuration };
         self.server.hear(link, &Frame::Bootstrap(report));
@@ -544,9 +545,9 @@ fn r7_a_joiner_asks_the_cluster_that_most_of_its_list_belong_to() {
     let mut joiner = Joiner::new();
     joiner.meets(2, ClusterId(8));
     assert_eq!(joiner.asks(), [2], "as far as it knows");
-    joiner.meets(3, rig::CLUSTER);
+    joiner.meets(3, single_server::CLUSTER);
     assert_eq!(joiner.asks(), [2], "between equals it stays with the first");
-    joiner.meets(4, rig::CLUSTER);
+    joiner.meets(4, single_server::CLUSTER);
     assert_eq!(joiner.asks(), [3, 4]);
 }
 
@@ -555,9 +556,9 @@ fn r7_a_joiner_leaves_a_cluster_that_is_not_reached_any_more() {
     let mut joiner = Joiner::new();
     joiner.meets(2, ClusterId(8));
     joiner.loses(2);
-    joiner.meets(3, rig::CLUSTER);
+    joiner.meets(3, single_server::CLUSTER);
     assert_eq!(joiner.asks(), [3]);
-    joiner.meets(4, rig::CLUSTER);
+    joiner.meets(4, single_server::CLUSTER);
     joiner.loses(3);
     joiner.loses(4);
     joiner.meets(2, ClusterId(8));
