@@ -37,3 +37,17 @@ fn append_outcomes(messages: &[PeerMessage]) -> Vec<AppendOutcome> {
     });
     replies.collect()
 }
+
+fn chunk(term: u64, last: EntryId, offset: u64, data: &'static [u8], done: bool) -> PeerMessage {
+    let meta = SnapshotMeta {
+        last,
+        time: ClusterTime(77),
+        configuration: configuration(3, 0),
+        size: 4,
+        checksum: 0,
+    };
+    let data = Bytes::from_static(data);
+    let time = ClusterTime(80);
+    let round = Round(1);
+    PeerMessage::InstallSnapshot(InstallSnapshot { term: Term(term), meta, offset, data, done, time, round })
+}
