@@ -6,7 +6,7 @@ use crate::{Raft, Role};
 
 /// Values that must not decrease, as they were at the last check.
 #[derive(Debug, Default)]
-pub(crate) struct Checked {
+pub(crate) struct Watermarks {
     hard_state: HardState,
     commit_index: Index,
     /// Last entry of a leader, which never overwrites or deletes its own entries.
@@ -57,7 +57,7 @@ impl Raft {
                 server.durability.index(),
             );
         }
-        self.checked = Checked { hard_state, commit_index: server.commit_index, leads_through };
+        self.checked = Watermarks { hard_state, commit_index: server.commit_index, leads_through };
     }
 
     /// Whether the leader's latest configuration is a valid successor of a committed one (§4.3).

@@ -104,6 +104,7 @@ impl Progress {
     /// Whether more entries may be sent now.
     pub(crate) fn may_send(&self, config: &Config) -> bool {
         match self.mode {
+            // Later entries must not overtake those that storage is reading.
             _ if self.fetching.is_some() => false,
             Mode::Probe => self.in_flight.is_empty(),
             Mode::Replicate => !self.is_full(config),

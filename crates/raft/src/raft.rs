@@ -6,7 +6,7 @@ use atomix_protocol::peer::PeerMessage;
 use atomix_protocol::{LocalTime, ServerId, Term};
 use bytes::Bytes;
 
-use crate::invariant::Checked;
+use crate::invariant::Watermarks;
 use crate::leader::{Leader, LeaderContext};
 use crate::server::{Recovered, Server};
 use crate::state::State;
@@ -21,7 +21,7 @@ const TERM_JUMP: u64 = 1 << 32;
 pub struct Raft {
     pub(crate) server: Server,
     pub(crate) state: State,
-    pub(crate) checked: Checked,
+    pub(crate) checked: Watermarks,
     /// Role, term and leader in the last [`Output::RoleChanged`].
     reported: (Role, Term, Option<ServerId>),
 }
@@ -41,7 +41,7 @@ impl Raft {
         if !quorum::holds(server.log.configuration(), |voter| voter == server.id) {
             server.restart_election(now);
         }
-        Raft { server, state: State::Follower, checked: Checked::default(), reported }
+        Raft { server, state: State::Follower, checked: Watermarks::default(), reported }
     }
 
     /// Sets the payload of the no-op with which this server begins each term that it leads. Empty by default.

@@ -20,12 +20,12 @@ pub struct FileStorage {
     disk: Box<dyn Disk>,
     options: FileOptions,
     /// `None` before recovery.
-    open: Option<Open>,
+    open: Option<OpenFiles>,
     /// The first final error. After it nothing is written.
     failed: Option<StorageError>,
 }
 
-struct Open {
+struct OpenFiles {
     manifests: Manifests,
     log: Log,
     snapshots: Snapshots,
@@ -61,7 +61,7 @@ impl FileStorage {
     /// Runs an operation whose errors may be final.
     fn run<T>(
         &mut self,
-        call: impl FnOnce(&mut dyn Disk, &mut Open) -> Result<T, StorageError>,
+        call: impl FnOnce(&mut dyn Disk, &mut OpenFiles) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
@@ -99,7 +99,7 @@ impl FileStorage {
         let start = survey.usable_snapshot();
         let conflicting = survey.is_conflicting();
         let Survey { snapshots, facts, scanned, .. } = survey;
-        let mut open = Open { manifests, log, snapshots, compactable: Index::ZERO };
+        let mut open = OpenFiles { manifests, log, snapshots, compactable: Index::ZERO };
         if conflicting {
             let truncation = WriteBatch { truncate_after: Some(start), ..WriteBatch::default() };
             match open.write(disk, &truncation) {
@@ -153,7 +153,7 @@ fn recover_manifest(disk: &mut dyn Disk, survey: &mut Survey) -> Result<Manifest
     Ok(manifests)
 }
 
-impl Open {
+impl OpenFiles {
     /// Makes a batch durable. Returns whether the log was written; then the caller must update the mark.
     fn write(&mut self, disk: &mut dyn Disk, batch: &WriteBatch) -> Result<bool, StorageError> {
         let batch = &*self.log.with_deferred(batch);

@@ -151,6 +151,7 @@ impl Leader {
     /// `expected` on again.
     fn on_gap(&mut self, node: &mut Node, session: SessionId, expected: Sequence) {
         let Some(attachment) = self.attachments.get_mut(&session) else { return };
+        // The later commands in the log will not be applied either, so their repetitions must be logged.
         attachment.logged = expected.previous();
         attachment.since_gap = None;
         if let Some(id) = attachment.link {

@@ -195,6 +195,7 @@ impl DivergenceDetector {
                 known += 1;
             }
         }
+        // Voters with equal digests agree. At most one such group is a majority.
         match votes.into_values().find(|servers| servers.len() > voters.len() / 2) {
             Some(majority) if majority.contains(&own) => Some(Remedy::Replace(self.differing(key))),
             Some(majority) => Some(Remedy::TransferLeadership(majority)),

@@ -80,6 +80,7 @@ impl Members {
         let Some(leader) = leader else { return };
         for waiting in self.transfers.extract_if(.., |waiting| term > waiting.term) {
             let outcome = if leader == own {
+                // This server has won the next election itself.
                 ManageOutcome::TransferRefused(TransferRefused::TimedOut)
             } else {
                 ManageOutcome::Transferred(leader)

@@ -58,6 +58,7 @@ impl Reads {
             return refuse(node, link, header.ticket, NotAnswered::Busy);
         }
         let fresh = node.options.raft.heartbeat * FRESH_HEARTBEATS;
+        // Only the leader confirms a linearizable read. Any fresh replica may answer the others.
         let served = match (&node.raft, header.consistency) {
             (None, _) => false,
             (Some(_), Consistency::Linearizable) => node.leads(),

@@ -163,6 +163,7 @@ impl Snapshots {
                     raft.release_compactable();
                 }
                 compact(node);
+                // Chunks of a received snapshot have waited for this publication.
                 for chunk in core::mem::take(&mut self.held) {
                     node.push(chunk);
                 }

@@ -75,6 +75,7 @@ impl LeaderContext<'_> {
     /// A leader also completes the change of a predecessor, as soon as an entry of its own term is committed.
     pub(super) fn advance_change(&mut self) -> bool {
         let configuration = self.server.log.configuration();
+        // Both the latest configuration and this leader's no-op must be committed.
         if self.server.commit_index < self.leader.first.max(configuration.index) {
             return false;
         }

@@ -118,7 +118,10 @@ impl LeaderContext<'_> {
         let round = self.leader.reads.round;
         let retry = self.retry();
         let term = self.server.hard_state.term;
-        let Some(sender) = self.leader.sender_to(to).filter(|t| t.meta.last == last) else { return };
+        // The read may be for a snapshot that this leader no longer sends.
+        let Some(sender) = self.leader.sender_to(to).filter(|sender| sender.meta.last == last) else {
+            return;
+        };
         if sender.read(offset) {
             // An empty chunk would be sent again without end.
             let data = data.filter(|data| !data.is_empty() || sender.meta.size == 0);
@@ -160,7 +163,7 @@ impl LeaderContext<'_> {
             return self.finish_snapshot(from, reply.last);
         }
         let retry = self.retry();
-        let Some(sender) = self.leader.sender_to(from).filter(|t| t.meta.last == reply.last) else {
+        let Some(sender) = self.leader.sender_to(from).filter(|sender| sender.meta.last == reply.last) else {
             return;
         };
         let reaction = match reply.outcome {

@@ -140,6 +140,7 @@ impl LeaderContext<'_> {
             self.leader.stalled = None;
             return false;
         }
+        // A successor gets one election timeout to take over.
         let since = *self.leader.stalled.get_or_insert(self.now);
         if self.now.since(since) >= self.server.config.election_timeout.1 {
             self.server.stats.stalled_step_down += 1;

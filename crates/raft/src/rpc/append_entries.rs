@@ -86,6 +86,7 @@ impl Server {
         for entry in entries {
             let index = entry.id.index;
             match self.log.term(index) {
+                // A delayed or repeated message must not remove the entries behind those that it has.
                 Some(term) if term == entry.id.term => {}
                 Some(_) => self.truncate_suffix(index.previous()),
                 // The entry is new, or a snapshot covers it.
@@ -131,6 +132,7 @@ impl Server {
         let Some(leader) = self.leader_view.leader else { return };
         let matched = self.leader_view.matched;
         let durable = matched.min(self.durability.index());
+        // `acknowledge_durable` sends the rest after the write.
         self.leader_view.ack_due = durable < matched;
         if prompt || durable == matched {
             self.reply_append(leader, AppendOutcome::Durable(durable));

@@ -10,10 +10,10 @@ const FIRST_SWEEP: usize = 16;
 
 /// The shared values of one client, by path and type. The table keeps no value alive.
 #[derive(Default)]
-pub struct Locals(Mutex<Table>);
+pub struct Locals(Mutex<LocalTable>);
 
 #[derive(Default)]
-struct Table {
+struct LocalTable {
     values: BTreeMap<(Arc<str>, TypeId), Weak<dyn Any + Send + Sync>>,
     /// Number of entries after the last sweep.
     swept: usize,

@@ -48,12 +48,12 @@ struct Delivery {
     /// Lowest sequence without a reply, as reported by the client. At most one above the last sequence
     /// applied.
     lowest_unanswered: Sequence,
-    link: Option<Link>,
+    link: Option<LinkCursor>,
 }
 
 /// Events sent on the link of a session.
 #[derive(Clone, Copy, Debug)]
-struct Link {
+struct LinkCursor {
     /// The last event sent, or the last one that the client had when it attached.
     sent: Index,
     /// Index applied when the link was attached. Earlier events may have been sent on another link before.
@@ -100,7 +100,7 @@ impl Deliveries {
         // A client can't have an event that was never published. It then gets all events that it has not
         // acknowledged.
         let sent = if last_event <= info.event_index { last_event } else { delivery.acknowledged };
-        delivery.link = Some(Link { sent, since: table.applied().0 });
+        delivery.link = Some(LinkCursor { sent, since: table.applied().0 });
         acknowledges_more
     }
 

@@ -22,7 +22,7 @@ const CONTACTS_WAITING: usize = 8;
 pub struct Liveness {
     heartbeat: Duration,
     /// `None` while this server is not the leader.
-    clock: Option<Clock>,
+    clock: Option<StallFreeClock>,
     sessions: BTreeMap<SessionId, SessionContacts>,
     /// When to check each session again. Sessions whose expiry was proposed are not in it. An entry is never
     /// later than the session's deadline. It moves when it is reached, not with every contact.
@@ -33,7 +33,7 @@ pub struct Liveness {
 
 /// The leader's clock without the time in which its process stalled.
 #[derive(Clone, Copy, Debug)]
-struct Clock {
+struct StallFreeClock {
     last: LocalTime,
     stalled: Duration,
 }
@@ -72,7 +72,7 @@ impl SessionContacts {
     }
 }
 
-impl Clock {
+impl StallFreeClock {
     fn read(&mut self, now: LocalTime, heartbeat: Duration) -> LocalTime {
         // The leader reads the clock with every heartbeat, so any longer pause was a stall.
         self.stalled += now.since(self.last).saturating_sub(heartbeat);
@@ -98,7 +98,7 @@ impl Liveness {
     /// Begins a term as leader. Every session gets a full timeout from now.
     pub fn elected(&mut self, now: LocalTime, sessions: &mut dyn Iterator<Item = (SessionId, Duration)>) {
         self.deposed();
-        self.clock = Some(Clock { last: now, stalled: Duration::ZERO });
+        self.clock = Some(StallFreeClock { last: now, stalled: Duration::ZERO });
         for (session, timeout) in sessions {
             self.opened(now, session, timeout);
         }

@@ -7,7 +7,7 @@ use atomix_protocol::durable::REACH_UNKNOWN;
 use atomix_storage::StorageError;
 
 use super::log_segments::Segment;
-use super::scan::Scanned;
+use super::scan::Scan;
 use super::verdict::{Behind, Evidence};
 use crate::format::{Mark, RecordHeader, record_bytes};
 use crate::manifest::Manifest;
@@ -40,7 +40,7 @@ pub(crate) struct Ending {
 pub(crate) fn ending(
     segments: &[Segment],
     log_segments: &[Segment],
-    scanned: &Scanned,
+    scanned: &Scan,
     mark: Option<Mark>,
     manifest: &Manifest,
     read: &mut Read<'_>,

@@ -41,7 +41,7 @@ impl Tail {
 
 /// All valid batches from the start of the log.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Scanned {
+pub(crate) struct Scan {
     pub(crate) catalog: Catalog,
     /// Position behind the last batch; `None` without a segment.
     pub(crate) tail: Option<Tail>,
@@ -56,7 +56,7 @@ pub(crate) struct Scanned {
 }
 
 /// Which entries the caller needs.
-pub(crate) struct Wanted<'a> {
+pub(crate) struct EntrySink<'a> {
     /// Snapshot after which the entries are needed.
     pub(crate) start: EntryId,
     /// Newest segment that starts at or before the snapshot. It replaced the entries after the snapshot in
@@ -74,10 +74,10 @@ pub(crate) struct Wanted<'a> {
 /// If the files can't be read, or this version does not know the kind of an entry.
 pub(crate) fn scan(
     log_segments: &[Segment],
-    wanted: &mut Wanted<'_>,
+    wanted: &mut EntrySink<'_>,
     read: &mut Read<'_>,
-) -> Result<Scanned, StorageError> {
-    let mut scanned = Scanned::default();
+) -> Result<Scan, StorageError> {
+    let mut scanned = Scan::default();
     let mut records = Vec::new();
     for (place, segment) in log_segments.iter().enumerate() {
         let Some(header) = segment.header() else { break };
@@ -95,7 +95,7 @@ pub(crate) fn scan(
     Ok(scanned)
 }
 
-impl Scanned {
+impl Scan {
     /// Continues in the next segment, if its header fits the last batch. The header was written after the
     /// sync of that batch.
     fn enter(&mut self, header: &SegmentHeader, length: u64) -> bool {
@@ -119,7 +119,7 @@ impl Scanned {
     /// buffer to reuse.
     fn batch(
         &mut self,
-        wanted: &mut Wanted<'_>,
+        wanted: &mut EntrySink<'_>,
         window: &mut Window<'_, '_>,
         records: &mut Vec<(u64, RecordHeader, Bytes)>,
     ) -> Result<bool, StorageError> {
@@ -197,7 +197,7 @@ impl Scanned {
 
     /// Returns an entry, or keeps it for later. Skips an entry with a gap before it, because then the log
     /// does not fit the snapshot.
-    fn take(&mut self, entry: Entry, wanted: &mut Wanted<'_>) {
+    fn take(&mut self, entry: Entry, wanted: &mut EntrySink<'_>) {
         if self.tail.is_some_and(|tail| tail.segment < wanted.first) {
             return;
         }

@@ -7,7 +7,7 @@ use super::ending::{Ending, ending};
 use super::finding::{self, Finding};
 use super::fit::fit;
 use super::log_segments::{Segment, heads, log_segments};
-use super::scan::{Scanned, Wanted, scan};
+use super::scan::{EntrySink, Scan, scan};
 use super::verdict::{Facts, Fit, Format, ManifestState, Verdict};
 use crate::Disk;
 use crate::disk::failed;
@@ -28,7 +28,7 @@ pub(crate) struct Survey {
     pub(crate) segments: Vec<Segment>,
     /// Segments that form the log. Damaged segments that only older snapshots need are left out.
     pub(crate) log_segments: Vec<Segment>,
-    pub(crate) scanned: Scanned,
+    pub(crate) scanned: Scan,
     pub(crate) ending: Ending,
     pub(crate) snapshots: Snapshots,
     pub(crate) facts: Facts,
@@ -44,7 +44,7 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// Reads a directory. Passes entries after the snapshot to `entry`. The entries in [`Scanned::kept`]
+    /// Reads a directory. Passes entries after the snapshot to `entry`. The entries in [`Scan::kept`]
     /// follow them if the log fits the snapshot.
     ///
     /// # Errors
@@ -93,9 +93,9 @@ impl Survey {
             |segment: &&Segment| segment.header().is_some_and(|header| header.base.index <= start.index);
         let first = log_segments.iter().rev().find(begins).map_or(0, |segment| segment.number);
         let mut wanted = match entry {
-            Some(entry) => Wanted { start, first, lasting, entry },
+            Some(entry) => EntrySink { start, first, lasting, entry },
             // No entry is behind `BEYOND`, so none is returned or kept.
-            None => Wanted { start: BEYOND, first, lasting, entry: &mut none },
+            None => EntrySink { start: BEYOND, first, lasting, entry: &mut none },
         };
         let scanned = scan_needed(&mut log_segments, start, &mut wanted, &mut findings, &mut read)?;
         let ending = ending(&segments, &log_segments, &scanned, mark, &manifest, &mut read)?;
@@ -224,10 +224,10 @@ fn foreign(survey: &Survey) -> String {
 fn scan_needed(
     log_segments: &mut Vec<Segment>,
     start: EntryId,
-    wanted: &mut Wanted<'_>,
+    wanted: &mut EntrySink<'_>,
     findings: &mut Vec<Finding>,
     read: &mut Read<'_>,
-) -> Result<Scanned, StorageError> {
+) -> Result<Scan, StorageError> {
     loop {
         let scanned = scan(log_segments, wanted, read)?;
         // Behind the damage, a later segment may continue from an entry that the snapshot covers. The newest

@@ -53,11 +53,11 @@ struct Query {
     tries: u32,
     /// Number of links that a server has closed while the query was in flight.
     closings: u8,
-    progress: Progress,
+    stage: QueryStage,
 }
 
 #[derive(Debug)]
-enum Progress {
+enum QueryStage {
     /// Waiting for its turn. The query is in `queued`.
     Queued,
     /// To be sent at this time. The query is in `pending`.
@@ -84,17 +84,9 @@ impl Queries {
         self.queued.insert(number);
         self.queued_bytes += waiting_size(body.len());
         let leader_only = consistency == Consistency::Linearizable;
-        let progress = Progress::Queued;
-        let query = Query {
-            body,
-            consistency,
-            after_sequence,
-            deadline,
-            leader_only,
-            tries: 0,
-            closings: 0,
-            progress,
-        };
+        let stage = QueryStage::Queued;
+        let query =
+            Query { body, consistency, after_sequence, deadline, leader_only, tries: 0, closings: 0, stage };
         self.waiting.insert(number, query);
         number
     }
@@ -174,7 +166,7 @@ impl Queries {
             let Some(query) = self.waiting.get_mut(&number) else {
                 continue;
             };
-            query.progress = Progress::Sent(ticket);
+            query.stage = QueryStage::Sent(ticket);
             self.tickets.insert(ticket, (link, number));
             if query.closings >= ONE_BY_ONE {
                 self.sole_ticket = ticket;
@@ -200,7 +192,7 @@ impl Queries {
             && let Some(query) = self.waiting.get_mut(&number)
         {
             self.tickets.remove(&ticket);
-            query.progress = Progress::Answered(event);
+            query.stage = QueryStage::Answered(event);
             self.held.insert((event, number), outcome);
         }
     }
@@ -310,10 +302,10 @@ impl Queries {
 
     fn reschedule(&mut self, number: u64, at: LocalTime) {
         if let Some(query) = self.waiting.get_mut(&number) {
-            if let Progress::Sent(ticket) = query.progress {
+            if let QueryStage::Sent(ticket) = query.stage {
                 self.tickets.remove(&ticket);
             }
-            query.progress = Progress::Pending(at);
+            query.stage = QueryStage::Pending(at);
             self.pending.insert((at, number));
         }
     }
@@ -322,15 +314,15 @@ impl Queries {
         let Some(query) = self.waiting.remove(&number) else {
             return;
         };
-        match query.progress {
-            Progress::Queued => self.queued_bytes -= waiting_size(query.body.len()),
+        match query.stage {
+            QueryStage::Queued => self.queued_bytes -= waiting_size(query.body.len()),
             _ => self.bytes_in_flight -= query.body.len(),
         }
-        match query.progress {
-            Progress::Queued => self.queued.remove(&number),
-            Progress::Pending(at) => self.pending.remove(&(at, number)),
-            Progress::Sent(ticket) => self.tickets.remove(&ticket).is_some(),
-            Progress::Answered(event) => self.held.remove(&(event, number)).is_some(),
+        match query.stage {
+            QueryStage::Queued => self.queued.remove(&number),
+            QueryStage::Pending(at) => self.pending.remove(&(at, number)),
+            QueryStage::Sent(ticket) => self.tickets.remove(&ticket).is_some(),
+            QueryStage::Answered(event) => self.held.remove(&(event, number)).is_some(),
         };
         if let Some(deadline) = query.deadline {
             self.deadlines.remove(&(deadline, number));

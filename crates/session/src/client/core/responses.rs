@@ -135,6 +135,7 @@ impl Core {
 
     /// Begins to use the session that the cluster has opened.
     fn on_opened(&mut self, now: LocalTime, opened: &Opened) {
+        // The answer is a repetition, or belongs to another attempt.
         if self.session.is_some() || opened.attempt != self.options.attempt {
             return;
         }

@@ -33,13 +33,13 @@ pub(super) type Submit = Box<dyn Fn() -> Completion + Send + Sync>;
 /// The calls of one client that have no result yet. Lock order: the table, then a call, then a session.
 #[derive(Default)]
 pub(super) struct Calls {
-    table: Mutex<Table>,
+    table: Mutex<CallTable>,
     /// Bytes of the calls that have had to wait for a session.
     waiting_bytes: Arc<AtomicUsize>,
 }
 
 #[derive(Default)]
-struct Table {
+struct CallTable {
     /// The last number of a call.
     last: u64,
     calls: BTreeMap<u64, Arc<Call>>,
@@ -57,10 +57,10 @@ struct Call {
     bytes: usize,
     deadline: Option<LocalTime>,
     submit: Submit,
-    state: Mutex<State>,
+    state: Mutex<CallState>,
 }
 
-struct State {
+struct CallState {
     stage: CallStage,
     waker: Option<Waker>,
     /// Set once the call has had to wait for a session.
@@ -104,7 +104,7 @@ impl Calls {
         let is_guarded = kind == CallKind::Command && client.holds_guards();
         let mut table = locked(&self.table);
         table.last += 1;
-        let state = Mutex::new(State { stage: CallStage::Taken, waker: None, wait: None });
+        let state = Mutex::new(CallState { stage: CallStage::Taken, waker: None, wait: None });
         let call = Arc::new(Call { number: table.last, kind, is_guarded, bytes, deadline, submit, state });
         table.calls.insert(call.number, call.clone());
         let mut state = locked(&call.state);
@@ -145,7 +145,7 @@ impl Calls {
     }
 }
 
-impl Table {
+impl CallTable {
     /// Gives each waiting call its next stage.
     fn decide(&self, client: &Arc<RecoveringSession>, next: impl Fn(&Call) -> CallStage) {
         for call in self.calls.values() {
@@ -163,7 +163,7 @@ impl Table {
 
 impl Call {
     /// Takes the result of the session, if it is there.
-    fn settle(self: &Arc<Self>, state: &mut State, client: &Arc<RecoveringSession>) {
+    fn settle(self: &Arc<Self>, state: &mut CallState, client: &Arc<RecoveringSession>) {
         if let CallStage::Submitted(completion) = &mut state.stage
             && let Some(result) = completion.try_take()
         {
@@ -173,7 +173,7 @@ impl Call {
 
     fn take_result(
         self: &Arc<Self>,
-        state: &mut State,
+        state: &mut CallState,
         client: &Arc<RecoveringSession>,
         result: Result<Outcome, SessionError>,
     ) {
@@ -184,7 +184,7 @@ impl Call {
     }
 
     /// Lets the call wait for the next session, if one may come and the call has room.
-    fn wait(self: &Arc<Self>, state: &mut State, client: &Arc<RecoveringSession>) {
+    fn wait(self: &Arc<Self>, state: &mut CallState, client: &Arc<RecoveringSession>) {
         state.stage = if self.is_guarded || !client.is_worth_waiting() {
             not_done(NotDone::SessionEnded)
         } else if self.begin_wait(state, client) {
@@ -196,7 +196,7 @@ impl Call {
 
     /// Counts the call's bytes and starts its timer, unless that was done before. Returns whether the call
     /// has room.
-    fn begin_wait(self: &Arc<Self>, state: &mut State, client: &Arc<RecoveringSession>) -> bool {
+    fn begin_wait(self: &Arc<Self>, state: &mut CallState, client: &Arc<RecoveringSession>) -> bool {
         if state.wait.is_some() {
             return true;
         }

@@ -228,7 +228,7 @@ mod tests {
         ];
         for (sequence, window, place) in table {
             assert_eq!(
-                record().place(Sequence(sequence), window),
+                record().order_of(Sequence(sequence), window),
                 place,
                 "sequence {sequence} window {window}"
             );

@@ -264,6 +264,7 @@ impl Window {
     /// With `waits`, the command is sent again as it is, as long as its caller waits.
     pub(super) fn refuse(&mut self, sequence: Sequence, reason: NotLogged, waits: bool) -> bool {
         match self.command_mut(sequence) {
+            // No caller could submit this command again, so it is never skipped for a temporary cause.
             Some(command) if command.is_reserved && is_temporary(reason) => false,
             Some(command) if waits && !command.reported => false,
             Some(command) if command.sent && command.answer.is_none() && command.refused.is_none() => {
