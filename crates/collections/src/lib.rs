@@ -20,19 +20,17 @@
 #![deny(unsafe_code)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod encoding;
+mod legacy;
 pub mod map;
 pub mod multimap;
 pub mod queue;
 mod register;
 pub mod set;
-#[cfg(test)]
-mod set_tests;
-pub mod table;
 
 pub use atomix_resource::fencing::{FenceRefusal, Fencing, FencingToken};
 pub use atomix_resource::{Consistency, Effect, HasEffect, NotDone, ResourceError, Ttl};
 
+pub use crate::map::table;
 pub use crate::map::{
     DistributedMap, MapChange, MapError, MapRefusal, MapStream, Unreadable, Version, Versioned, WatchEnd,
 };

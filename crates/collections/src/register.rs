@@ -3,8 +3,8 @@
 use atomix_resource::Registry;
 
 use crate::map::MapState;
+use crate::map::table::{MultiMaps, Sets, Table};
 use crate::queue::Queue;
-use crate::table::{MultiMaps, Sets, Table};
 
 /// Adds the kinds of all collections to a registry.
 ///

@@ -30,25 +30,19 @@
 #[macro_use]
 mod example;
 pub mod barrier;
-mod contender;
 pub mod election;
 mod error;
 mod fence;
-#[doc(hidden)]
-pub mod fence_file;
 pub mod group;
 mod guard;
-mod held;
 pub mod latch;
+mod legacy;
 pub mod lock;
-#[cfg(test)]
-mod model;
-mod patience;
 pub mod read_write_lock;
-#[cfg(test)]
-mod recovery_tests;
 mod register;
 pub mod semaphore;
+#[cfg(test)]
+mod tests;
 mod token;
 
 pub use atomix_resource::{Effect, HasEffect, NotDone, ResourceError};
@@ -56,6 +50,8 @@ pub use atomix_resource::{Effect, HasEffect, NotDone, ResourceError};
 pub use crate::barrier::DistributedBarrier;
 pub use crate::election::{DistributedLeaderElection, Elections};
 pub use crate::error::LockError;
+#[doc(hidden)]
+pub use crate::fence::file as fence_file;
 pub use crate::fence::{Fence, FenceError};
 pub use crate::group::{DistributedMembershipGroup, GroupError, GroupMember};
 pub use crate::guard::{Leadership, LockGuard, Lost, Permit, ReadGuard};

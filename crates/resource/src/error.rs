@@ -7,13 +7,13 @@ use atomix_protocol::{Effect, HasEffect, limits};
 use atomix_session::{NotDone, SessionError};
 use thiserror::Error;
 
+use crate::client::stream::StreamEnd;
 use crate::encoding::EncodingError;
 use crate::fencing::FenceRefusal;
 use crate::grant::{Denied, Lost, Refusal};
 use crate::path::KEPT_PATH_BYTES;
 use crate::permissions::PermissionRefusal;
-use crate::resource::{BadConfiguration, kind_name};
-use crate::stream::StreamEnd;
+use crate::state::resource::{BadConfiguration, kind_name};
 
 /// Beginning of the text of an error whose effect is unknown.
 const UNKNOWN: &str = "unknown whether it was done: ";

@@ -4,10 +4,10 @@ use serde::de::DeserializeOwned;
 
 pub use serde;
 
-use crate::call::Call;
+use crate::client::call::Call;
+pub use crate::encoding::outline::Outline;
 use crate::error::{CallError, ResourceError};
-pub use crate::outline::Outline;
-pub use crate::required::{Form, HasDefault, LacksDefault, Probe, Required};
+pub use crate::state::required::{Form, HasDefault, LacksDefault, Probe, Required};
 
 /// Waits for a reply.
 pub async fn reply<T: DeserializeOwned>(call: Result<Call<T>, ResourceError>) -> Result<T, ResourceError> {

@@ -115,49 +115,24 @@
 // The code that `#[resource]` writes in the tests of this crate names it so.
 extern crate self as atomix_resource;
 
-mod access;
-mod call;
-mod configured;
-mod context;
+mod client;
 pub mod encoding;
 mod error;
 pub mod fencing;
-mod following;
 #[doc(hidden)]
 pub mod generated;
 pub mod grant;
-mod handle;
-mod joinable;
-mod machine;
-pub mod management;
 mod opaque;
-mod opening;
-pub mod operation;
-pub mod ordered;
-mod outline;
-pub mod parts;
 mod path;
 pub mod permissions;
-mod place;
 pub mod prelude;
-mod reconfigured;
 mod registry;
-mod renewed;
-mod replaced;
-mod required;
-mod resource;
-mod snapshot;
-mod stack;
 mod state;
-mod stopped;
-pub mod stream;
-mod trace;
 mod ttl;
 #[doc(hidden)]
 pub mod turns;
 mod unwritten;
 mod version;
-mod view;
 
 #[cfg(test)]
 mod tests;
@@ -177,23 +152,25 @@ pub use atomix_session::{
 pub use bytes::Bytes;
 pub use imbl::{OrdMap, OrdSet, Vector};
 
-pub use crate::call::Call;
-pub use crate::configured::open_configured;
-pub use crate::context::{Caller, CommandContext, Context, QueryContext};
+pub use crate::client::call::Call;
+pub use crate::client::configuration::open_configured;
+pub use crate::client::current_or_legacy::Replaced;
+pub use crate::client::handle::{Handle, ResourceHandle, open};
+pub use crate::client::joinable::Joinable;
+pub use crate::client::opening::Opening;
+pub use crate::client::per_session::{Renewed, keep_trying};
+pub use crate::client::stream::{Resubscribing, StreamItem};
+pub use crate::client::value_watch::{Following, News};
+pub use crate::client::view::{Content, Fact, View, ViewChange, ViewChanges};
+pub use crate::client::{management, stream};
 pub use crate::encoding::Encoding;
 pub use crate::error::{CallError, ResourceError};
-pub use crate::following::{Following, News};
-pub use crate::handle::{Handle, ResourceHandle, open};
-pub use crate::joinable::Joinable;
 pub use crate::opaque::Opaque;
-pub use crate::opening::Opening;
-pub use crate::operation::{Answer, Apply, Operation, Operations, Reply};
 pub use crate::path::is_valid_path;
 pub use crate::registry::Registry;
-pub use crate::renewed::{Renewed, keep_trying};
-pub use crate::replaced::Replaced;
-pub use crate::resource::{BadConfiguration, Deletion, NoEvent, Resource};
-pub use crate::stream::{Resubscribing, StreamItem};
+pub use crate::state::context::{Caller, CommandContext, Context, QueryContext};
+pub use crate::state::operation::{Answer, Apply, Operation, Operations, Reply};
+pub use crate::state::resource::{BadConfiguration, Deletion, NoEvent, Resource};
+pub use crate::state::{operation, ordered, parts};
 pub use crate::ttl::{Lifetime, Ttl};
 pub use crate::version::{Version, Versioned};
-pub use crate::view::{Content, Fact, View, ViewChange, ViewChanges};

@@ -55,11 +55,11 @@
 
 pub use atomix_macros::resource;
 
-pub use crate::context::{Caller, CommandContext, Context, QueryContext};
 pub use crate::error::{CallError, ResourceError};
 pub use crate::fencing::FencedHandle;
 pub use crate::opaque::Opaque;
-pub use crate::parts::{Deadlines, WaitQueue, Watchers};
 pub use crate::registry::Registry;
-pub use crate::resource::BadConfiguration;
+pub use crate::state::context::{Caller, CommandContext, Context, QueryContext};
+pub use crate::state::parts::{Deadlines, WaitQueue, Watchers};
+pub use crate::state::resource::BadConfiguration;
 pub use crate::{ClusterTime, SessionId, Slice, TimerId};

@@ -9,8 +9,8 @@ use atomix_resource::{Effect, HasEffect, NotDone, ResourceError};
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-use super::op::{Entry, MapRefusal, Version};
-use crate::encoding::Encoding;
+use super::handle::encoding::Encoding;
+use crate::legacy::map::op::{Entry, MapRefusal, Version};
 
 /// Why an operation of a map failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

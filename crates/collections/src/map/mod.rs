@@ -50,7 +50,7 @@
 //! once it has had an entry or a fenced write. It also stays if a client of an earlier version has opened it,
 //! or if the rules have a client that may read it but not create it.
 //!
-//! **Limits.** An encoded key has at most [`KEY_BYTES`](crate::table::KEY_BYTES). A key and its value
+//! **Limits.** An encoded key has at most [`KEY_BYTES`](crate::map::table::KEY_BYTES). A key and its value
 //! together must fit into a command of [`COMMAND_BYTES`](atomix_resource::limits::COMMAND_BYTES). A map has
 //! at most [`MOST_WATCHES`](op::MOST_WATCHES) watches. A stream ends as lagged if more than 65,536 changes or
 //! 64 MiB of them wait for the program. [`DistributedMap::with_queue`] sets another number. A client loses
@@ -135,36 +135,25 @@
 //! A set's `add` and a multimap's `put` never change an existing entry, so they need no `keeping_ttl`. For a
 //! heartbeat, use `add_for` and `put_for`.
 
-mod changes;
-mod copying;
-mod dispatch;
-pub(crate) mod earlier;
 mod error;
-mod exchange;
 mod handle;
-mod opened;
-mod opening;
-mod range;
-mod read;
+pub mod table;
 #[cfg(test)]
 mod tests;
-mod ttl;
-mod view;
-mod watch;
 
 use atomix_resource::Handle;
 
-pub use self::changes::{MapChange, MapStream};
-pub use self::copying::Copying;
-pub use self::earlier::{MapState, op};
 pub use self::error::{MapError, Unreadable, WatchEnd};
+pub use self::handle::changes::{MapChange, MapStream};
+pub use self::handle::migration::Copying;
+pub use self::handle::range::{Entries, KeyRange, Prefix};
+pub(crate) use self::handle::read::read_key;
+pub use self::handle::view::MapView;
 pub use self::handle::{DistributedMap, Versioned};
-pub use self::op::{MapRefusal, Version};
-pub use self::range::{Entries, KeyRange, Prefix};
-pub(crate) use self::read::read_key;
-pub use self::view::MapView;
+pub use crate::legacy::map::op::{MapRefusal, Version};
+pub use crate::legacy::map::{MapState, op};
 
 /// A map over a table of any kind.
-pub(crate) fn table_map<K, V>(table: Handle<crate::table::Table>) -> DistributedMap<K, V> {
+pub(crate) fn table_map<K, V>(table: Handle<crate::map::table::Table>) -> DistributedMap<K, V> {
     opened::Opened::Table(table).into()
 }

@@ -67,25 +67,20 @@
 mod error;
 mod handle;
 pub mod op;
-mod schedule;
 mod settings;
 mod state;
-mod taken;
-mod tasks;
 #[cfg(test)]
 mod tests;
-mod watch;
-mod worker;
 
 pub use self::error::QueueError;
 pub use self::handle::DistributedQueue;
-pub use self::op::{Inspection, Outcome, Returned, Submitted, TaskCounts, TaskState};
 #[cfg(feature = "cron")]
-pub use self::schedule::ScheduleError;
-pub use self::schedule::{Missed, Schedule, ScheduleInfo};
+pub use self::handle::schedule::ScheduleError;
+pub use self::handle::schedule::{Missed, Schedule, ScheduleInfo};
+pub use self::handle::taken::Taken;
+pub use self::handle::tasks::{AttemptError, DeadTask, DistributedTaskQueue, TaskInfo, TaskOptions};
+pub use self::handle::watch::{QueueChange, QueueStream};
+pub use self::handle::worker::{Attempt, Failure, TakenTask, Worker};
+pub use self::op::{Inspection, Outcome, Returned, Submitted, TaskCounts, TaskState};
 pub use self::settings::QueueSettings;
 pub use self::state::Queue;
-pub use self::taken::Taken;
-pub use self::tasks::{AttemptError, DeadTask, DistributedTaskQueue, TaskInfo, TaskOptions};
-pub use self::watch::{QueueChange, QueueStream};
-pub use self::worker::{Attempt, Failure, TakenTask, Worker};

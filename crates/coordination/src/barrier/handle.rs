@@ -10,9 +10,9 @@ use atomix_resource::{
 
 use super::op::{Arrive, Inspect, Inspection};
 use super::state::{Barrier, MOST_PARTIES};
-use crate::contender::Contender;
 use crate::error::LockError;
-use crate::patience::{Patience, attempt};
+use crate::guard::contender::Contender;
+use crate::guard::wait_limit::{Patience, attempt};
 
 /// A barrier. See [the module](crate::barrier) for what it promises.
 ///

@@ -19,15 +19,14 @@ work.await?;
 leadership.resign().await?;                        // or drop it; `next` registers again
 "#)]
 
-mod candidacy;
 mod handle;
 pub mod op;
 mod state;
 #[cfg(test)]
 mod tests;
 
-pub use self::candidacy::Elections;
 pub use self::handle::DistributedLeaderElection;
+pub use self::handle::candidacy::Elections;
 pub use self::op::{Inspection, Leader};
 pub use self::state::Election;
 pub use crate::guard::Leadership;

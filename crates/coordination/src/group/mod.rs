@@ -39,24 +39,15 @@ assert_eq!(greeting.await?, "hello ada");
 
 mod error;
 mod handle;
-mod joined;
-mod member;
-mod members;
-mod membership;
 pub mod op;
-mod pool;
-mod schedule;
-mod serve;
 mod state;
-mod table;
-mod tasks;
 #[cfg(test)]
 mod tests;
 
 pub use self::error::GroupError;
 pub use self::handle::DistributedMembershipGroup;
-pub use self::member::{GroupMember, Scheduled};
-pub use self::members::{MemberChange, MemberStream, Members};
+pub use self::handle::member::{GroupMember, Scheduled};
+pub use self::handle::members::{MemberChange, MemberStream, Members};
+pub use self::handle::serve::{Task, Tasks};
 pub use self::op::{JoinRefusal, Status, TaskRefusal};
-pub use self::serve::{Task, Tasks};
 pub use self::state::Group;

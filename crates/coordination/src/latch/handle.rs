@@ -9,9 +9,9 @@ use atomix_resource::{
 
 use super::op::{Await, CountDown, Inspect, Inspection};
 use super::state::Latch;
-use crate::contender::Contender;
 use crate::error::LockError;
-use crate::patience::{Patience, attempt};
+use crate::guard::contender::Contender;
+use crate::guard::wait_limit::{Patience, attempt};
 
 /// A latch. See [the module](crate::latch) for what it promises.
 ///

@@ -36,14 +36,13 @@ work.await??;
 guard.unlock().await?;
 "#)]
 
-mod earlier;
 mod handle;
 pub(crate) mod operations;
 mod state;
 #[cfg(test)]
 mod tests;
 
-pub use self::earlier::{LockState, op};
 pub use self::handle::DistributedLock;
 pub use self::state::Lock;
 pub use crate::guard::LockGuard;
+pub use crate::legacy::lock::{LockState, op};

@@ -4,7 +4,7 @@
 use atomix_resource::grant::{Verdict, Wait};
 use atomix_resource::{Sequence, operations};
 
-use super::earlier::op::Inspection;
+use crate::legacy::lock::op::Inspection;
 
 operations! {
     /// The operations of a lock.

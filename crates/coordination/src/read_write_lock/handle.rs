@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use atomix_resource::{Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, open};
 
-use crate::contender::{Contender, Requested};
 use crate::error::LockError;
+use crate::guard::contender::{Contender, Requested};
+use crate::guard::wait_limit::{Patience, attempt};
 use crate::guard::{LockGuard, ReadGuard};
 use crate::lock::Lock;
 use crate::lock::operations::{Acquire, Share, Shares};
-use crate::patience::{Patience, attempt};
 
 /// A read-write lock. See [the module](crate::read_write_lock) for what it promises.
 ///

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use crate::lock::Lock;
 use crate::lock::operations::{Acquire, Inspect, Share, Shares};
-use crate::model::{Model, Subject, run, steps};
+use crate::tests::support::model::{Model, Subject, run, steps};
 
 const READ: u32 = 1;
 const WRITE: u32 = u32::MAX;

@@ -24,9 +24,7 @@ permit.run(async { /* two downloads */ }).await?;
 "#)]
 
 mod handle;
-mod limit;
 pub mod op;
-mod opening;
 mod state;
 #[cfg(test)]
 mod tests;

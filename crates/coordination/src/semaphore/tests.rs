@@ -8,11 +8,11 @@ use atomix_resource::{
 use atomix_testkit::loopback::{Loopback, ready};
 use proptest::prelude::*;
 
-use super::limit::Limit;
 use super::op::*;
+use super::state::limit::Limit;
 use super::*;
 use crate::LockError;
-use crate::model::{Model, Subject, resizing_steps, run, steps};
+use crate::tests::support::model::{Model, Subject, resizing_steps, run, steps};
 
 impl Subject for Semaphore {
     fn request(

@@ -53,31 +53,22 @@
 //! Clients of the first release with a bus neither report abandoned requests nor give queued ones back. Their
 //! queue holds 1,024 requests. As producers, they don't wait for room, and get [`BusError::Busy`].
 
-mod consumer;
-mod core;
-mod driver;
 mod error;
-mod frame;
 mod handle;
-mod inbox;
-mod limits;
-mod message;
 pub mod op;
-mod opened;
-mod producer;
 mod state;
 #[cfg(test)]
 mod tests;
 
-pub use self::consumer::{Consumer, Request};
 pub use self::error::BusError;
 pub use self::handle::DistributedMessageBus;
-pub use self::producer::Producer;
+pub use self::handle::consumer::{Consumer, Request};
+pub use self::handle::producer::Producer;
 pub use self::state::Bus;
 
 /// What decides where requests go. Only the simulator uses it on its own.
 #[doc(hidden)]
 pub mod decisions {
-    pub use super::core::{Asker, Core, Notice, Output};
-    pub use super::frame::End;
+    pub use super::handle::core::{Asker, Core, Notice, Output};
+    pub use super::handle::frame::End;
 }

@@ -13,8 +13,9 @@ use serde::forward_to_deserialize_any;
 
 use super::any::AS_WRITTEN;
 use super::error::{EncodingError, Result};
+use super::stack;
+use super::stack::{MOST_ROOM, Room};
 use super::token::{Input, Integer, Read, Token};
-use crate::stack::{self, MOST_ROOM, Room};
 
 /// Most options and newtypes around one token. A type such as `struct Chain(Option<Box<Chain>>)` would
 /// otherwise wrap a token that is not `None` without end. The bytes can hold 255 options, each with some

@@ -42,7 +42,9 @@ mod encoder;
 mod error;
 mod key;
 mod losses;
+pub(crate) mod outline;
 mod serializer;
+pub(crate) mod stack;
 #[cfg(test)]
 mod tests;
 mod token;

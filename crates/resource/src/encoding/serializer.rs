@@ -8,8 +8,9 @@ use serde::ser::{self, Serialize, Serializer};
 
 use super::any::AS_WRITTEN;
 use super::error::{EncodingError, Result};
+use super::stack;
+use super::stack::{MOST_ROOM, Room};
 use super::token::{Group, Integer, Token, Write};
-use crate::stack::{self, MOST_ROOM, Room};
 
 /// Encodes a value with at most this many levels of lists and maps, and this many bytes.
 pub(super) fn encode<F: Write, T: Serialize + ?Sized>(

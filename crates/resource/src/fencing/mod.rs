@@ -44,8 +44,8 @@
 //! // `Apply<Fenced<Add>>` then follows from `Apply<Add>`.
 //! ```
 
-mod check;
-mod sending;
+mod client;
+mod registry;
 pub(crate) mod wire;
 
 use atomix_protocol::{Index, ResourceId};
@@ -53,10 +53,10 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-pub(crate) use self::check::{Checked, Tokens};
-pub(crate) use self::sending::{Announcement, Form};
-use crate::context::{CommandContext, Context};
-use crate::operation::{Apply, Operation};
+pub(crate) use self::client::{Announcement, Form};
+pub(crate) use self::registry::{Checked, Tokens};
+use crate::state::context::{CommandContext, Context};
+use crate::state::operation::{Apply, Operation};
 
 /// Most locks whose tokens one resource stores.
 const MOST_LOCKS: usize = 1_024;

@@ -12,19 +12,13 @@
 //! A call that requests something leaves nothing behind when it is dropped. If its grant is already on the
 //! way, the grant is given back.
 
-mod capacity;
-mod grants;
-mod hold;
-mod pending;
-mod protocol;
-mod request;
-mod requests;
-mod revocable;
-mod waiting;
+mod client;
+mod state;
+mod wire;
 
-pub use self::capacity::{Capacity, Exclusive, Permits};
-pub use self::grants::Grants;
-pub use self::hold::{Hold, Lost, WeakHold};
-pub use self::pending::{Pending, Queued};
-pub use self::protocol::{GrantEvent, Refusal, Verdict, Wait};
-pub use self::requests::{Denied, Granting, Requests};
+pub use self::client::hold::{Hold, Lost, WeakHold};
+pub use self::client::pending::{Pending, Queued};
+pub use self::client::requests::{Denied, Granting, Requests};
+pub use self::state::capacity::{Capacity, Exclusive, Permits};
+pub use self::state::grants::Grants;
+pub use self::wire::{GrantEvent, Refusal, Verdict, Wait};

@@ -9,8 +9,8 @@ use atomix_session::Session;
 
 use super::op::{Add, AddToken, Clear, List, Listing, PermissionRefusal, Remove, RemoveToken, Rule, hash};
 use super::state::{PATH, Permissions};
+use crate::client::handle::{Handle, ResourceHandle, open};
 use crate::error::{CallError, ResourceError};
-use crate::handle::{Handle, ResourceHandle, open};
 
 /// Shortest token in bytes. A shorter one could be guessed.
 const SHORTEST_TOKEN: usize = 16;

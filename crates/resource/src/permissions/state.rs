@@ -10,10 +10,10 @@ use super::op::{
     Add, AddToken, Clear, List, Listing, PermissionOperations, PermissionRefusal, Remove, RemoveToken, Rule,
     TokenInfo, hash,
 };
-use crate::context::{CommandContext, Context, QueryContext};
-use crate::operation::{Answer, Apply};
 use crate::path::{is_below, is_valid_path};
-use crate::resource::{BadConfiguration, Deletion, NoEvent, Resource};
+use crate::state::context::{CommandContext, Context, QueryContext};
+use crate::state::operation::{Answer, Apply};
+use crate::state::resource::{BadConfiguration, Deletion, NoEvent, Resource};
 
 /// The one path at which servers look for the permissions.
 pub const PATH: &str = "/.atomix/permissions";

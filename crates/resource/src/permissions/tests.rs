@@ -5,7 +5,8 @@ use super::PermissionRefusal::{BadName, BadPrefix, BadToken, NoManager};
 use super::op::{Add, hash};
 use super::*;
 use crate::CallError::Refused;
-use crate::{Registry, ResourceError, management};
+use crate::client::management;
+use crate::{Registry, ResourceError};
 
 fn open() -> (Loopback, DistributedPermissions) {
     let cluster = Loopback::new(Registry::new().with::<Permissions>());

@@ -12,14 +12,14 @@
 //! ignore turns. So a turn can be taken from a caller that is stuck. Servers without turns leave the client
 //! to pause for a random, growing time.
 
+mod client;
 mod state;
-mod update;
 
 use atomix_protocol::InstanceId;
 use serde::{Deserialize, Serialize};
 
+pub use self::client::{TakesTurns, Update, Updates};
 pub use self::state::Turns;
-pub use self::update::{TakesTurns, Update, Updates};
 
 /// The checksum of a key. Keys with the same checksum share their turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -8,8 +8,8 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{KeyHash, Turn, TurnRequest};
-use crate::context::{Caller, CommandContext, Context};
-use crate::parts::Deadlines;
+use crate::state::context::{Caller, CommandContext, Context};
+use crate::state::parts::Deadlines;
 
 /// Most requests at one resource. Their events fit into the outbox of one session.
 const MOST_REQUESTS: usize = 4_096;

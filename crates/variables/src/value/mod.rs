@@ -31,9 +31,8 @@ pub mod op;
 mod state;
 #[cfg(test)]
 mod tests;
-mod values;
 
 pub use self::error::ValueError;
 pub use self::handle::DistributedValue;
+pub use self::handle::values::Values;
 pub use self::state::Value;
-pub use self::values::Values;

@@ -30,8 +30,8 @@ use proptest::prelude::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::op::{Entries, *};
 use super::*;
+use crate::legacy::map::op::{Entries, *};
 use crate::register;
 
 fn loopback() -> Loopback {

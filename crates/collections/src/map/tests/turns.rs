@@ -11,8 +11,8 @@ use atomix_resource::turns::{KeyHash, Turn, TurnRequest};
 use atomix_resource::{Bytes, Consistency, Handle, Registry, Resource, ResourceError, Session, Sharing};
 use atomix_testkit::loopback::{Loopback, ready};
 
-use crate::table::Table;
-use crate::table::op::{GetToUpdate, TakeTurn};
+use crate::map::table::Table;
+use crate::map::table::op::{GetToUpdate, TakeTurn};
 use crate::{DistributedMap, MapChange, MapError, register};
 
 /// A map whose key 0 has a turn of one second, which its holder never ends.

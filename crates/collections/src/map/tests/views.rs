@@ -5,7 +5,7 @@ use atomix_resource::{View, management};
 
 use super::streams::table;
 use super::*;
-use crate::table::Table;
+use crate::map::table::Table;
 
 #[test]
 fn each_clone_remembers_the_changes_that_it_has_not_seen() {

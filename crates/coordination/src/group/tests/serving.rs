@@ -234,8 +234,8 @@ fn a_member_serves_on_earlier_servers_and_uses_their_upgrade() {
 
 #[test]
 fn bytes_of_a_report_and_of_what_it_adds_to_snapshots() {
+    use crate::group::state::table::Stage;
     use crate::group::state::{Serves, Serving};
-    use crate::group::table::Stage;
 
     let stalls = Stalls { handlers: ["h".into()].into(), tasks: [Index(300)].into() };
     let report = Report { serve: Sequence(7), stalls: stalls.clone() };

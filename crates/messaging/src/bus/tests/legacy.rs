@@ -8,9 +8,9 @@ use atomix_transport::Connection;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::super::frame::{Body, End, Frame, VERSION};
-use super::super::limits::{LEGACY_QUEUE, QUEUE_BYTES, QUEUE_BYTES_PER_CALLER};
 use super::*;
+use crate::bus::handle::frame::{Body, End, Frame, VERSION};
+use crate::bus::handle::limits::{LEGACY_QUEUE, QUEUE_BYTES, QUEUE_BYTES_PER_CALLER};
 
 const MS: Duration = Duration::from_millis(1);
 

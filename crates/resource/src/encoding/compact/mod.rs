@@ -15,7 +15,8 @@ use serde::de::DeserializeOwned;
 use self::reader::Reader;
 use self::writer::Writer;
 use super::error::{EncodingError, Result};
-use crate::stack::{self, MOST_ROOM, Room};
+use super::stack;
+use super::stack::{MOST_ROOM, Room};
 
 /// Limits of one value.
 #[derive(Clone, Copy, Debug)]

@@ -7,8 +7,8 @@ use proptest::prelude::*;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::encoding::compact::{self, Bounds};
+use crate::encoding::stack::on_large_stack;
 use crate::encoding::{Any, Encoder, decode_all, decode_postcard, decode_value, encode_state};
-use crate::stack::on_large_stack;
 
 /// Has each shape that serde knows.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -1,9 +1,0 @@
-//! The kind `map` of the first release. It is frozen: its operations, behaviour and snapshots never change.
-//!
-//! Maps that were created by the first release keep this kind. New maps are [tables](crate::table).
-
-pub mod op;
-mod state;
-
-pub use self::state::MapState;
-pub(crate) use self::state::page;

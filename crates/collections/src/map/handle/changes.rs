@@ -1,0 +1,430 @@
+//! The stream of changes that a watch returns.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::vec;
+
+use atomix_resource::stream::{EventStream, Interruption, StreamEnd};
+use atomix_resource::{Call, Index, ResourceError, Resubscribing};
+use bytes::Bytes;
+use futures_core::Stream;
+use serde::de::DeserializeOwned;
+
+#[cfg(doc)]
+use super::DistributedMap;
+use super::backend::Opened;
+use super::dispatch::Received;
+use super::encoding::Encoding;
+use super::read::read_pair;
+use super::watch::{Registered, Registration, Subscriber};
+use super::{Versioned, example};
+use crate::legacy::map::op::{Entry, MapEvent, Page, Version};
+use crate::map::error::WatchEnd;
+use crate::map::table::op::Scope;
+
+/// A change of a map, or an entry that [`MapStream::current_first`] adds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MapChange<K, V> {
+    /// Not a change, but the current entry of a key that the stream has not returned before.
+    Current {
+        /// The key.
+        key: K,
+        /// Its current entry.
+        entry: Versioned<V>,
+    },
+    /// A key was set that was absent, or whose value this program can't read.
+    Added {
+        /// The key.
+        key: K,
+        /// Its new entry.
+        entry: Versioned<V>,
+    },
+    /// A key that was present was set, perhaps to an equal value.
+    Updated {
+        /// The key.
+        key: K,
+        /// Its previous entry.
+        old: Versioned<V>,
+        /// Its new entry.
+        new: Versioned<V>,
+    },
+    /// A key was removed.
+    Removed {
+        /// The key.
+        key: K,
+        /// Its previous entry.
+        old: Versioned<V>,
+        /// Version of the removal.
+        version: Version,
+    },
+    /// All keys were removed at once. A stream of one key returns this only if the key was present. A stream
+    /// of a range can return it although the range was empty.
+    Cleared {
+        /// Version of the removal.
+        version: Version,
+    },
+}
+
+/// The changes of a map or of one key, in the order of the log. [`DistributedMap::watch`] and
+/// [`DistributedMap::watch_key`] return it.
+///
+/// This is also a [`Stream`], whose last item is the error that ended it. To end the watch, drop the stream.
+/// [`MapStream::resubscribing`] makes it outlast a recovery.
+#[must_use = "dropping the stream ends the watch"]
+pub struct MapStream<K, V> {
+    encoding: Encoding,
+    subscriber: Subscriber,
+    /// Whether the program has asked for the current entries.
+    is_current_first: bool,
+    /// `None` once the stream has ended.
+    registration: Option<Registration>,
+    events: EventStream<Received>,
+    /// An event that was taken from `events`, and that is not to be returned yet.
+    peeked: Option<(Index, MapEvent)>,
+    /// The watched key, if it is one.
+    key: Option<Bytes>,
+    /// The entry of that key after the last change that the stream has returned.
+    holds: Option<Entry>,
+    phase: Phase,
+    /// Why the stream has ended, and whether the [`Stream`] implementation has already returned this.
+    end: Option<(WatchEnd, bool)>,
+    types: PhantomData<fn() -> (K, V)>,
+}
+
+/// What the stream returns next.
+enum Phase {
+    /// Changes, as they arrive.
+    Changes,
+    /// Current entries. The next page is being read: the first one, or the one after the key `shown`.
+    Reading { page: Call<Page>, shown: Option<Bytes> },
+    /// The entries of a page.
+    Showing(Showing),
+}
+
+/// A page of current entries.
+///
+/// Changes can arrive while pages are read. Each change and each page has an index in the log, which decides
+/// what happens to the change:
+///
+/// - If the change is not later than the page, and its key was in an earlier page, it is returned before this
+///   page.
+/// - If the change is not later than the page, and its key was in no earlier page, it is dropped. This page
+///   or a later one includes it.
+/// - If the change is later than the page, it waits until this page has been returned.
+///
+/// So what the stream has returned always adds up to a state that the returned keys had.
+struct Showing {
+    /// Index at which the page was read. All events up to this index have arrived before the page.
+    at: Index,
+    /// Last key of the earlier pages. `None` if there are none.
+    shown: Option<Bytes>,
+    entries: vec::IntoIter<(Bytes, Entry)>,
+    /// Last key of this page, if more pages follow.
+    more_behind: Option<Bytes>,
+}
+
+impl Showing {
+    fn concerns(&self, event: &MapEvent) -> bool {
+        self.shown.as_ref().is_some_and(|shown| match event {
+            MapEvent::Added { key, .. } | MapEvent::Updated { key, .. } | MapEvent::Removed { key, .. } => {
+                key <= shown
+            }
+            MapEvent::Cleared | MapEvent::Deleted => true,
+        })
+    }
+}
+
+impl<K, V> MapStream<K, V> {
+    pub(super) fn new(
+        subscriber: Subscriber,
+        Registered { registration, events, holds }: Registered,
+    ) -> Self {
+        let key = if let Scope::Key(key) = &subscriber.scope { Some(key.clone()) } else { None };
+        MapStream {
+            encoding: subscriber.opened.encoding(),
+            subscriber,
+            is_current_first: false,
+            registration: Some(registration),
+            events,
+            peeked: None,
+            key,
+            holds,
+            phase: Phase::Changes,
+            end: None,
+            types: PhantomData,
+        }
+    }
+}
+
+impl<K: DeserializeOwned, V: DeserializeOwned> MapStream<K, V> {
+    /// Makes the stream begin with the current entries of the map, or of the watched key. Each is a
+    /// [`MapChange::Current`]. The changes since then follow.
+    ///
+    /// The entries of a map are read in pages, while the stream is polled. Between two pages, the stream can
+    /// return changes of keys that it has already returned.
+    ///
+    #[doc = example!(r#"
+# use atomix_collections::MapChange;
+map.put("a", &1).await?;
+let mut changes = map.watch().await?.current_first();
+assert!(matches!(changes.next().await?, MapChange::Current { key, .. } if key == "a"));
+"#)]
+    pub fn current_first(mut self) -> Self {
+        self.is_current_first = true;
+        self.phase = match (&self.key, &self.registration) {
+            (Some(key), _) => {
+                let entries: Vec<_> = self.holds.iter().map(|entry| (key.clone(), entry.clone())).collect();
+                let entries = entries.into_iter();
+                // This entry includes exactly the changes that the stream has returned. With index zero, no
+                // later change is dropped.
+                Phase::Showing(Showing { at: Index::ZERO, shown: None, entries, more_behind: None })
+            }
+            (None, Some(registration)) => match registration.page(None) {
+                Ok(page) => Phase::Reading { page, shown: None },
+                // Such a map has no watch of a range either.
+                Err(_) => Phase::Changes,
+            },
+            (None, None) => Phase::Changes,
+        };
+        self
+    }
+
+    /// Makes the stream watch again after its client has recovered, or after it has lagged. It then returns
+    /// [`StreamItem::Gap`](atomix_resource::StreamItem::Gap).
+    ///
+    /// After [`current_first`](MapStream::current_first), the current entries follow each gap. So a program
+    /// forgets its entries at a gap.
+    ///
+    #[doc = example!(r#"
+# use atomix_collections::MapChange;
+# use atomix_resource::StreamItem;
+let mut changes = map.with_queue(1).watch().await?.resubscribing();
+map.put("a", &1).await?;
+map.put("b", &2).await?; // the queue is full
+assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key, .. }) if key == "a"));
+assert_eq!(changes.next().await?, StreamItem::Gap);
+map.put("c", &3).await?;
+assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key, .. }) if key == "c"));
+"#)]
+    pub fn resubscribing(self) -> Resubscribing<MapChange<K, V>, WatchEnd>
+    where
+        K: 'static,
+        V: 'static,
+    {
+        let subscriber = self.subscriber.clone();
+        let is_current_first = self.is_current_first;
+        let subscribe = move |present| {
+            let registered = subscriber.register(present);
+            let subscriber = subscriber.clone();
+            async move {
+                let registered =
+                    registered.await?.map_err(|refusal| ResourceError::with_effect_of(&refusal))?;
+                let stream = MapStream::new(subscriber, registered);
+                Ok(if is_current_first { stream.current_first() } else { stream })
+            }
+        };
+        match self.subscriber.opened.clone() {
+            Opened::Table(table) => Resubscribing::new(&table, self, interruption, move |present| {
+                subscribe(Opened::Table(present))
+            }),
+            Opened::Earlier(map) => Resubscribing::new(&map, self, interruption, move |present| {
+                subscribe(Opened::Earlier(present))
+            }),
+        }
+    }
+
+    /// Waits for the next change. If the future is dropped, no change is lost.
+    ///
+    /// # Errors
+    /// [`WatchEnd`] once the stream has ended, on this call and every later one. After
+    /// [`WatchEnd::Unreadable`], the stream continues.
+    pub async fn next(&mut self) -> Result<MapChange<K, V>, WatchEnd> {
+        poll_fn(|cx| self.poll(cx)).await
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<MapChange<K, V>, WatchEnd>> {
+        if let Some((end, _)) = &self.end {
+            return Poll::Ready(Err(end.clone()));
+        }
+        let change = ready!(self.poll_change(cx));
+        if let Err(end) = &change
+            && !matches!(end, WatchEnd::Unreadable(_))
+        {
+            self.end = Some((end.clone(), false));
+            // Dropping the registration ends the watch. If the servers have already removed it, no command is
+            // sent.
+            if let Some(mut registration) = self.registration.take()
+                && matches!(end, WatchEnd::SessionEnded | WatchEnd::Deleted)
+            {
+                registration.watch = None;
+            }
+        }
+        Poll::Ready(change)
+    }
+
+    fn poll_change(&mut self, cx: &mut Context<'_>) -> Poll<Result<MapChange<K, V>, WatchEnd>> {
+        loop {
+            match &mut self.phase {
+                Phase::Changes => {
+                    let (index, event) = match self.peeked.take() {
+                        Some(peeked) => peeked,
+                        None => ready!(self.poll_event(cx))?,
+                    };
+                    if self.follow(&event) {
+                        return Poll::Ready(typed(self.encoding, index, event));
+                    }
+                }
+                Phase::Reading { page, shown } => {
+                    let (at, page) = ready!(Pin::new(page).poll(cx)).map_err(WatchEnd::from)?;
+                    let more_behind = page.entries.last().filter(|_| page.more).map(|(key, _)| key.clone());
+                    let shown = shown.take();
+                    let entries = page.entries.into_iter();
+                    self.phase = Phase::Showing(Showing { at, shown, entries, more_behind });
+                }
+                Phase::Showing(_) => {
+                    if let Some(change) = self.show()? {
+                        return Poll::Ready(Ok(change));
+                    }
+                }
+            }
+        }
+    }
+
+    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Result<(Index, MapEvent), WatchEnd>> {
+        let received = ready!(self.events.poll_next(cx));
+        Poll::Ready(received.map_err(end_of).and_then(|(index, event)| Ok((index, event?))))
+    }
+
+    /// Returns the next item of the current page: an entry, or a change that belongs before it. Returns
+    /// `None` if the page is complete.
+    fn show(&mut self) -> Result<Option<MapChange<K, V>>, WatchEnd> {
+        let Phase::Showing(showing) = &mut self.phase else { return Ok(None) };
+        loop {
+            if self.peeked.is_none() {
+                self.peeked = match self.events.try_next().map_err(end_of)? {
+                    Some((index, event)) => Some((index, event?)),
+                    None => None,
+                };
+            }
+            match self.peeked.take_if(|(index, _)| *index <= showing.at) {
+                Some((index, event)) if showing.concerns(&event) => {
+                    return typed(self.encoding, index, event).map(Some);
+                }
+                Some(_) => {}
+                None => break,
+            }
+        }
+        if let Some((key, entry)) = showing.entries.next() {
+            let (key, entry) = read(self.encoding, &key, &entry)?;
+            return Ok(Some(MapChange::Current { key, entry }));
+        }
+        let rest = showing.more_behind.take().zip(self.registration.as_ref());
+        self.phase = match rest {
+            Some((last, registration)) => {
+                Phase::Reading { page: registration.page(Some(&last))?, shown: Some(last) }
+            }
+            None => Phase::Changes,
+        };
+        Ok(None)
+    }
+
+    /// Updates the entry of the watched key, and returns whether the event is a change for this stream. If
+    /// another stream watches all keys, the instance also gets a clearing while this key is absent.
+    fn follow(&mut self, event: &MapEvent) -> bool {
+        if self.key.is_none() {
+            return true;
+        }
+        match event {
+            MapEvent::Added { entry: new, .. } | MapEvent::Updated { new, .. } => {
+                self.holds = Some(new.clone());
+                true
+            }
+            MapEvent::Removed { .. } | MapEvent::Cleared => self.holds.take().is_some(),
+            MapEvent::Deleted => true,
+        }
+    }
+}
+
+fn interruption(end: &WatchEnd) -> Interruption {
+    match end {
+        WatchEnd::Unreadable(_) => Interruption::OneValue,
+        WatchEnd::Lagged | WatchEnd::SessionEnded => Interruption::Gap,
+        // The next attempt to subscribe finds out whether the reason lasts.
+        WatchEnd::Unread(ResourceError::NotDone(_) | ResourceError::Unknown(_)) => Interruption::Gap,
+        WatchEnd::Deleted | WatchEnd::Undecodable | WatchEnd::Unread(_) => Interruption::End,
+    }
+}
+
+fn end_of(end: StreamEnd) -> WatchEnd {
+    match end {
+        StreamEnd::Lagged => WatchEnd::Lagged,
+        _ => WatchEnd::SessionEnded,
+    }
+}
+
+fn typed<K, V>(encoding: Encoding, index: Index, event: MapEvent) -> Result<MapChange<K, V>, WatchEnd>
+where
+    K: DeserializeOwned,
+    V: DeserializeOwned,
+{
+    let version = Version::from(index);
+    Ok(match event {
+        MapEvent::Added { key, entry } => {
+            let (key, entry) = read(encoding, &key, &entry)?;
+            MapChange::Added { key, entry }
+        }
+        MapEvent::Updated { key: bytes, old, new } => {
+            let (key, new) = read(encoding, &bytes, &new)?;
+            match read::<K, V>(encoding, &bytes, &old) {
+                Ok((_, old)) => MapChange::Updated { key, old, new },
+                // The program can't read the old value, so the key counts as absent before.
+                Err(WatchEnd::Unreadable(_)) => MapChange::Added { key, entry: new },
+                Err(end) => return Err(end),
+            }
+        }
+        MapEvent::Removed { key, old } => {
+            let (key, old) = read(encoding, &key, &old)?;
+            MapChange::Removed { key, old, version }
+        }
+        MapEvent::Cleared => MapChange::Cleared { version },
+        MapEvent::Deleted => return Err(WatchEnd::Deleted),
+    })
+}
+
+/// Decodes an entry.
+fn read<K, V>(encoding: Encoding, key: &Bytes, entry: &Entry) -> Result<(K, Versioned<V>), WatchEnd>
+where
+    K: DeserializeOwned,
+    V: DeserializeOwned,
+{
+    let (key, value) = read_pair(encoding, key, entry)?;
+    Ok((key, Versioned { value, version: entry.version.into() }))
+}
+
+impl<K: DeserializeOwned, V: DeserializeOwned> Stream for MapStream<K, V> {
+    type Item = Result<MapChange<K, V>, WatchEnd>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if matches!(self.end, Some((_, true))) {
+            return Poll::Ready(None);
+        }
+        let change = ready!(self.poll(cx));
+        if let Some((_, returned)) = &mut self.end {
+            *returned = true;
+        }
+        Poll::Ready(Some(change))
+    }
+}
+
+impl<K, V> fmt::Debug for MapStream<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MapStream")
+            .field("map", &self.subscriber.opened)
+            .field("events", &self.events)
+            .field("end", &self.end)
+            .finish_non_exhaustive()
+    }
+}

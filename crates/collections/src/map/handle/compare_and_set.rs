@@ -1,0 +1,185 @@
+//! Writes that depend on the value before. The client reads, decides, and writes if the entry has not changed
+//! meanwhile.
+
+use std::borrow::Borrow;
+use std::convert::Infallible;
+
+use atomix_resource::Effect;
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{DistributedMap, example};
+use crate::legacy::map::op::Entry;
+use crate::map::error::{MapError, read_entry};
+use crate::map::table::When;
+
+/// What becomes of an entry.
+enum Next<T> {
+    /// The key is written, with this value, or removed.
+    Write(Option<Bytes>, T),
+    /// Nothing is written.
+    Keep(T),
+}
+
+/// Writes that depend on the value before. Each takes a read and a write, and both again if another client
+/// has written in between. They are not done before they are awaited.
+///
+/// Such writes of one key take turns in their order of arrival, so each needs about two attempts at most,
+/// however many clients there are. A caller that takes more than half a second is overtaken, and gets a
+/// longer turn next time. Other writes, such as `put`, never wait. While a server has an earlier version, a
+/// client pauses after a failed attempt instead.
+impl<K, V> DistributedMap<K, V>
+where
+    K: Serialize + DeserializeOwned,
+    V: Serialize + DeserializeOwned,
+{
+    /// Changes the value of a key: `change` gets the present value, and returns the new one. `None` stands
+    /// for no value. Returns the new value.
+    ///
+    /// If another client writes in between, `change` is called again. The write sets the deadline as `put`
+    /// does: see [`DistributedMap::keeping_ttl`].
+    ///
+    #[doc = example!(r#"
+let add = |count: Option<u64>| Some(count.unwrap_or(0) + 1);
+assert_eq!(map.update("visits", add).await?, Some(1));
+assert_eq!(map.update("visits", add).await?, Some(2));
+assert_eq!(map.update("visits", |_| None).await?, None);
+"#)]
+    ///
+    /// # Errors
+    /// [`MapError::Unreadable`] if the present value does not decode: nothing changed. Otherwise as
+    /// [`DistributedMap::put`].
+    pub async fn update<Q>(
+        &self,
+        key: &Q,
+        mut change: impl FnMut(Option<V>) -> Option<V>,
+    ) -> Result<Option<V>, MapError>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let Ok(new) = self.try_update(key, |value| Ok::<_, Infallible>(change(value))).await?;
+        Ok(new)
+    }
+
+    /// As [`DistributedMap::update`], but `change` can refuse. Then nothing is written, and the inner result
+    /// is its error.
+    ///
+    #[doc = example!(r#"
+let take = |stock: Option<u64>| stock.unwrap_or(0).checked_sub(1).map(Some).ok_or("sold out");
+map.put("apples", &1).await?;
+assert_eq!(map.try_update("apples", take).await?, Ok(Some(0)));
+assert_eq!(map.try_update("apples", take).await?, Err("sold out"));
+"#)]
+    ///
+    /// # Errors
+    /// As [`DistributedMap::update`].
+    pub async fn try_update<Q, E>(
+        &self,
+        key: &Q,
+        mut change: impl FnMut(Option<V>) -> Result<Option<V>, E>,
+    ) -> Result<Result<Option<V>, E>, MapError>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.exchange(key, |key, held| {
+            let encoding = self.opened.encoding();
+            let is_absent = held.is_none();
+            let before = held.map(|held| read_entry(encoding, key, held)).transpose()?;
+            let new = match change(before) {
+                Ok(new) => new,
+                Err(refusal) => return Ok(Next::Keep(Err(refusal))),
+            };
+            let value = new.as_ref().map(|new| encoding.value::<V, V>(new)).transpose()?;
+            Ok(if value.is_none() && is_absent { Next::Keep(Ok(new)) } else { Next::Write(value, Ok(new)) })
+        })
+        .await
+    }
+
+    /// Sets a key if it has a certain value. Returns whether it had.
+    ///
+    /// Values are equal if their encodings are. If the program has changed its types, the present value is
+    /// first read as the type of today.
+    ///
+    #[doc = example!(r#"
+map.put("a", &1).await?;
+assert!(map.replace_value("a", &1, &2).await?);
+assert!(!map.replace_value("a", &1, &3).await?);
+"#)]
+    ///
+    /// # Errors
+    /// As [`DistributedMap::update`].
+    pub async fn replace_value<Q>(&self, key: &Q, old: &V, new: &V) -> Result<bool, MapError>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let new = self.opened.encoding().value::<V, V>(new)?;
+        let old = self.opened.encoding().value::<V, V>(old)?;
+        self.exchange_equal(key, old, Some(new)).await
+    }
+
+    /// Removes a key if it has a certain value. Returns whether it had: see
+    /// [`DistributedMap::replace_value`].
+    ///
+    #[doc = example!(r#"
+map.put("a", &1).await?;
+assert!(!map.remove_value("a", &2).await?);
+assert!(map.remove_value("a", &1).await?);
+"#)]
+    ///
+    /// # Errors
+    /// As [`DistributedMap::update`].
+    pub async fn remove_value<Q>(&self, key: &Q, old: &V) -> Result<bool, MapError>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let old = self.opened.encoding().value::<V, V>(old)?;
+        self.exchange_equal(key, old, None).await
+    }
+
+    async fn exchange_equal<Q>(&self, key: &Q, old: Bytes, new: Option<Bytes>) -> Result<bool, MapError>
+    where
+        Q: Serialize + ?Sized,
+    {
+        let encoding = self.opened.encoding();
+        self.exchange(key, |key, held| {
+            let is_equal = match held {
+                None => false,
+                Some(held) if held.value == old => true,
+                Some(held) => encoding.value::<V, V>(&read_entry(encoding, key, held)?)? == old,
+            };
+            Ok(if is_equal { Next::Write(new.clone(), true) } else { Next::Keep(false) })
+        })
+        .await
+    }
+
+    async fn exchange<Q, T>(
+        &self,
+        key: &Q,
+        mut decide: impl FnMut(&[u8], Option<&Entry>) -> Result<Next<T>, MapError>,
+    ) -> Result<T, MapError>
+    where
+        Q: Serialize + ?Sized,
+    {
+        let key = self.opened.encoding().new_key::<K, Q>(key)?;
+        let mut update = self.opened.begin_update(&self.updates, &key).await;
+        loop {
+            let held = self.opened.get_to_update(&mut update, key.clone()).await?;
+            let next = decide(&key, held.as_ref()).map_err(|error| error.of_call_that_is(Effect::NotDone))?;
+            let (value, result) = match next {
+                Next::Write(value, result) => (value, result),
+                Next::Keep(result) => return Ok(result),
+            };
+            let when = held.map_or(When::Absent, |held| When::Version(held.version));
+            let write = self.submit(key.clone(), value, when);
+            update.end_turn();
+            if write.reply.await?.1.done {
+                return Ok(result);
+            }
+        }
+    }
+}

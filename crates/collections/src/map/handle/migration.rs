@@ -1,0 +1,185 @@
+//! Moving the entries of a map to another one, while clients write.
+
+use std::collections::VecDeque;
+use std::fmt;
+
+use atomix_resource::{Effect, OrdMap};
+use bytes::Bytes;
+use imbl::ordmap::DiffItem;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::backend::{Opened, Submitted};
+use super::read::{read_key, read_pair};
+use super::view::MapView;
+use super::{DistributedMap, example};
+use crate::legacy::map::op::Entry;
+use crate::map::error::MapError;
+use crate::map::table::When;
+
+/// Most writes under way.
+const OUTSTANDING: usize = 256;
+
+impl<K, V> DistributedMap<K, V>
+where
+    K: Serialize + DeserializeOwned,
+    V: Serialize + DeserializeOwned,
+{
+    /// Copies the entries of another map into this one. With the returned value, this map follows the other
+    /// one until all clients write here.
+    ///
+    /// So a program moves a map that the first release has created, or that has other types:
+    ///
+    /// 1. While clients write to `old`, call `copy_from`, and then [`Copying::catch_up`] until it returns
+    ///    little.
+    /// 2. Stop the writes to `old`, for example with a [read-write lock](https://docs.rs/atomix-coordination)
+    /// that each writer holds as a reader.
+    /// 3. Call [`Copying::finish`]. From then on, write here.
+    ///
+    /// Keys that only this map has stay. Entries get the time to live of this handle, not the one that they
+    /// had.
+    ///
+    /// If the program dies meanwhile, `old` is unchanged. To begin again, first
+    /// [`clear`](DistributedMap::clear) this map: it can have keys that clients have since removed from
+    /// `old`.
+    ///
+    #[doc = example!(r#"
+# let old: DistributedMap<String, u64> = DistributedMap::open(&session, "/old").await?;
+old.put("a", &1).await?;
+let mut copying = map.copy_from(&old).await?;
+old.put("b", &2).await?;
+copying.catch_up().await?;
+old.remove("a").await?; // the last write to the old map
+copying.finish().await?;
+assert_eq!(map.entries().await?, [("b".to_owned(), 2)]);
+"#)]
+    ///
+    /// # Errors
+    /// [`MapError::Unreadable`] if an entry does not decode as the types of `old`; otherwise as
+    /// [`DistributedMap::put`]. If part of the entries may have been copied, the effect of the error is
+    /// *unknown*.
+    pub fn copy_from(
+        &self,
+        old: &DistributedMap<K, V>,
+    ) -> impl Future<Output = Result<Copying<K, V>, MapError>> + Send + use<K, V> {
+        let view = old.view();
+        let old = old.opened.clone();
+        let new = self.clone();
+        async move {
+            let mut copying = Copying { old, view: view.await?, new, copied: vec![OrdMap::new()] };
+            copying.catch_up().await?;
+            Ok(copying)
+        }
+    }
+}
+
+/// A map that is being copied. [`DistributedMap::copy_from`] returns it.
+#[must_use = "later changes of the old map are copied only by `catch_up` and `finish`"]
+pub struct Copying<K, V> {
+    old: Opened,
+    view: MapView<K, V>,
+    new: DistributedMap<K, V>,
+    /// What the old map held at the last complete copy, and at each incomplete one since. A key of the new
+    /// map can be as in any of them.
+    copied: Vec<OrdMap<Bytes, Entry>>,
+}
+
+impl<K, V> Copying<K, V>
+where
+    K: Serialize + DeserializeOwned,
+    V: Serialize + DeserializeOwned,
+{
+    /// Copies all changes of the old map that completed before this call. Returns their number.
+    ///
+    /// # Errors
+    /// As [`DistributedMap::copy_from`]. Calling it again copies what is missing.
+    pub async fn catch_up(&mut self) -> Result<usize, MapError> {
+        self.view.refresh().await?;
+        let held = self.view.held();
+        let mut writes = Writes::default();
+        let mut number = 0;
+        if !self.copied.last().is_some_and(|last| last.ptr_eq(&held)) {
+            self.copied.push(held.clone());
+        }
+        for change in self.copied.iter().flat_map(|copied| copied.diff(&held)).collect::<Vec<_>>() {
+            match self.submit(change) {
+                Ok(write) => writes.outstanding.push_back(write),
+                Err(error) => writes.failure = Some(error.of_call_that_is(Effect::NotDone)),
+            }
+            number += 1;
+            writes.wait_until(OUTSTANDING - 1).await;
+            if writes.failure.is_some() {
+                break;
+            }
+        }
+        writes.finish().await?;
+        self.copied = vec![held];
+        Ok(number)
+    }
+
+    /// Submits the write that copies one change.
+    fn submit(&self, change: DiffItem<'_, '_, Bytes, Entry>) -> Result<Submitted, MapError> {
+        match change {
+            DiffItem::Add(key, entry) | DiffItem::Update { new: (key, entry), .. } => {
+                let (key, value): (K, V) = read_pair(self.old.encoding(), key, entry)?;
+                Ok(self.new.set(&key, &value, When::Always)?)
+            }
+            DiffItem::Remove(key, entry) => {
+                let key: K = read_key(self.old.encoding(), key, entry)?;
+                Ok(self.new.unset(&key, When::Always)?)
+            }
+        }
+    }
+
+    /// Copies the last changes. All writes to the old map must have ended before. The old map stays as it is,
+    /// until the program deletes it.
+    ///
+    /// # Errors
+    /// As [`DistributedMap::copy_from`]. Then the program clears the new map, and begins again.
+    pub async fn finish(mut self) -> Result<(), MapError> {
+        self.catch_up().await.map(drop)
+    }
+}
+
+/// The writes of one [`Copying::catch_up`].
+#[derive(Default)]
+struct Writes {
+    outstanding: VecDeque<Submitted>,
+    /// Number of writes that have taken effect, or may have.
+    effective: usize,
+    /// The first error.
+    failure: Option<MapError>,
+}
+
+impl Writes {
+    /// Waits until at most this many writes are outstanding.
+    async fn wait_until(&mut self, most: usize) {
+        while self.outstanding.len() > most
+            && let Some(write) = self.outstanding.pop_front()
+        {
+            let error = write.reply.await.err();
+            self.effective += usize::from(!error.as_ref().is_some_and(MapError::is_not_done));
+            self.failure = self.failure.take().or(error);
+        }
+    }
+
+    /// Waits for all writes. After a refusal too, because the writes behind the refused one decide the effect
+    /// of the whole call.
+    async fn finish(mut self) -> Result<(), MapError> {
+        self.wait_until(0).await;
+        match self.failure {
+            None => Ok(()),
+            Some(error) if self.effective == 0 || error.is_unknown() => Err(error),
+            Some(error) => Err(error.after_steps(&format!("up to {} changes were copied", self.effective))),
+        }
+    }
+}
+
+impl<K, V> fmt::Debug for Copying<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Copying")
+            .field("from", &self.old.path())
+            .field("to", &self.new)
+            .finish_non_exhaustive()
+    }
+}

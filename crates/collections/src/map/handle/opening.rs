@@ -1,0 +1,34 @@
+//! Opens a map of the present kind, or one of the first release.
+
+use std::sync::Arc;
+
+use atomix_resource::{Handle, Replaced, ResourceError, ResourceHandle, Session, Sharing};
+
+use super::DistributedMap;
+use super::backend::Opened;
+use crate::legacy::map::MapState;
+
+/// [`from_handle`](ResourceHandle::from_handle) wraps a map of the first release.
+/// [`open_at`](ResourceHandle::open_at) opens a map of either kind.
+impl<K, V> ResourceHandle for DistributedMap<K, V> {
+    type State = MapState;
+
+    fn from_handle(handle: Handle<MapState>) -> Self {
+        Opened::Earlier(handle).into()
+    }
+
+    fn open_at(
+        session: &Arc<dyn Session>,
+        path: &str,
+        (): &(),
+        sharing: Sharing,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<K, V> {
+        let opening = Replaced::open(session, path, sharing);
+        async move {
+            Ok(match opening.await? {
+                Replaced::Current(table) => Opened::Table(table).into(),
+                Replaced::Earlier(map) => Opened::Earlier(map).into(),
+            })
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Ranges of keys, and the entries of a range.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::ops::{
+    Bound, Range as HalfOpen, RangeBounds, RangeFrom, RangeFull, RangeInclusive, RangeTo, RangeToInclusive,
+};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::vec;
+
+use atomix_resource::{Call, Consistency, Joinable, ResourceError};
+use bytes::Bytes;
+use futures_core::Stream;
+use serde::Serialize;
+
+use super::backend::Opened;
+use super::encoding::{Encoding, selecting_key};
+use crate::legacy::map::op::{Entry, Page};
+use crate::map::error::MapError;
+use crate::map::table::Span;
+use crate::map::table::op::Range;
+
+/// A range of keys: `a..b`, `a..=b`, `a..`, `..b`, `..=b`, `..`, two [`Bound`]s, or a [`Prefix`].
+///
+/// Keys are in the order of their [encoding](atomix_resource::encoding): numbers, text and lists of them as
+/// in Rust.
+pub trait KeyRange {
+    /// Returns the range of encoded keys.
+    ///
+    /// # Errors
+    /// If a bound can't be encoded.
+    #[doc(hidden)]
+    fn span(&self) -> Result<Span, ResourceError>;
+}
+
+/// The keys that begin with a text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Prefix<'a>(pub &'a str);
+
+impl KeyRange for Prefix<'_> {
+    fn span(&self) -> Result<Span, ResourceError> {
+        let prefix = selecting_key(self.0)?;
+        // Without its end mark, text is what all longer texts begin with.
+        Ok(Span::starting_with(prefix.slice(..prefix.len() - 1)))
+    }
+}
+
+impl KeyRange for RangeFull {
+    fn span(&self) -> Result<Span, ResourceError> {
+        Ok(Span::default())
+    }
+}
+
+macro_rules! ranges {
+    ($($range:ty),*) => {$(
+        impl<Q: Serialize> KeyRange for $range {
+            fn span(&self) -> Result<Span, ResourceError> {
+                Ok(Span::between(bound::<Q>(self.start_bound())?, bound::<Q>(self.end_bound())?))
+            }
+        }
+    )*};
+}
+
+ranges! {
+    HalfOpen<Q>, RangeInclusive<Q>, RangeFrom<Q>, RangeTo<Q>, RangeToInclusive<Q>, (Bound<Q>, Bound<Q>)
+}
+
+fn bound<Q: Serialize>(bound: Bound<&Q>) -> Result<Bound<Bytes>, ResourceError> {
+    Ok(match bound {
+        Bound::Included(key) => Bound::Included(selecting_key(key)?),
+        Bound::Excluded(key) => Bound::Excluded(selecting_key(key)?),
+        Bound::Unbounded => Bound::Unbounded,
+    })
+}
+
+/// Decodes an entry.
+pub(crate) type Read<T> = fn(Encoding, &Bytes, &Entry) -> Result<T, MapError>;
+
+/// The entries of a range, read in pages of about 256 KiB.
+///
+/// This is also a [`Stream`]. Each page is read with the handle's consistency, when the entries before it
+/// have been taken. So this is not a snapshot of one moment. An entry that does not change meanwhile is
+/// returned exactly once.
+#[must_use = "nothing is read before the first entry is awaited"]
+pub struct Entries<T> {
+    opened: Opened,
+    consistency: Consistency,
+    /// What is left to read.
+    range: Result<Range, ResourceError>,
+    reading: Option<Call<Page>>,
+    page: vec::IntoIter<(Bytes, Entry)>,
+    /// Last key that was read.
+    last: Option<Bytes>,
+    is_over: bool,
+    read: Read<T>,
+}
+
+impl<T> Entries<T> {
+    pub(super) fn new(
+        opened: Opened,
+        consistency: Consistency,
+        span: Result<Span, ResourceError>,
+        read: Read<T>,
+    ) -> Self {
+        let range = span.map(|span| Range { span, is_backwards: false, limit: u64::MAX });
+        let page = Vec::new().into_iter();
+        Entries { opened, consistency, range, reading: None, page, last: None, is_over: false, read }
+    }
+
+    /// Returns the last entry first.
+    pub fn backwards(mut self) -> Self {
+        if let Ok(range) = &mut self.range {
+            range.is_backwards = true;
+        }
+        self
+    }
+
+    /// Returns at most this many entries. No more are read.
+    pub fn limit(mut self, entries: u64) -> Self {
+        if let Ok(range) = &mut self.range {
+            range.limit = entries;
+        }
+        self
+    }
+
+    /// Waits for the next entry. Returns `None` behind the last one. If the future is dropped, no entry is
+    /// lost.
+    ///
+    /// # Errors
+    /// [`MapError::Unreadable`] for an entry that does not decode. Others follow. After *not done* or
+    /// [`MapError::EarlierMap`], none follow.
+    #[expect(
+        clippy::should_implement_trait,
+        reason = "it returns a future, as the `next` of other streams does"
+    )]
+    pub fn next(&mut self) -> Joinable<impl Future<Output = Option<Result<T, MapError>>> + Send> {
+        Joinable::new(poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)))
+    }
+
+    /// Returns all entries. The first page is read now.
+    ///
+    /// # Errors
+    /// The first error of [`Entries::next`].
+    pub fn all(mut self) -> impl Future<Output = Result<Vec<T>, MapError>> + Send + use<T> {
+        // After an error, `poll` asks again and reports it.
+        self.reading = self.ask().ok().or(self.reading);
+        async move {
+            let mut all = Vec::new();
+            while let Some(entry) = poll_fn(|cx| self.poll(cx)).await {
+                all.push(entry?);
+            }
+            all.iter().map(|(key, entry)| (self.read)(self.opened.encoding(), key, entry)).collect()
+        }
+    }
+
+    /// Asks for the next page.
+    fn ask(&self) -> Result<Call<Page>, MapError> {
+        self.opened.page(self.range.as_ref().map_err(Clone::clone)?, self.last.as_ref(), self.consistency)
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<(Bytes, Entry), MapError>>> {
+        loop {
+            if let Some(entry) = self.page.next() {
+                return Poll::Ready(Some(Ok(entry)));
+            }
+            if self.is_over || self.range.as_ref().is_ok_and(|range| range.limit == 0) {
+                return Poll::Ready(None);
+            }
+            let page = ready!(self.poll_page(cx));
+            self.is_over = !page.as_ref().is_ok_and(|page| page.more);
+            let mut entries = page?.entries;
+            self.last = entries.last().map(|(key, _)| key.clone());
+            if let Ok(range) = &mut self.range {
+                // Maps of the first release know no limit.
+                entries.truncate(usize::try_from(range.limit).unwrap_or(usize::MAX));
+                range.limit -= entries.len() as u64;
+            }
+            self.page = entries.into_iter();
+        }
+    }
+
+    /// Polls for the next page. Asks for it first, if that has not happened yet.
+    fn poll_page(&mut self, cx: &mut Context<'_>) -> Poll<Result<Page, MapError>> {
+        let reading = match &mut self.reading {
+            Some(reading) => reading,
+            None => self.reading.insert(self.ask()?),
+        };
+        let page = ready!(Pin::new(reading).poll(cx));
+        self.reading = None;
+        Poll::Ready(Ok(page?.1))
+    }
+}
+
+impl<T> Stream for Entries<T> {
+    type Item = Result<T, MapError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let next = ready!(self.poll(cx));
+        let read = |(key, entry)| (self.read)(self.opened.encoding(), &key, &entry);
+        Poll::Ready(next.map(|next| next.and_then(read)))
+    }
+}
+
+impl<T> fmt::Debug for Entries<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Entries").field("range", &self.range).finish_non_exhaustive()
+    }
+}

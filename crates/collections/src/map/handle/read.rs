@@ -1,0 +1,234 @@
+//! The methods that read a map.
+
+use std::borrow::Borrow;
+use std::pin::Pin;
+
+use atomix_resource::ResourceError;
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::encoding::Encoding;
+use super::range::{Entries, KeyRange, Prefix, Read};
+use super::{DistributedMap, Versioned, example};
+use crate::legacy::map::op::Entry;
+use crate::map::error::{MapError, read_entry, unreadable};
+use crate::map::table::Span;
+
+/// Reads, with the consistency of the handle.
+impl<K, V> DistributedMap<K, V>
+where
+    K: Serialize + DeserializeOwned,
+    V: Serialize + DeserializeOwned,
+{
+    /// Returns the value of a key.
+    ///
+    #[doc = example!(r#"
+assert_eq!(map.get("a").await?, None);
+map.put("a", &1).await?;
+assert_eq!(map.get("a").await?, Some(1));
+"#)]
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn get<Q>(&self, key: &Q) -> impl Future<Output = Result<Option<V>, MapError>> + Send + use<K, V, Q>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let get = self.entry(key);
+        async move { Ok(get?.await?.map(|found| found.value)) }
+    }
+
+    /// Returns the value of a key, or `default` if the key is absent.
+    ///
+    #[doc = example!(r#"
+assert_eq!(map.get_or_default("a", 7).await?, 7);
+map.put("a", &1).await?;
+assert_eq!(map.get_or_default("a", 7).await?, 1);
+"#)]
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn get_or_default<Q>(
+        &self,
+        key: &Q,
+        default: V,
+    ) -> impl Future<Output = Result<V, MapError>> + use<K, V, Q>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let get = self.entry(key);
+        async move { Ok(get?.await?.map_or(default, |found| found.value)) }
+    }
+
+    /// Returns the value of a key with its version, for [`DistributedMap::replace_if`] and
+    /// [`DistributedMap::remove_if`].
+    ///
+    #[doc = example!(r#"
+map.put("a", &1).await?;
+let first = map.get_versioned("a").await?.unwrap();
+map.put("a", &1).await?;
+let second = map.get_versioned("a").await?.unwrap();
+assert_eq!(first.value, second.value);
+assert!(first.version < second.version);
+"#)]
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn get_versioned<Q>(
+        &self,
+        key: &Q,
+    ) -> impl Future<Output = Result<Option<Versioned<V>>, MapError>> + Send + use<K, V, Q>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let get = self.entry(key);
+        async move { get?.await }
+    }
+
+    /// Returns whether a key is present.
+    ///
+    #[doc = example!(r#"
+assert!(!map.contains_key("a").await?);
+map.put("a", &1).await?;
+assert!(map.contains_key("a").await?);
+"#)]
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn contains_key<Q>(
+        &self,
+        key: &Q,
+    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V, Q>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.contains(self.opened.encoding().key(key))
+    }
+
+    /// Returns the number of keys.
+    ///
+    #[doc = example!(r#"
+assert_eq!(map.len().await?, 0);
+map.put("a", &1).await?;
+assert_eq!(map.len().await?, 1);
+"#)]
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn len(&self) -> impl Future<Output = Result<u64, MapError>> + Send + use<K, V> {
+        let len = self.opened.len(self.consistency);
+        async move { Ok(len.await?.1) }
+    }
+
+    /// Returns whether the map is empty.
+    ///
+    #[doc = example!(r#"
+assert!(map.is_empty().await?);
+"#)]
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn is_empty(&self) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V> {
+        let len = self.len();
+        async move { Ok(len.await? == 0) }
+    }
+
+    /// Returns all entries, in the order of their encoded keys.
+    ///
+    /// The entries are read in pages of about 256 KiB, each with the handle's consistency. So the result is
+    /// not a snapshot of one moment. An entry that does not change meanwhile is returned exactly once. An
+    /// entry that is written or removed meanwhile is returned in one of its states, or not at all. The whole
+    /// result is in memory at once.
+    ///
+    #[doc = example!(r#"
+map.put("b", &2).await?;
+map.put("a", &1).await?;
+assert_eq!(map.entries().await?, [("a".to_owned(), 1), ("b".to_owned(), 2)]);
+"#)]
+    ///
+    /// # Errors
+    /// [`MapError::Unreadable`] names the first entry that does not decode. No entry is returned then; the
+    /// stream of [`DistributedMap::watch`] with [`current_first`](crate::map::MapStream::current_first) returns
+    /// the others. *not done*.
+    pub fn entries(&self) -> impl Future<Output = Result<Vec<(K, V)>, MapError>> + Send + use<K, V> {
+        self.of_span(Ok(Span::default()), read_pair).all()
+    }
+
+    /// Returns the entries of a range, in the order of their keys. They are read in pages, as those of
+    /// [`DistributedMap::entries`].
+    ///
+    #[doc = example!(r#"
+for (name, age) in [("ada", 36), ("alan", 41), ("grace", 85)] {
+    map.put(name, &age).await?;
+}
+assert_eq!(map.range("alan"..).all().await?, [("alan".to_owned(), 41), ("grace".to_owned(), 85)]);
+assert_eq!(map.range(..).backwards().limit(1).all().await?, [("grace".to_owned(), 85)]);
+"#)]
+    pub fn range<R: KeyRange>(&self, keys: R) -> Entries<(K, V)> {
+        self.of_span(keys.span(), read_pair)
+    }
+
+    /// Returns the entries whose keys begin with a text.
+    ///
+    #[doc = example!(r#"
+map.put("eu/paris", &1).await?;
+map.put("us/boston", &2).await?;
+assert_eq!(map.starting_with("eu/").all().await?, [("eu/paris".to_owned(), 1)]);
+"#)]
+    pub fn starting_with(&self, prefix: &str) -> Entries<(K, V)>
+    where
+        K: Borrow<str>,
+    {
+        self.range(Prefix(prefix))
+    }
+
+    /// Returns whether an encoded key is present.
+    pub(crate) fn contains(
+        &self,
+        key: Result<Bytes, ResourceError>,
+    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V> {
+        let contains = key.map(|key| self.opened.contains(key, self.consistency));
+        async move { Ok(contains?.await?.1) }
+    }
+
+    pub(crate) fn of_span<T>(&self, span: Result<Span, ResourceError>, read: Read<T>) -> Entries<T> {
+        Entries::new(self.opened.clone(), self.consistency, span, read)
+    }
+
+    fn entry<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<Reading<V>, ResourceError> {
+        let encoding = self.opened.encoding();
+        let key = encoding.key(key)?;
+        let get = self.opened.get(key.clone(), self.consistency);
+        Ok(Box::pin(async move {
+            let Some(entry) = get.await?.1 else { return Ok(None) };
+            let value = read_entry(encoding, &key, &entry)?;
+            Ok(Some(Versioned { value, version: entry.version.into() }))
+        }))
+    }
+}
+
+/// The future of a read entry.
+type Reading<V> = Pin<Box<dyn Future<Output = Result<Option<Versioned<V>>, MapError>> + Send>>;
+
+/// Decodes an entry of a map.
+pub(super) fn read_pair<K, V>(encoding: Encoding, key: &Bytes, entry: &Entry) -> Result<(K, V), MapError>
+where
+    K: DeserializeOwned,
+    V: DeserializeOwned,
+{
+    Ok((read_key(encoding, key, entry)?, read_entry(encoding, key, entry)?))
+}
+
+/// Decodes the key of an entry.
+pub(crate) fn read_key<K: DeserializeOwned>(
+    encoding: Encoding,
+    key: &Bytes,
+    entry: &Entry,
+) -> Result<K, MapError> {
+    encoding.read_key(key).map_err(|reason| unreadable(encoding, key, entry, reason))
+}

@@ -1,0 +1,237 @@
+//! A local copy of a map, which stays exact.
+
+use std::borrow::Borrow;
+use std::fmt;
+use std::marker::PhantomData;
+
+use atomix_resource::stream::StreamEnd;
+use atomix_resource::{OrdMap, ResourceError, View};
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::backend::Opened;
+use super::encoding::Encoding;
+use super::read::read_pair;
+use super::{DistributedMap, example};
+use crate::legacy::map::MapState;
+use crate::legacy::map::op::Entry;
+use crate::map::error::{MapError, read_entry};
+use crate::map::table::Table;
+
+impl<K, V> DistributedMap<K, V>
+where
+    K: Serialize + DeserializeOwned,
+    V: Serialize + DeserializeOwned,
+{
+    /// Copies the map, and keeps the copy up to date while changes arrive. Reads of the copy need no server.
+    ///
+    #[doc = example!(r#"
+let view = map.view().await?;
+map.put("a", &1).await?;
+assert_eq!(view.get("a")?, Some(1)); // this client's own writes are there when they complete
+"#)]
+    ///
+    /// # Errors
+    /// *not done*; *unknown*, after which it is harmless to call this again.
+    pub fn view(&self) -> impl Future<Output = Result<MapView<K, V>, MapError>> + Send + use<K, V> {
+        let opened = self.opened.clone();
+        let encoding = self.opened.encoding();
+        async move {
+            let copy = match opened {
+                Opened::Table(table) => Copy::Table(View::new(table).await?),
+                Opened::Earlier(map) => Copy::Earlier(View::new(map).await?),
+            };
+            Ok(MapView { allows_old: false, copy, encoding, types: PhantomData })
+        }
+    }
+}
+
+/// A local copy of a map. [`DistributedMap::view`] returns it.
+///
+/// Events update it while they arrive, so slow tasks of the program do not delay it. A program that needs
+/// each change uses [`DistributedMap::watch`].
+///
+/// If the whole client was too slow, or has recovered, a background task reads the copy again. Until then the
+/// copy is old, and [`MapView::is_confirmed`] returns false. If the copy can't catch up any more,
+/// [`MapView::end`] returns why, and [`MapView::get`] and [`MapView::entries`] fail.
+///
+/// Clones share the copy. Each clone remembers for itself which changes [`MapView::changed`] has reported, so
+/// give each task its own.
+pub struct MapView<K, V> {
+    /// Whether reads succeed after the view has ended.
+    allows_old: bool,
+    copy: Copy,
+    encoding: Encoding,
+    types: PhantomData<fn() -> (K, V)>,
+}
+
+#[derive(Clone, Debug)]
+enum Copy {
+    Table(View<Table>),
+    Earlier(View<MapState>),
+}
+
+impl<K: DeserializeOwned, V: DeserializeOwned> MapView<K, V> {
+    /// Returns the value of a key.
+    ///
+    /// # Errors
+    /// [`MapError::Unreadable`] if it does not decode. After the [end](MapView::end) of the view, its reason,
+    /// unless the program has closed its client.
+    pub fn get<Q>(&self, key: &Q) -> Result<Option<V>, MapError>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let key = self.encoding.key(key)?;
+        self.readable()?.get(&key).map(|entry| read_entry(self.encoding, &key, entry)).transpose()
+    }
+
+    /// Returns all entries, as they are now.
+    ///
+    /// # Errors
+    /// [`MapError::Unreadable`] names the first entry that does not decode; otherwise as [`MapView::get`].
+    pub fn entries(&self) -> Result<Vec<(K, V)>, MapError> {
+        self.readable()?.iter().map(|(key, entry)| read_pair(self.encoding, key, entry)).collect()
+    }
+}
+
+impl<K, V> MapView<K, V> {
+    /// Returns whether a key is present. A key that can't be encoded is absent.
+    #[must_use]
+    pub fn contains_key<Q>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.encoding.key(key).is_ok_and(|key| self.held().contains_key(&key))
+    }
+
+    /// Returns the number of keys.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.held().len()
+    }
+
+    /// Returns whether the copy is empty.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.held().is_empty()
+    }
+
+    /// Returns whether the copy has all changes that completed before the client was last in contact with the
+    /// cluster, and the client is in contact.
+    #[must_use]
+    pub fn is_confirmed(&self) -> bool {
+        match &self.copy {
+            Copy::Table(view) => view.is_confirmed(),
+            Copy::Earlier(view) => view.is_confirmed(),
+        }
+    }
+
+    /// Returns why the copy can't catch up any more: the map was deleted, the client has ended, or it may not
+    /// read the map.
+    ///
+    #[doc = example!(r#"
+# use atomix_resource::ResourceError;
+map.put("a", &1).await?;
+let view = map.view().await?;
+atomix_resource::management::delete(&session, map.path(), false).await?;
+assert_eq!(view.end(), Some(ResourceError::Deleted));
+assert!(view.get("a").is_err());
+assert_eq!(view.allowing_old().get("a")?, Some(1));
+"#)]
+    #[must_use]
+    pub fn end(&self) -> Option<ResourceError> {
+        match &self.copy {
+            Copy::Table(view) => view.end(),
+            Copy::Earlier(view) => view.end(),
+        }
+    }
+
+    /// Returns a clone whose reads return the last known entries after the [end](MapView::end) of the view.
+    #[must_use]
+    pub fn allowing_old(&self) -> Self {
+        MapView { allows_old: true, ..self.clone() }
+    }
+
+    /// Waits until the copy has all changes that completed before this call.
+    ///
+    /// # Errors
+    /// [`ResourceError::Deleted`]; *not done*.
+    pub async fn refresh(&self) -> Result<(), ResourceError> {
+        match &self.copy {
+            Copy::Table(view) => view.refresh().await,
+            Copy::Earlier(view) => view.refresh().await,
+        }
+    }
+
+    /// Waits for a change that this clone has not seen, and marks all changes so far as seen. As with tokio's
+    /// `watch`, a change between two calls is remembered. If the future is dropped, nothing is marked.
+    ///
+    #[doc = example!(r#"
+let view = map.view().await?;
+map.put("a", &1).await?;
+assert!(view.has_changed());
+view.changed().await?; // returns at once
+assert!(!view.has_changed());
+map.put("a", &2).await?;
+view.mark_unchanged();
+assert!(!view.has_changed());
+"#)]
+    ///
+    /// # Errors
+    /// [`StreamEnd::Ended`] if all changes were seen, and the view has [ended](MapView::end).
+    pub async fn changed(&self) -> Result<(), StreamEnd> {
+        match &self.copy {
+            Copy::Table(view) => view.changed().await,
+            Copy::Earlier(view) => view.changed().await,
+        }
+    }
+
+    /// Returns whether there is a change that this clone has not seen.
+    #[must_use]
+    pub fn has_changed(&self) -> bool {
+        match &self.copy {
+            Copy::Table(view) => view.has_changed(),
+            Copy::Earlier(view) => view.has_changed(),
+        }
+    }
+
+    /// Marks all changes so far as seen by this clone.
+    pub fn mark_unchanged(&self) {
+        match &self.copy {
+            Copy::Table(view) => view.mark_unchanged(),
+            Copy::Earlier(view) => view.mark_unchanged(),
+        }
+    }
+
+    /// The encoded entries, unless the view has ended.
+    fn readable(&self) -> Result<OrdMap<Bytes, Entry>, ResourceError> {
+        match &self.copy {
+            _ if self.allows_old => Ok(self.held()),
+            Copy::Table(view) => view.try_values(),
+            Copy::Earlier(view) => view.try_values(),
+        }
+    }
+
+    /// The encoded entries.
+    pub(super) fn held(&self) -> OrdMap<Bytes, Entry> {
+        match &self.copy {
+            Copy::Table(view) => view.values(),
+            Copy::Earlier(view) => view.values(),
+        }
+    }
+}
+
+impl<K, V> Clone for MapView<K, V> {
+    fn clone(&self) -> Self {
+        MapView { copy: self.copy.clone(), ..*self }
+    }
+}
+
+impl<K, V> fmt::Debug for MapView<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MapView").field("copy", &self.copy).finish_non_exhaustive()
+    }
+}

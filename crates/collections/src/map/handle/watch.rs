@@ -1,0 +1,209 @@
+//! Watching a map: registering streams for its changes.
+
+use std::borrow::Borrow;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use atomix_resource::stream::EventStream;
+use atomix_resource::{Call, Consistency, Renewed, ResourceError, Sequence};
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::backend::Opened;
+use super::changes::MapStream;
+use super::dispatch::{Received, Watching};
+use super::range::KeyRange;
+use super::{DistributedMap, example};
+#[cfg(doc)]
+use crate::legacy::map::op::MapRefusal;
+use crate::legacy::map::op::{Entry, Page};
+use crate::map::error::MapError;
+use crate::map::table::Span;
+use crate::map::table::op::{Range, Scope};
+
+/// Watching for changes.
+impl<K, V> DistributedMap<K, V>
+where
+    K: Serialize + DeserializeOwned,
+    V: Serialize + DeserializeOwned,
+{
+    /// Watches all keys. Once this has returned the stream, every later change arrives.
+    ///
+    /// To end the watch, drop the future or the stream.
+    ///
+    #[doc = example!(r#"
+# use atomix_collections::MapChange;
+let mut changes = map.watch().await?;
+map.put("a", &1).await?;
+map.put("a", &2).await?;
+let MapChange::Added { key, entry } = changes.next().await? else { panic!() };
+assert_eq!((key.as_str(), entry.value), ("a", 1));
+let MapChange::Updated { old, new, .. } = changes.next().await? else { panic!() };
+assert_eq!((old, new.value), (entry, 2));
+"#)]
+    ///
+    /// # Errors
+    /// [`MapRefusal::TooManyWatches`]; *not done*; *unknown*. After an error, nothing is watched.
+    pub fn watch(&self) -> impl Future<Output = Result<MapStream<K, V>, MapError>> + Send + use<K, V> {
+        self.watch_scope(Ok(Scope::All))
+    }
+
+    /// Watches one key. Once this has returned the stream, every later change of the key arrives.
+    ///
+    /// To end the watch, drop the future or the stream.
+    ///
+    #[doc = example!(r#"
+# use atomix_collections::MapChange;
+map.put("a", &1).await?;
+let mut changes = map.watch_key("a").await?.current_first();
+map.put("b", &2).await?;
+map.remove("a").await?;
+assert!(matches!(changes.next().await?, MapChange::Current { entry, .. } if entry.value == 1));
+assert!(matches!(changes.next().await?, MapChange::Removed { old, .. } if old.value == 1));
+"#)]
+    ///
+    /// # Errors
+    /// [`MapRefusal::TooManyWatches`], [`MapRefusal::KeyTooLong`]; *not done*; *unknown*. After an error,
+    /// nothing is watched.
+    pub fn watch_key<Q>(
+        &self,
+        key: &Q,
+    ) -> impl Future<Output = Result<MapStream<K, V>, MapError>> + Send + use<K, V, Q>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.watch_scope(self.opened.encoding().key(key).map(Scope::Key))
+    }
+
+    /// Watches a range of keys. Once this has returned the stream, every later change of them arrives.
+    ///
+    /// To end the watch, drop the future or the stream.
+    ///
+    #[doc = example!(r#"
+# use atomix_collections::MapChange;
+# use atomix_collections::map::Prefix;
+let mut changes = map.watch_range(Prefix("eu/")).await?;
+map.put("us/boston", &1).await?;
+map.put("eu/paris", &2).await?;
+assert!(matches!(changes.next().await?, MapChange::Added { key, .. } if key == "eu/paris"));
+"#)]
+    ///
+    /// # Errors
+    /// [`MapError::EarlierMap`]; otherwise as [`DistributedMap::watch_key`].
+    pub fn watch_range<R: KeyRange>(
+        &self,
+        keys: R,
+    ) -> impl Future<Output = Result<MapStream<K, V>, MapError>> + Send + use<K, V, R> {
+        self.watch_scope(keys.span().map(Scope::Span))
+    }
+
+    pub(crate) fn watch_scope(
+        &self,
+        scope: Result<Scope, ResourceError>,
+    ) -> impl Future<Output = Result<MapStream<K, V>, MapError>> + Send + use<K, V> {
+        let opened = self.opened.clone();
+        let watching = self.watching.clone();
+        let queue = self.queue;
+        let subscriber = scope.map(|scope| Subscriber { opened, watching, queue, scope });
+        let submitted = subscriber.map(|subscriber| (subscriber.register_in_open_session(), subscriber));
+        async move {
+            let (registered, subscriber) = submitted?;
+            Ok(MapStream::new(subscriber, registered.await??))
+        }
+    }
+}
+
+/// All that is needed to register a watch, in this session or a later one.
+#[derive(Clone)]
+pub(super) struct Subscriber {
+    pub(super) opened: Opened,
+    watching: Arc<Renewed<Watching>>,
+    /// Most changes in the queue of the stream.
+    queue: usize,
+    pub(super) scope: Scope,
+}
+
+/// A watch that the servers have registered.
+pub(super) struct Registered {
+    pub(super) registration: Registration,
+    pub(super) events: EventStream<Received>,
+    /// The entry of the watched key at the registration, if the watch is about one key.
+    pub(super) holds: Option<Entry>,
+}
+
+/// The outcome of a registration. The inner error is a refusal, which another session would get too.
+type Outcome = Result<Result<Registered, MapError>, ResourceError>;
+
+impl Subscriber {
+    fn register_in_open_session(&self) -> Pin<Box<dyn Future<Output = Outcome> + Send>> {
+        let this = self.clone();
+        match &self.opened {
+            Opened::Table(table) => {
+                Box::pin(table.in_open_session(move |present| this.register(Opened::Table(present))))
+            }
+            Opened::Earlier(map) => {
+                Box::pin(map.in_open_session(move |present| this.register(Opened::Earlier(present))))
+            }
+        }
+    }
+
+    /// Immediately registers the watch in the session of `present`.
+    pub(super) fn register(&self, present: Opened) -> impl Future<Output = Outcome> + Send + use<> {
+        let (feed, mut events) = EventStream::unstarted(self.queue);
+        let watching = present.watching(&self.watching);
+        // Add the stream before the command is submitted. Otherwise it could miss the first events.
+        let number = watching.add(&self.scope, feed);
+        let mut registration =
+            Registration { opened: present, watch: None, scope: self.scope.clone(), number, watching };
+        let Registration { opened, watch, scope, .. } = &mut registration;
+        let call = opened.watch(scope.clone(), |sequence| *watch = Some(sequence));
+        async move {
+            let reply = match call {
+                Ok(call) => call.await,
+                Err(refusal) => return Ok(Err(refusal)),
+            };
+            if reply.as_ref().map_or_else(ResourceError::is_not_done, |(_, holds)| holds.is_err()) {
+                registration.watch = None;
+            }
+            let (at, holds) = reply?;
+            events.start_after(at);
+            Ok(holds.map(|holds| Registered { registration, events, holds }).map_err(MapError::Refused))
+        }
+    }
+}
+
+/// The registration of a stream. Dropping it ends the watch, on any thread and without a runtime.
+pub(super) struct Registration {
+    opened: Opened,
+    /// Sequence number of the command that registered the watch. `None` if the servers have no watch to
+    /// remove.
+    pub(super) watch: Option<Sequence>,
+    scope: Scope,
+    /// Number of the stream in `watching`.
+    number: u64,
+    watching: Arc<Watching>,
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.watching.remove(&self.scope, self.number);
+        if let Some(watch) = self.watch {
+            self.opened.unwatch(watch);
+        }
+    }
+}
+
+impl Registration {
+    /// Reads a page of entries. A sequential read that is sent after the registration sees at least the state
+    /// at the registration.
+    pub(super) fn page(&self, last: Option<&Bytes>) -> Result<Call<Page>, MapError> {
+        let span = match &self.scope {
+            Scope::Span(span) => span.clone(),
+            Scope::All | Scope::Key(_) => Span::default(),
+        };
+        let range = Range { span, is_backwards: false, limit: u64::MAX };
+        self.opened.page(&range, last, Consistency::Sequential)
+    }
+}

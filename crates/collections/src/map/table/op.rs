@@ -1,0 +1,110 @@
+//! The operations of a table. Wire format: a released operation never changes, and a new one gets the next
+//! number.
+//!
+//! Entries, pages, events and refusals have the form that the first release gave them.
+
+use atomix_resource::turns::{Turn, TurnRequest};
+use atomix_resource::{Index, Sequence, Ttl, operations};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::span::Span;
+use crate::legacy::map::op::{Entry, MapRefusal, Page};
+
+/// Longest key. It is above that of the first release, because keys now hold the types of their parts.
+pub const KEY_BYTES: usize = 256 << 10;
+
+operations! {
+    /// The operations of a table.
+    pub struct TableOperations;
+    commands {
+        /// Sets a key, or removes it if there is no value. The entry is removed once `keep_ms` milliseconds
+        /// have passed.
+        1: Write(key: Bytes, value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Result<Written, MapRefusal>,
+        /// Removes all keys.
+        2: Clear() -> (),
+        /// Removes the first keys of a range, as many as one reply holds, and replies with their entries.
+        3: RemoveRange(span: Span) -> Page,
+        /// Registers the caller for later changes. Replies what the key holds, if the watch is about one.
+        4: Watch(scope: Scope) -> Result<Option<Entry>, MapRefusal>,
+        /// Ends a [`Watch`] made by the same instance.
+        5: Unwatch(watch: Sequence) -> (),
+        /// As [`Write`], but an entry that exists keeps its deadline. `keep_ms` is only for a new entry.
+        14: WriteKeeping(key: Bytes, value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Result<Written, MapRefusal>,
+        /// Replaces the deadline of an entry, or ends it. Replies whether the entry exists.
+        15: Renew(key: Bytes, keep_ms: Option<u64>) -> bool,
+        /// Replies how long an entry will live. It is a command, because a query knows only the time of the
+        /// last log entry.
+        16: TimeLeft(key: Bytes) -> Ttl,
+        /// Asks for a turn to update a key.
+        17: TakeTurn(request: TurnRequest) -> Turn,
+        /// Ends a [`TakeTurn`] made by the same instance.
+        18: EndTurn(turn: Sequence) -> (),
+    }
+    queries {
+        /// Returns what a key holds.
+        6: Get(key: Bytes) -> Option<Entry>,
+        /// Returns whether a key holds something.
+        7: Contains(key: Bytes) -> bool,
+        /// Returns the number of keys.
+        8: Len() -> u64,
+        /// Returns the first entries of a range, or the last ones: as many as one reply holds, and at most
+        /// `limit`.
+        9: Range(span: Span, is_backwards: bool, limit: u64) -> Page,
+        /// Returns what a key holds, and whether a caller has the turn to update it.
+        19: GetToUpdate(key: Bytes) -> (Option<Entry>, bool),
+    }
+    fenced {
+        10: Write,
+        11: Clear,
+        12: RemoveRange,
+        20: WriteKeeping,
+        21: Renew,
+    }
+    close { 13 }
+}
+
+/// A condition on what a key holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum When {
+    /// Anything or nothing.
+    Always,
+    /// Nothing.
+    Absent,
+    /// Something.
+    Present,
+    /// An entry of this version.
+    Version(Index),
+}
+
+/// How a [`Write`] went.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Written {
+    /// Whether the condition held, so that the key was written.
+    pub done: bool,
+    /// What the key held before.
+    pub before: Option<Entry>,
+}
+
+/// The keys that a watch covers.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Scope {
+    /// All keys.
+    All,
+    /// One key.
+    Key(Bytes),
+    /// A range of keys.
+    Span(Span),
+}
+
+impl Scope {
+    /// Returns whether a key is covered.
+    #[must_use]
+    pub fn covers(&self, key: &Bytes) -> bool {
+        match self {
+            Scope::All => true,
+            Scope::Key(watched) => watched == key,
+            Scope::Span(span) => span.contains(key),
+        }
+    }
+}

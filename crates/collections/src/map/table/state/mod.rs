@@ -1,0 +1,332 @@
+//! The state machine of a table. Entries can have a time to live. When it has passed, a log entry removes
+//! them.
+
+mod entries;
+mod publishing;
+
+use std::fmt::Debug;
+use std::marker::PhantomData;
+use std::mem;
+use std::time::Duration;
+
+use atomix_resource::fencing::{Fences, Guarded};
+use atomix_resource::parts::Deadlines;
+use atomix_resource::turns::{KeyHash, TakesTurns, Turn, Turns};
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation,
+    QueryContext, Resource, SessionId, Slice, TimerId, Ttl,
+};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use self::entries::Entries;
+use self::publishing;
+use self::publishing::Watches;
+use super::op::{
+    Clear, Contains, EndTurn, Get, GetToUpdate, KEY_BYTES, Len, Range, RemoveRange, Renew, Scope,
+    TableOperations, TakeTurn, TimeLeft, Unwatch, Watch, When, Write, WriteKeeping, Written,
+};
+use super::span::Span;
+use crate::legacy::map::op::{Entry, MOST_WATCHES, MapEvent, MapRefusal, Page};
+use crate::legacy::map::page;
+
+/// Most keys that one command removes from a range.
+const MOST_REMOVED: usize = 1_000;
+
+/// What clients use a table for. Each use is a kind of its own, with the same operations.
+pub trait TableKind: Clone + Debug + Default + PartialEq + Eq + Send + Sync + 'static {
+    /// Name of the kind.
+    const KIND: &'static str;
+}
+
+/// Maps.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Maps;
+
+/// Sets: their values are keys, and hold nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Sets;
+
+/// Multimaps: their pairs are keys, and hold nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MultiMaps;
+
+impl TableKind for Maps {
+    const KIND: &'static str = "std/map";
+}
+
+impl TableKind for Sets {
+    const KIND: &'static str = "std/set";
+}
+
+impl TableKind for MultiMaps {
+    const KIND: &'static str = "std/multimap";
+}
+
+/// Entries, and the clients that watch them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub struct Table<K: TableKind = Maps> {
+    entries: Entries,
+    /// Invariant: at most [`MOST_WATCHES`].
+    watchers: Watches,
+    /// Greatest token seen of each lock that guards the table.
+    fences: Fences,
+    /// When entries expire. Invariant: each key has an entry.
+    expiry: Deadlines<Bytes>,
+    #[serde(default, skip_serializing_if = "Turns::is_empty", deserialize_with = "Turns::read_last")]
+    turns: Turns,
+    #[serde(skip)]
+    kind: PhantomData<K>,
+}
+
+impl<K: TableKind> Resource for Table<K> {
+    const KIND: &'static str = K::KIND;
+    const IS_REMOVED_UNWRITTEN: bool = true;
+    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, TimeLeft::NUMBER];
+    type Operations = TableOperations;
+    type Configuration = ();
+    type Event = MapEvent;
+
+    fn create((): ()) -> Result<Self, BadConfiguration> {
+        Ok(Self::default())
+    }
+
+    fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
+        match self.turns.end_session(cx, session) {
+            Slice::Done => self.watchers.end_session(session),
+            Slice::More => Slice::More,
+        }
+    }
+
+    fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
+        self.turns.timer_fired(cx, timer);
+        while let Some(key) = self.expiry.next_due(cx, timer) {
+            let before = self.entries.remove(&key);
+            publishing::changed(&mut self.watchers, cx, key, before, None);
+        }
+    }
+
+    fn has_written(&self, _command: u16) -> bool {
+        !self.entries.is_empty() || self.fences != Fences::default()
+    }
+
+    fn deletion_asked(&mut self, cx: &mut Context<'_>, _force: bool) -> Deletion {
+        cx.publish(self.watchers.all(), &MapEvent::Deleted);
+        self.turns.wake_all(cx);
+        Deletion::Now
+    }
+}
+
+impl<K: TableKind> Guarded for Table<K> {
+    fn fences(&mut self) -> &mut Fences {
+        &mut self.fences
+    }
+}
+
+impl<K: TableKind> TakesTurns for Table<K> {
+    type Take = TakeTurn;
+    type End = EndTurn;
+}
+
+fn check(key: &Bytes) -> Result<(), MapRefusal> {
+    if key.len() > KEY_BYTES { Err(MapRefusal::KeyTooLong) } else { Ok(()) }
+}
+
+impl When {
+    fn holds(self, held: Option<&Entry>) -> bool {
+        match self {
+            When::Always => true,
+            When::Absent => held.is_none(),
+            When::Present => held.is_some(),
+            When::Version(version) => held.is_some_and(|held| held.version == version),
+        }
+    }
+}
+
+impl<K: TableKind> Table<K> {
+    fn write(
+        &mut self,
+        cx: &mut Context<'_>,
+        write: Write,
+        keeps_deadline: bool,
+    ) -> Result<Written, MapRefusal> {
+        let Write { key, value, when, keep_ms } = write;
+        check(&key)?;
+        // Most writes have no condition. For them, the key is looked up only once.
+        if when != When::Always {
+            let held = self.entries.get(&key);
+            if !when.holds(held.as_ref()) {
+                return Ok(Written { done: false, before: held });
+            }
+        }
+        let now = value.map(|value| Entry { value, version: cx.index() });
+        match keep_ms.filter(|_| now.is_some()) {
+            _ if keeps_deadline => {}
+            Some(keep) => self.expiry.set(cx, key.clone(), Duration::from_millis(keep)),
+            None if self.expiry.is_empty() => {}
+            None => drop(self.expiry.clear(cx, &key)),
+        }
+        let before = match &now {
+            Some(entry) => self.entries.insert(&key, entry),
+            None => self.entries.remove(&key),
+        };
+        publishing::changed(&mut self.watchers, cx, key, before.clone(), now);
+        Ok(Written { done: true, before })
+    }
+}
+
+impl<K: TableKind> Apply<Write> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, write: Write) -> Result<Written, MapRefusal> {
+        self.write(cx, write, false)
+    }
+}
+
+impl<K: TableKind> Apply<WriteKeeping> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, write: WriteKeeping) -> Result<Written, MapRefusal> {
+        let WriteKeeping { key, value, when, keep_ms } = write;
+        let replaces = value.is_some() && self.entries.contains_key(&key);
+        self.write(cx, Write { key, value, when, keep_ms }, replaces)
+    }
+}
+
+impl<K: TableKind> Apply<Renew> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Renew { key, keep_ms }: Renew) -> bool {
+        let exists = self.entries.contains_key(&key);
+        match keep_ms.filter(|_| exists) {
+            Some(keep) => self.expiry.set(cx, key, Duration::from_millis(keep)),
+            None => drop(self.expiry.clear(cx, &key)),
+        }
+        exists
+    }
+}
+
+impl<K: TableKind> Apply<TimeLeft> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, TimeLeft { key }: TimeLeft) -> Ttl {
+        match self.expiry.remaining(&key, cx.time()) {
+            Some(remaining) => Ttl::Remaining(remaining),
+            None if self.entries.contains_key(&key) => Ttl::Unlimited,
+            None => Ttl::Absent,
+        }
+    }
+}
+
+impl<K: TableKind> Apply<TakeTurn> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, TakeTurn { request }: TakeTurn) -> Turn {
+        self.turns.take(cx, request)
+    }
+}
+
+impl<K: TableKind> Apply<EndTurn> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, EndTurn { turn }: EndTurn) {
+        let caller = Caller { sequence: turn, ..cx.caller() };
+        self.turns.end(cx, caller);
+    }
+}
+
+impl<K: TableKind> Apply<Clear> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, _: Clear) {
+        self.expiry.clear_all(cx);
+        let held = mem::take(&mut self.entries);
+        publishing::cleared(&mut self.watchers, cx, &held);
+    }
+}
+
+impl<K: TableKind> Apply<RemoveRange> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, RemoveRange { span }: RemoveRange) -> Page {
+        let removed = page(self.entries.range(&span), MOST_REMOVED);
+        for (key, old) in &removed.entries {
+            self.expiry.clear(cx, key);
+            self.entries.remove(key);
+            publishing::changed(&mut self.watchers, cx, key.clone(), Some(old.clone()), None);
+        }
+        removed
+    }
+}
+
+impl<K: TableKind> Apply<Watch> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, watch: Watch) -> Result<Option<Entry>, MapRefusal> {
+        let held = match &watch.scope {
+            Scope::All => None,
+            Scope::Key(key) => {
+                check(key)?;
+                self.entries.get(key)
+            }
+            Scope::Span(Span { from, to }) => {
+                check(from)?;
+                to.as_ref().map_or(Ok(()), check)?;
+                None
+            }
+        };
+        if self.watchers.len() >= MOST_WATCHES {
+            return Err(MapRefusal::TooManyWatches);
+        }
+        self.watchers.add(cx.caller(), watch.scope);
+        Ok(held)
+    }
+}
+
+impl<K: TableKind> Apply<Unwatch> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, unwatch: Unwatch) {
+        self.watchers.remove(Caller { sequence: unwatch.watch, ..cx.caller() });
+    }
+}
+
+impl<K: TableKind> Answer<Get> for Table<K> {
+    fn answer(&self, _: &QueryContext, get: Get) -> Option<Entry> {
+        self.entries.get(&get.key)
+    }
+}
+
+impl<K: TableKind> Answer<GetToUpdate> for Table<K> {
+    fn answer(&self, _: &QueryContext, GetToUpdate { key }: GetToUpdate) -> (Option<Entry>, bool) {
+        (self.entries.get(&key), self.turns.is_taken(KeyHash::of(&key)))
+    }
+}
+
+impl<K: TableKind> Answer<Contains> for Table<K> {
+    fn answer(&self, _: &QueryContext, contains: Contains) -> bool {
+        self.entries.contains_key(&contains.key)
+    }
+}
+
+impl<K: TableKind> Answer<Len> for Table<K> {
+    fn answer(&self, _: &QueryContext, _: Len) -> u64 {
+        self.entries.len() as u64
+    }
+}
+
+impl<K: TableKind> Answer<Range> for Table<K> {
+    fn answer(&self, _: &QueryContext, Range { span, is_backwards, limit }: Range) -> Page {
+        let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+        let entries = self.entries.range(&span);
+        if is_backwards { page(entries.rev(), limit) } else { page(entries, limit) }
+    }
+}
+
+impl Content for Table {
+    type Key = Bytes;
+    type Value = Entry;
+    type Watch = Watch;
+    type Unwatch = Unwatch;
+    type Page = Range;
+
+    fn is_last(page: &Page) -> bool {
+        !page.more
+    }
+
+    fn watch() -> Watch {
+        Watch { scope: Scope::All }
+    }
+
+    fn told(event: MapEvent) -> Fact<Bytes, Entry> {
+        event.into()
+    }
+}
+
+impl From<Option<Bytes>> for Range {
+    fn from(after: Option<Bytes>) -> Self {
+        let span = after.map_or_else(Span::default, |after| Span::default().beyond(&after, false));
+        Range { span, is_backwards: false, limit: u64::MAX }
+    }
+}

@@ -1,0 +1,149 @@
+//! Finds the watches that a change of a table concerns, and publishes the event to them.
+
+use atomix_resource::parts::Watchers;
+use atomix_resource::{Caller, Context, SessionId, Slice};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::entries::Entries;
+use crate::legacy::map::op::{Entry, MapEvent};
+use crate::map::table::op::Scope;
+use crate::map::table::span::Span;
+use crate::map::table::spans::Spans;
+
+/// The watches of a table. Finding those of a key does not visit the others.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(from = "Watchers<Scope>", into = "Watchers<Scope>")]
+pub(super) struct Watches {
+    watchers: Watchers<Scope>,
+    /// The watched ranges. Invariant: derived from `watchers`.
+    spans: Spans,
+}
+
+impl From<Watchers<Scope>> for Watches {
+    fn from(watchers: Watchers<Scope>) -> Self {
+        let mut spans = Spans::default();
+        for scope in watchers.scopes() {
+            if let Scope::Span(span) = scope {
+                spans.insert(span);
+            }
+        }
+        Watches { watchers, spans }
+    }
+}
+
+impl From<Watches> for Watchers<Scope> {
+    fn from(watches: Watches) -> Self {
+        watches.watchers
+    }
+}
+
+/// Equal watches can have trees of different shapes.
+impl PartialEq for Watches {
+    fn eq(&self, other: &Self) -> bool {
+        self.watchers == other.watchers
+    }
+}
+
+impl Eq for Watches {}
+
+impl Watches {
+    pub(super) fn add(&mut self, watcher: Caller, scope: Scope) {
+        if let Scope::Span(span) = &scope {
+            self.spans.insert(span);
+        }
+        self.watchers.add(watcher, scope);
+    }
+
+    pub(super) fn remove(&mut self, watcher: Caller) {
+        let scope = self.watchers.take(watcher);
+        self.forget_unwatched(scope);
+    }
+
+    pub(super) fn end_session(&mut self, session: SessionId) -> Slice {
+        let (slice, scopes) = self.watchers.take_session(session);
+        self.forget_unwatched(scopes);
+        slice
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.watchers.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.watchers.is_empty()
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = Caller> + '_ {
+        self.watchers.all()
+    }
+
+    fn tell(&mut self, cx: &mut Context<'_>, scopes: Vec<Scope>, event: &MapEvent) {
+        let lost = self.watchers.tell_and_take(cx, scopes, event);
+        self.forget_unwatched(lost);
+    }
+
+    /// Removes the ranges among these scopes that have no watch any more.
+    fn forget_unwatched(&mut self, scopes: impl IntoIterator<Item = Scope>) {
+        for scope in scopes {
+            if let Scope::Span(span) = &scope
+                && self.watchers.of_scope(scope.clone()).next().is_none()
+            {
+                self.spans.remove(span);
+            }
+        }
+    }
+
+    /// Returns scopes that include each watched one with an entry. It visits the entries or the watches,
+    /// whichever are fewer.
+    fn scopes_with(&self, entries: &Entries) -> Vec<Scope> {
+        if entries.len() >= self.len() {
+            let has_entry = |scope: &&Scope| match scope {
+                Scope::All => true,
+                Scope::Key(key) => entries.contains_key(key),
+                Scope::Span(span) => entries.range(span).next().is_some(),
+            };
+            return self.watchers.scopes().filter(has_entry).cloned().collect();
+        }
+        let mut scopes = vec![Scope::All];
+        let mut remaining = self.spans.clone();
+        for (key, _) in entries.range(&Span::default()) {
+            let mut found = Vec::new();
+            remaining.containing(&key, &mut |span| found.push(span.clone()));
+            found.iter().for_each(|span| remaining.remove(span));
+            scopes.extend(found.into_iter().map(Scope::Span));
+            scopes.push(Scope::Key(key));
+        }
+        scopes
+    }
+}
+
+/// Publishes the old and the new entry of a key to the clients that watch it.
+pub(super) fn changed(
+    watchers: &mut Watches,
+    cx: &mut Context<'_>,
+    key: Bytes,
+    before: Option<Entry>,
+    now: Option<Entry>,
+) {
+    if watchers.is_empty() {
+        return;
+    }
+    let event = match (before, now) {
+        (None, None) => return,
+        (None, Some(entry)) => MapEvent::Added { key: key.clone(), entry },
+        (Some(old), Some(new)) => MapEvent::Updated { key: key.clone(), old, new },
+        (Some(old), None) => MapEvent::Removed { key: key.clone(), old },
+    };
+    let mut scopes = Vec::new();
+    watchers.spans.containing(&key, &mut |span| scopes.push(Scope::Span(span.clone())));
+    scopes.extend([Scope::All, Scope::Key(key)]);
+    watchers.tell(cx, scopes, &event);
+}
+
+/// Publishes the removal of all entries to the clients that watch one of them.
+pub(super) fn cleared(watchers: &mut Watches, cx: &mut Context<'_>, held: &Entries) {
+    if !held.is_empty() {
+        watchers.tell(cx, watchers.scopes_with(held), &MapEvent::Cleared);
+    }
+}

@@ -1,0 +1,296 @@
+//! The handle of a queue.
+
+pub(super) mod schedule;
+pub(super) mod taken;
+pub(super) mod tasks;
+pub(super) mod watch;
+pub(super) mod worker;
+
+use std::borrow::Borrow;
+use std::fmt;
+use std::marker::PhantomData;
+use std::panic::Location;
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix_resource::encoding::{Any, EncodingError, decode_value};
+use atomix_resource::fencing::Fencing;
+use atomix_resource::grant::{Denied, Refusal, Requests, Wait};
+use atomix_resource::{
+    Consistency, Effect, Handle, LocalTime, ResourceError, ResourceHandle, Session, Sharing, open,
+};
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use self::taken::{Lease, Taken};
+use self::tasks::survey;
+use self::watch::QueueStream;
+use super::error::QueueError;
+use super::op::{
+    Clear, Contains, Given, Inspect, Inspection, Item, Overview, Peek, Pop, Push, Remove, Returned, Take,
+};
+use super::settings::milliseconds;
+use super::state::Queue;
+
+/// A queue with items of the type `T`. See [the module](crate::queue) for what it promises.
+///
+/// Clones are cheap and share the open queue. Each method submits its operation when it is called.
+pub struct DistributedQueue<T> {
+    queue: Arc<Requests<Queue>>,
+    /// The handle for commands that add or remove items. It may be fenced.
+    writer: Handle<Queue>,
+    types: PhantomData<fn() -> T>,
+}
+
+impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
+    /// Opens the queue at a path, and creates it if there is none. An existing one keeps its settings.
+    ///
+    /// # Errors
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T> {
+        open(session, path, &None, Sharing::Shared)
+    }
+
+    /// The path of the queue.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.queue.handle().path()
+    }
+
+    /// Returns the same queue, but with writes that carry the fencing token of a lock's guard. Once the lock
+    /// has a later holder, they fail with [`ResourceError::Fenced`]. See [`Handle::fenced`].
+    ///
+    /// [`take`](DistributedQueue::take) still hands out an item, but [`Taken::done`] is refused. The item
+    /// then returns to its place.
+    #[must_use]
+    pub fn fenced(&self, guard: &impl Fencing) -> Self {
+        DistributedQueue { writer: self.writer.fenced(guard), ..self.clone() }
+    }
+
+    /// Adds an item at the end.
+    ///
+    /// # Errors
+    /// [`QueueError::Full`]; [`ResourceError::Refused`] if a `T` can't be read back from its encoding; *not
+    /// done*; *unknown*.
+    pub fn push<Q>(&self, item: &Q) -> impl Future<Output = Result<(), QueueError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let push =
+            encoded::<T, Q>(self.queue.handle(), item).map(|value| self.writer.command(&Push { value }));
+        async move { push?.await?.1.map_err(|_| QueueError::Full) }
+    }
+
+    /// Removes the first item, and returns it. `None` if there is none.
+    ///
+    /// As every write, it takes effect even if its future is dropped. With a timeout or in `select!`, call
+    /// [`DistributedQueue::take_for`], which loses no item.
+    ///
+    /// # Errors
+    /// [`QueueError::Unreadable`] has what it has removed; *not done*. After *unknown*, an item can be lost:
+    /// use [`DistributedQueue::take`] if that matters.
+    pub fn pop(&self) -> impl Future<Output = Result<Option<T>, QueueError>> + Send + use<T> {
+        let pop = self.writer.command(&Pop {});
+        async move { pop.await?.1.map(|value| read_after(Effect::Done, &value)).transpose() }
+    }
+
+    /// Returns the first item, and leaves it there.
+    ///
+    /// # Errors
+    /// [`QueueError::Unreadable`]; *not done*.
+    pub fn peek(&self) -> impl Future<Output = Result<Option<T>, QueueError>> + Send + use<T> {
+        let peek = self.queue.handle().query(&Peek {}, Consistency::Linearizable);
+        async move { peek.await?.1.map(|value| read(&value)).transpose() }
+    }
+
+    /// Waits for an item, and takes it. Clients get items in the order of their calls. If the future is
+    /// dropped, no item is lost, and no attempt is used up.
+    ///
+    /// # Errors
+    /// [`QueueError::Unreadable`] if the item does not decode. It has then returned to its place.
+    /// [`QueueError::TooManyWait`]; *not done*; *unknown*. If the call did get an item, the item returns.
+    #[track_caller]
+    pub fn take(&self) -> impl Future<Output = Result<Taken<T>, QueueError>> + Send + use<T> {
+        let take = self.request(Location::caller(), Wait::Forever, None);
+        async move {
+            let (lease, item) = take.await?;
+            taken(lease, item).await
+        }
+    }
+
+    /// As [`DistributedQueue::take`], but waits at most this long. `None` if there was no item.
+    ///
+    /// # Errors
+    /// As [`DistributedQueue::take`].
+    #[track_caller]
+    pub fn take_for(
+        &self,
+        limit: Duration,
+    ) -> impl Future<Output = Result<Option<Taken<T>>, QueueError>> + Send + use<T> {
+        let milliseconds = milliseconds(limit);
+        let until = (milliseconds > 0).then(|| self.queue.handle().session().now() + limit);
+        let take = self.request(Location::caller(), Wait::Milliseconds(milliseconds), until);
+        async move {
+            match take.await {
+                Ok((lease, item)) => taken(lease, item).await.map(Some),
+                Err(Denied::Refused(Refusal::Held | Refusal::TimedOut)) => Ok(None),
+                Err(denied) => Err(denied.into()),
+            }
+        }
+    }
+
+    /// Returns whether an item has this value. Items that are in a client's hands do not count.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn contains<Q>(&self, item: &Q) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let contains = encoded::<T, Q>(self.queue.handle(), item)
+            .map(|value| self.queue.handle().query(&Contains { value }, Consistency::Linearizable));
+        async move { Ok(contains?.await?.1) }
+    }
+
+    /// Removes the first item with this value. Returns whether there was one. Items that are in a client's
+    /// hands do not count.
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn remove<Q>(&self, item: &Q) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let remove =
+            encoded::<T, Q>(self.queue.handle(), item).map(|value| self.writer.command(&Remove { value }));
+        async move { Ok(remove?.await?.1) }
+    }
+
+    /// Removes all items. Those that are in a client's hands stay.
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn clear(&self) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
+        self.writer.command(&Clear {}).reply()
+    }
+
+    /// Returns the number of items that wait.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn len(&self) -> impl Future<Output = Result<u64, QueueError>> + Send + use<T> {
+        let inspection = self.queue.handle().query(&Inspect {}, Consistency::Linearizable);
+        async move { Ok(inspection.await?.1.ready) }
+    }
+
+    /// Returns whether no item waits.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn is_empty(&self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
+        let len = self.len();
+        async move { Ok(len.await? == 0) }
+    }
+
+    /// Returns the settings, and how many items there are.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn inspect(&self) -> impl Future<Output = Result<Inspection, QueueError>> + Send + use<T> {
+        let survey = survey(self.queue.handle());
+        async move {
+            let Overview { settings, tasks: [ready, in_hand, dead], .. } = survey.await?;
+            Ok(Inspection { settings: settings.into(), ready, in_hand, dead })
+        }
+    }
+
+    /// Watches which items are added and removed. Once this has returned the stream, every later change
+    /// arrives.
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn watch(&self) -> impl Future<Output = Result<QueueStream<T>, QueueError>> + Send + use<T> {
+        QueueStream::start(self.queue.handle())
+    }
+
+    /// Requests an item, for the program's call at `location`.
+    fn request(
+        &self,
+        location: &'static Location<'static>,
+        wait: Wait,
+        until: Option<LocalTime>,
+    ) -> impl Future<Output = Result<(Lease, Bytes), Denied>> + Send + use<T> {
+        let writer = self.writer.clone();
+        let queue = self.queue.clone();
+        let taking = self.queue.request_from(location, &Take { wait }, until);
+        async move {
+            match taking.await? {
+                (hold, Given::Item(Item { value, attempts, returned })) => {
+                    Ok((Lease { queue, writer, hold, attempts, returned }, value))
+                }
+                (_, Given::Outcome(_)) => Err(ResourceError::Undecodable.into()),
+            }
+        }
+    }
+}
+
+async fn taken<T: DeserializeOwned>(lease: Lease, item: Bytes) -> Result<Taken<T>, QueueError> {
+    let unreadable = match read(&item) {
+        Ok(value) => return Ok(Taken { value, lease }),
+        Err(error) => error,
+    };
+    lease.give_back(Returned::Unreadable).await?;
+    Err(unreadable)
+}
+
+fn encoded<T, Q>(queue: &Handle<Queue>, value: &Q) -> Result<Bytes, ResourceError>
+where
+    T: Serialize + DeserializeOwned,
+    Q: Serialize + ?Sized,
+{
+    queue.encoder().readable_value::<T, Q>(value).map_err(EncodingError::not_sent)
+}
+
+/// Decodes an item that is still in the queue.
+fn read<T: DeserializeOwned>(value: &Bytes) -> Result<T, QueueError> {
+    read_after(Effect::NotDone, value)
+}
+
+/// Decodes an item. An error has the given effect.
+fn read_after<T: DeserializeOwned>(effect: Effect, value: &Bytes) -> Result<T, QueueError> {
+    decode_value(value).map_err(|reason| {
+        let reason = reason.with_effect(effect);
+        match decode_value::<Any>(value) {
+            Ok(value) => QueueError::Unreadable { value: value.to_string(), reason },
+            Err(_) => ResourceError::with_effect_of(&reason).into(),
+        }
+    })
+}
+
+impl<T> ResourceHandle for DistributedQueue<T> {
+    type State = Queue;
+
+    fn from_handle(handle: Handle<Queue>) -> Self {
+        DistributedQueue { writer: handle.clone(), queue: Requests::new(handle), types: PhantomData }
+    }
+}
+
+impl<T> Clone for DistributedQueue<T> {
+    fn clone(&self) -> Self {
+        DistributedQueue { queue: self.queue.clone(), writer: self.writer.clone(), types: PhantomData }
+    }
+}
+
+impl<T> fmt::Debug for DistributedQueue<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("DistributedQueue").field(&self.queue).finish()
+    }
+}

@@ -1,0 +1,29 @@
+//! The wall clock of this client, in milliseconds since 1970. Only clients read it: no state depends on it
+//! (T3).
+
+#![expect(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "a client's wall clock decides when a tick is due"
+)]
+
+use std::time::{Duration, SystemTime};
+
+/// A time on the wall clock.
+pub(in crate::queue::handle) type WallTime = SystemTime;
+
+/// The end of the year 9999. Every system can represent the times up to it.
+pub(super) const END_OF_TIME: u64 = 253_402_300_799_999;
+
+pub(super) fn now() -> u64 {
+    to_millis(SystemTime::now())
+}
+
+pub(super) fn to_millis(time: WallTime) -> u64 {
+    let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX).min(END_OF_TIME)
+}
+
+pub(in crate::queue::handle) fn from_millis(milliseconds: u64) -> WallTime {
+    SystemTime::UNIX_EPOCH + Duration::from_millis(milliseconds.min(END_OF_TIME))
+}

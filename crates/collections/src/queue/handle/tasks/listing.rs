@@ -1,0 +1,175 @@
+//! Looking at the tasks of a queue.
+
+use std::fmt;
+use std::time::Duration;
+
+use atomix_resource::{Consistency, Index};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::DistributedTaskQueue;
+use crate::queue::error::QueueError;
+use crate::queue::handle::read;
+use crate::queue::handle::schedule::wall_clock::{WallTime, from_millis};
+use crate::queue::op::{AttemptEnd, Count, Find, List, Returned, Selector, Summary, TaskCounts, TaskState};
+
+/// A task, and what has happened to it.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct TaskInfo<T> {
+    /// Names the task. Later tasks have greater ids.
+    pub id: Index,
+    /// Where it is.
+    pub state: TaskState,
+    /// The task, unless it does not decode.
+    pub task: Result<T, QueueError>,
+    /// Time since it was submitted. `None` if no client of this version had opened the task queue by then.
+    pub age: Option<Duration>,
+    /// Time until a waiting task is due.
+    pub delay: Duration,
+    /// How long its worker has had it. A waiting task has such a time while its late worker goes on.
+    pub running_for: Option<Duration>,
+    /// Attempts so far, including one that is under way.
+    pub attempts: u32,
+    /// Why it returned the last time.
+    pub returned: Option<Returned>,
+    /// Its last five errors, oldest first.
+    pub errors: Vec<AttemptError>,
+    /// Whether it waits because a worker could not decode it. The last error has the reason.
+    pub is_unreadable: bool,
+    /// Its priority.
+    pub priority: i8,
+    /// Its key.
+    pub key: Option<String>,
+    /// The tick of the schedule that has made it.
+    pub tick: Option<WallTime>,
+}
+
+/// Why an attempt has not done its task. It displays as its text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AttemptError {
+    /// Number of the attempt, from 1.
+    pub attempt: u32,
+    /// Time since the attempt has ended.
+    pub age: Duration,
+    /// The kind of the end.
+    pub reason: Returned,
+    /// The first 1,024 bytes of the handler's error, or a description of the reason.
+    pub text: String,
+}
+
+impl fmt::Display for AttemptError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl AttemptError {
+    fn new((age_ms, AttemptEnd { attempt, reason, text }): (u64, AttemptEnd)) -> Self {
+        let text = match reason {
+            Returned::TooSlow => {
+                "the attempt took longer than the patience or the time limit of the queue".into()
+            }
+            Returned::SessionEnded => "the session of the worker has ended".into(),
+            Returned::GivenBack if text.is_empty() => {
+                "the worker was dropped or closed once more while it had the task".into()
+            }
+            _ => text,
+        };
+        AttemptError { attempt, age: Duration::from_millis(age_ms), reason, text }
+    }
+}
+
+impl<T: DeserializeOwned> TaskInfo<T> {
+    fn new(summary: Summary) -> Self {
+        TaskInfo {
+            id: summary.id,
+            state: summary.state,
+            task: read(&summary.item.value),
+            age: summary.age_ms.map(Duration::from_millis),
+            delay: Duration::from_millis(summary.delay_ms),
+            running_for: summary.running_ms.map(Duration::from_millis),
+            attempts: summary.item.attempts,
+            returned: summary.item.returned,
+            errors: summary.errors.into_iter().map(AttemptError::new).collect(),
+            is_unreadable: summary.is_unreadable,
+            priority: summary.priority,
+            key: summary.key,
+            tick: summary.tick.map(from_millis),
+        }
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
+    /// Returns one page of the tasks in a state, by their ids. For the next page, pass the last id as
+    /// `after`. An empty page is the last.
+    ///
+    /// ```
+    /// # use atomix_collections::{DistributedTaskQueue, register};
+    /// # use atomix_collections::queue::{Failure, QueueSettings, TaskState};
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
+    /// let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", QueueSettings::default()).await?;
+    /// mails.submit("ada@example").await?;
+    /// mails.take().await?.fail(Failure::permanent("no such domain")).await?;
+    /// let dead = mails.list(TaskState::Dead, None).await?;
+    /// assert_eq!(dead[0].errors[0].text, "no such domain");
+    /// assert!(mails.list(TaskState::Dead, Some(dead[0].id)).await?.is_empty());
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn list(
+        &self,
+        state: TaskState,
+        after: Option<Index>,
+    ) -> impl Future<Output = Result<Vec<TaskInfo<T>>, QueueError>> + Send + use<T> {
+        let list = self
+            .handle()
+            .query(&List { state, after: after.unwrap_or(Index::ZERO) }, Consistency::Linearizable);
+        async move { Ok(list.await?.1.into_iter().map(TaskInfo::new).collect()) }
+    }
+
+    /// Returns the task with an id. `None` after it was done or removed.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn get(
+        &self,
+        id: Index,
+    ) -> impl Future<Output = Result<Option<TaskInfo<T>>, QueueError>> + Send + use<T> {
+        self.find(Selector::Id(id))
+    }
+
+    /// Returns the task with a key that waits or is in hand.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn get_by_key(
+        &self,
+        key: &str,
+    ) -> impl Future<Output = Result<Option<TaskInfo<T>>, QueueError>> + Send + use<T> {
+        self.find(Selector::Key(key.into()))
+    }
+
+    /// Counts the tasks by what they wait for. The cost grows with the number of delayed and unreadable
+    /// tasks. [`DistributedTaskQueue::inspect`] costs the same for any queue.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn counts(&self) -> impl Future<Output = Result<TaskCounts, QueueError>> + Send + use<T> {
+        self.handle().query(&Count {}, Consistency::Linearizable).reply()
+    }
+
+    fn find(
+        &self,
+        task: Selector,
+    ) -> impl Future<Output = Result<Option<TaskInfo<T>>, QueueError>> + Send + use<T> {
+        let find = self.handle().query(&Find { task }, Consistency::Linearizable);
+        async move { Ok(find.await?.1.map(TaskInfo::new)) }
+    }
+}

@@ -1,0 +1,223 @@
+//! Submitting tasks with options, and cancelling them.
+
+use std::borrow::Borrow;
+use std::time::Duration;
+
+use atomix_resource::{Call, Index, ResourceError, limits};
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::DistributedTaskQueue;
+use crate::queue::error::QueueError;
+use crate::queue::handle::encoded;
+use crate::queue::op::{BATCH_TASKS, Cancel, Enqueue, NAME_BYTES, NewTask, Rejected, Selector, Submitted};
+use crate::queue::settings::milliseconds;
+
+/// How a task is submitted. By default it is due at once, has the priority 0, and has no key.
+///
+/// ```
+/// use std::time::Duration;
+/// use atomix_collections::queue::TaskOptions;
+///
+/// let reminder = TaskOptions::new().delay(Duration::from_secs(3_600)).key("reminder/ada");
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[must_use]
+pub struct TaskOptions {
+    delay: Duration,
+    priority: i8,
+    key: Option<String>,
+}
+
+impl TaskOptions {
+    /// Returns the default options.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// No worker gets the task before this much time has passed. The time does not pass while the cluster has
+    /// no leader.
+    pub fn delay(self, delay: Duration) -> Self {
+        TaskOptions { delay, ..self }
+    }
+
+    /// Of the tasks that are due, workers get those with the highest priority first. Among these, they get
+    /// the one that was due first.
+    pub fn priority(self, priority: i8) -> Self {
+        TaskOptions { priority, ..self }
+    }
+
+    /// The task is not added while another one with this key waits or is in hand. A key has at most 1,024
+    /// bytes.
+    pub fn key(self, key: impl Into<String>) -> Self {
+        TaskOptions { key: Some(key.into()), ..self }
+    }
+
+    pub(in crate::queue::handle) fn for_value(self, value: Bytes) -> Result<NewTask, QueueError> {
+        if self.key.as_ref().is_some_and(|key| key.len() > NAME_BYTES) {
+            return Err(Rejected::NameTooLong.into());
+        }
+        Ok(NewTask { value, delay_ms: milliseconds(self.delay), priority: self.priority, key: self.key })
+    }
+}
+
+type Enqueuing = Call<Result<Vec<Submitted>, Rejected>>;
+
+impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
+    /// Adds a task with a delay, a priority or a key. Returns its id.
+    ///
+    /// ```
+    /// # use atomix_collections::{DistributedTaskQueue, register};
+    /// # use atomix_collections::queue::{QueueSettings, TaskOptions};
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
+    /// let reports: DistributedTaskQueue<u32> = DistributedTaskQueue::open(&session, "/reports", QueueSettings::default()).await?;
+    /// let first = reports.submit_with(&7, TaskOptions::new().key("customer/7").priority(1)).await?;
+    /// let second = reports.submit_with(&7, TaskOptions::new().key("customer/7")).await?;
+    /// assert!(first.is_new && !second.is_new && second.id == first.id);
+    /// assert!(reports.cancel(first.id).await?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`DistributedTaskQueue::submit`].
+    pub fn submit_with<Q>(
+        &self,
+        task: &Q,
+        options: TaskOptions,
+    ) -> impl Future<Output = Result<Submitted, QueueError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let task = self.new_task(task, options);
+        let enqueuing = task.map(|task| self.handle().command(&Enqueue { tasks: vec![task] }));
+        async move { Ok(enqueuing?.await?.1?.pop().ok_or(ResourceError::Undecodable)?) }
+    }
+
+    /// Adds many tasks, in their order. Returns their ids.
+    ///
+    /// Up to 1,000 tasks with up to 512 KiB in all are one command, so the queue adds all of them or none.
+    /// More take several commands.
+    ///
+    /// # Errors
+    /// As [`DistributedTaskQueue::submit`]. [`ResourceError::PartlyDone`] if only some of several commands
+    /// have failed.
+    pub fn submit_all<I>(
+        &self,
+        tasks: I,
+    ) -> impl Future<Output = Result<Vec<Submitted>, QueueError>> + Send + use<T, I>
+    where
+        I: IntoIterator<Item: Borrow<T>>,
+    {
+        self.enqueue(
+            tasks.into_iter().map(|task| self.new_task::<T>(task.borrow(), TaskOptions::new())).collect(),
+        )
+    }
+
+    /// As [`DistributedTaskQueue::submit_all`], with options for each task.
+    ///
+    /// # Errors
+    /// As [`DistributedTaskQueue::submit_all`].
+    pub fn submit_all_with<I, B>(
+        &self,
+        tasks: I,
+    ) -> impl Future<Output = Result<Vec<Submitted>, QueueError>> + Send + use<T, I, B>
+    where
+        I: IntoIterator<Item = (B, TaskOptions)>,
+        B: Borrow<T>,
+    {
+        self.enqueue(
+            tasks.into_iter().map(|(task, options)| self.new_task::<T>(task.borrow(), options)).collect(),
+        )
+    }
+
+    /// Removes a task that waits. Returns `false` if it is in hand, dead or gone.
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn cancel(&self, id: Index) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
+        self.handle().command(&Cancel { task: Selector::Id(id) }).reply()
+    }
+
+    /// As [`DistributedTaskQueue::cancel`], for the task with a key.
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn cancel_by_key(&self, key: &str) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
+        self.handle().command(&Cancel { task: Selector::Key(key.into()) }).reply()
+    }
+
+    pub(in crate::queue::handle) fn new_task<Q>(
+        &self,
+        task: &Q,
+        options: TaskOptions,
+    ) -> Result<NewTask, QueueError>
+    where
+        Q: Serialize + ?Sized,
+    {
+        options.for_value(encoded::<T, Q>(self.handle(), task)?)
+    }
+
+    /// Immediately submits all commands that the tasks need.
+    fn enqueue(
+        &self,
+        tasks: Result<Vec<NewTask>, QueueError>,
+    ) -> impl Future<Output = Result<Vec<Submitted>, QueueError>> + Send + use<T> {
+        let most_bytes = self.handle().session().command_bytes().min(limits::COMMAND_BYTES) / 2;
+        let submit = |tasks: Vec<NewTask>| (tasks.len(), self.handle().command(&Enqueue { tasks }));
+        let commands = tasks.map(|tasks| batches(tasks, most_bytes).into_iter().map(submit).collect());
+        async move { results(commands?).await }
+    }
+}
+
+/// Divides tasks among commands.
+fn batches(tasks: Vec<NewTask>, most_bytes: usize) -> Vec<Vec<NewTask>> {
+    let mut batches = Vec::<Vec<NewTask>>::new();
+    let mut bytes = 0;
+    for task in tasks {
+        let size = task.value.len() + task.key.as_ref().map_or(0, String::len);
+        match batches.last_mut().filter(|last| last.len() < BATCH_TASKS && bytes + size <= most_bytes) {
+            Some(last) => {
+                last.push(task);
+                bytes += size;
+            }
+            None => {
+                batches.push(vec![task]);
+                bytes = size;
+            }
+        }
+    }
+    batches
+}
+
+/// Waits for commands, each with its number of tasks.
+async fn results(commands: Vec<(usize, Enqueuing)>) -> Result<Vec<Submitted>, QueueError> {
+    let mut submitted = Vec::new();
+    let mut failed = None::<(usize, QueueError)>;
+    let mut position = 0;
+    let mut is_any_unknown = false;
+    for (tasks, command) in commands {
+        match command.reply::<QueueError>().await.and_then(|reply| Ok(reply?)) {
+            Ok(ids) => submitted.extend(ids),
+            Err(error) => {
+                is_any_unknown |= !error.is_not_done();
+                failed.get_or_insert((position, error));
+            }
+        }
+        position += tasks;
+    }
+    match failed {
+        None => Ok(submitted),
+        Some((_, error)) if submitted.is_empty() && error.is_not_done() != is_any_unknown => Err(error),
+        Some((first, error)) => {
+            let text = format!(
+                "the first {first} of {position} tasks were submitted, and later ones may be: {error}"
+            );
+            Err(ResourceError::PartlyDone(text).into())
+        }
+    }
+}

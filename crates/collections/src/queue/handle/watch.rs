@@ -1,0 +1,105 @@
+//! The changes of a queue, as a stream.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use atomix_resource::{Following, Handle, News, Resubscribing};
+use bytes::Bytes;
+use futures_core::Stream;
+use serde::de::DeserializeOwned;
+
+use super::read;
+use crate::queue::error::QueueError;
+use crate::queue::op::{QueueEvent, Unwatch, Watch};
+use crate::queue::state::Queue;
+
+/// A change of a queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QueueChange<T> {
+    /// An item was added.
+    Added(T),
+    /// An item was removed: taken out and done, or removed without that.
+    Removed(T),
+}
+
+fn decode<T: DeserializeOwned>(change: QueueChange<Bytes>) -> Result<QueueChange<T>, QueueError> {
+    Ok(match change {
+        QueueChange::Added(value) => QueueChange::Added(read(&value)?),
+        QueueChange::Removed(value) => QueueChange::Removed(read(&value)?),
+    })
+}
+
+/// The changes of a queue, in their order. Dropping it ends the watch.
+///
+/// As a [`Stream`], it returns [`QueueError::Ended`] once, and then ends.
+pub struct QueueStream<T> {
+    changes: Following<QueueChange<Bytes>>,
+    types: PhantomData<fn() -> T>,
+}
+
+impl<T: DeserializeOwned> QueueStream<T> {
+    /// Immediately registers the watch.
+    pub(super) fn start(
+        queue: &Handle<Queue>,
+    ) -> impl Future<Output = Result<Self, QueueError>> + Send + use<T> {
+        let changes = Following::later::<_, _, Unwatch>(queue, &Watch {}, |event| match event {
+            QueueEvent::Added(value) => News::Value(QueueChange::Added(value)),
+            QueueEvent::Removed(value) => News::Value(QueueChange::Removed(value)),
+            QueueEvent::Grant(_) => News::Nothing,
+            QueueEvent::Deleted => News::End,
+        });
+        async move { Ok(QueueStream { changes: changes.await?, types: PhantomData }) }
+    }
+
+    /// Waits for the next change. If the future is dropped, no change is lost.
+    ///
+    /// # Errors
+    /// [`QueueError::Ended`] once the stream has ended, on this call and every later one. After
+    /// [`QueueError::Unreadable`], it goes on.
+    pub async fn next(&mut self) -> Result<QueueChange<T>, QueueError> {
+        decode(self.changes.next().await?)
+    }
+
+    /// Makes the stream watch again after its client has recovered, or after it has lagged. It reports each
+    /// such gap.
+    ///
+    /// ```
+    /// # use atomix_collections::{DistributedQueue, queue::QueueChange, register};
+    /// # use atomix_resource::StreamItem;
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
+    /// let orders: DistributedQueue<u32> = DistributedQueue::open(&session, "/orders").await?;
+    /// let mut changes = orders.watch().await?.resubscribing();
+    /// orders.push(&7).await?;
+    /// match changes.next().await? {
+    ///     StreamItem::Value(change) => assert_eq!(change, QueueChange::Added(7)),
+    ///     StreamItem::Gap => println!("changes are missing; {} orders wait", orders.len().await?),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn resubscribing(self) -> Resubscribing<QueueChange<T>, QueueError>
+    where
+        T: 'static,
+    {
+        self.changes.resubscribing().convert(|change| decode(change).map(Some), QueueError::from)
+    }
+}
+
+impl<T: DeserializeOwned> Stream for QueueStream<T> {
+    type Item = Result<QueueChange<T>, QueueError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let change = ready!(Stream::poll_next(Pin::new(&mut self.changes), cx));
+        Poll::Ready(change.map(|change| decode(change?)))
+    }
+}
+
+impl<T> fmt::Debug for QueueStream<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("QueueStream").finish_non_exhaustive()
+    }
+}

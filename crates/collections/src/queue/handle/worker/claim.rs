@@ -1,0 +1,200 @@
+//! A worker's right to one task: requesting it, running a handler under it, and reporting the result.
+
+use std::any::type_name;
+use std::panic::{Location, catch_unwind};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix_resource::encoding::decode_value;
+use atomix_resource::generated::Outline;
+use atomix_resource::grant::{Denied, Hold, Refusal, Requests, Wait};
+use atomix_resource::{Call, LocalTime, ResourceError};
+use futures_util::future::{BoxFuture, Either, select};
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+
+use super::attempt::{Attempt, Inner, Phase};
+use super::calling::unless_panic;
+use super::failure::Failure;
+use crate::queue::error::QueueError;
+use crate::queue::handle::tasks::DistributedTaskQueue;
+use crate::queue::op::{Claim, Done, Fail, Given, Leave, Reader, Retry, Returned};
+use crate::queue::state::Queue;
+
+/// Pause before a request is made again that the queue had no room for.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// A task that the queue has handed to this client. Dropping it returns the task, as an interruption.
+pub(super) struct Claimed {
+    pub(super) hold: Hold,
+    pub(super) attempt: Attempt,
+}
+
+/// The report of a result, which is on its way. It resolves to whether this client still owned the task.
+pub(super) type Report = BoxFuture<'static, Result<bool, QueueError>>;
+
+/// The caller of a claim.
+#[derive(Clone)]
+pub(super) struct Claimant {
+    /// The program's call, by which logs and errors name the guard.
+    pub(super) location: &'static Location<'static>,
+    pub(super) phase: Option<watch::Receiver<Phase>>,
+}
+
+impl<T: DeserializeOwned> DistributedTaskQueue<T> {
+    /// Immediately requests a task.
+    pub(super) fn claim(
+        &self,
+        claimant: &Claimant,
+        wait: Wait,
+        until: Option<LocalTime>,
+    ) -> impl Future<Output = Result<Claimed, Denied>> + Send + use<T> {
+        let queue = self.requests().clone();
+        let phase = claimant.phase.clone();
+        let reader = self.reader.get().copied().unwrap_or(Reader::ANY);
+        let request = queue.request_from(claimant.location, &Claim { wait, reader }, until);
+        async move {
+            let (hold, Given::Item(item)) = request.await? else {
+                return Err(ResourceError::Undecodable.into());
+            };
+            let ticket = postcard::from_bytes(&item.value).map_err(|_| ResourceError::Undecodable)?;
+            let present = queue.handle().pinned();
+            if !Arc::ptr_eq(present.session(), hold.session()) {
+                return Err(queue.handle().session_ended().into());
+            }
+            let inner =
+                Inner { queue: present, request: hold.request(), number: item.attempts, ticket, phase };
+            Ok(Claimed { hold, attempt: Attempt(Arc::new(inner)) })
+        }
+    }
+
+    /// Requests a task until there is one, or until no request can succeed any more.
+    pub(super) async fn next_claim(&self, claimant: &Claimant) -> Result<Claimed, QueueError> {
+        persist(self.requests(), || self.claim(claimant, Wait::Forever, None)).await
+    }
+
+    /// Decodes a claimed task. The failure leaves the task to a worker that can decode it.
+    pub(super) fn decode(&self, attempt: &Attempt) -> Result<T, Failure> {
+        decode_value(&attempt.0.ticket.value).map_err(|reason| Failure {
+            retry: Retry::Unreadable(*self.reader.get_or_init(reader_of::<T>)),
+            ..Failure::new(format_args!("a worker can't decode the task as `{}`: {reason}", type_name::<T>()))
+        })
+    }
+}
+
+/// Returns a number that follows the name, the fields and the variants of a type. If two different types have
+/// the same, a task that only one of them decodes just waits longer.
+fn reader_of<T: DeserializeOwned>() -> Reader {
+    // The program's code gets made-up values here, and may panic.
+    let outline = catch_unwind(|| Outline::default().with::<T>().lines()).unwrap_or_default();
+    let bytes = type_name::<T>().bytes().chain(outline.bytes());
+    Reader(bytes.fold(0u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into())).max(1))
+}
+
+/// Repeats a request through recoveries and passing refusals.
+pub(in crate::queue::handle) async fn persist<G, F>(
+    queue: &Requests<Queue>,
+    mut request: impl FnMut() -> F,
+) -> Result<G, QueueError>
+where
+    F: Future<Output = Result<G, Denied>>,
+{
+    loop {
+        match request().await {
+            Ok(granted) => return Ok(granted),
+            Err(denied) => outlast(queue, denied).await?,
+        }
+    }
+}
+
+/// Waits until a request that was denied can be made again. Fails if it can't.
+pub(in crate::queue::handle) async fn outlast(
+    queue: &Requests<Queue>,
+    denied: Denied,
+) -> Result<(), QueueError> {
+    if queue.recover_from(&denied).await {
+        return Ok(());
+    }
+    let passes = match &denied {
+        Denied::Refused(refusal) => *refusal == Refusal::QueueFull,
+        // The request has missed its time limit, and was withdrawn.
+        Denied::Resource(error) => error.is_unknown() && !queue.handle().session().state().is_final(),
+    };
+    if !passes {
+        return Err(denied.into());
+    }
+    pause(queue).await;
+    Ok(())
+}
+
+pub(in crate::queue::handle) async fn pause(queue: &Requests<Queue>) {
+    let session = queue.handle().session();
+    session.sleep_until(session.now() + PAUSE).await;
+}
+
+impl Claimed {
+    /// Runs a handler while this client owns the task, and immediately reports its result.
+    /// `None` if the task was lost, which has dropped the handler.
+    pub(super) async fn run(self, handler: impl Future<Output = Result<(), Failure>>) -> Option<Report> {
+        let handling = async {
+            match select(pin!(unless_panic(handler)), pin!(self.attempt.reaches(Phase::Cancelling))).await {
+                Either::Left((result, _)) => Some(result.flatten()),
+                Either::Right(_) => None,
+            }
+        };
+        // The loss drops the handler, whose destructors may panic too.
+        let Ok(Ok(result)) = unless_panic(self.hold.run(handling)).await else {
+            let queue = self.attempt.0.queue.path();
+            let task = self.attempt.id().0;
+            tracing::warn!(
+                queue,
+                task,
+                attempt = self.attempt.number(),
+                "the worker has lost a task, and has cancelled its handler"
+            );
+            return None;
+        };
+        Some(match result {
+            Some(result) => self.report(result),
+            None => self.give_back(),
+        })
+    }
+
+    /// Immediately reports a result.
+    pub(super) fn report(self, result: Result<(), Failure>) -> Report {
+        let Inner { queue, request, .. } = &*self.attempt.0;
+        let call = match result {
+            Ok(()) => queue.reserved().command(&Done { request: *request }),
+            Err(failure) => queue.reserved().command(&self.failing(failure)),
+        };
+        self.end_with(call)
+    }
+
+    /// Immediately gives the task back. The attempt does not count.
+    pub(super) fn give_back(self) -> Report {
+        let Inner { queue, request, .. } = &*self.attempt.0;
+        let call = queue.reserved().command(&Leave { request: *request, because: Returned::Cancelled });
+        self.end_with(call)
+    }
+
+    /// Logs a failure, and returns the command that reports it.
+    pub(super) fn failing(&self, Failure { text, retry }: Failure) -> Fail {
+        let queue = self.attempt.0.queue.path();
+        let task = self.attempt.id().0;
+        let attempt = self.attempt.number();
+        if !matches!(retry, Retry::Postponed(_)) {
+            tracing::warn!(queue, task, attempt, error = text, "a worker has not done its task");
+        }
+        Fail { request: self.attempt.0.request, error: text, retry }
+    }
+
+    fn end_with(self, call: Call<bool>) -> Report {
+        Box::pin(async move {
+            // After an error, dropping the hold gives the task back, unless the command has taken effect.
+            let (_, has_counted) = call.await?;
+            self.hold.ended();
+            Ok(has_counted)
+        })
+    }
+}

@@ -1,0 +1,288 @@
+//! Workers: the loops that claim tasks, run the program's handler, and report the results.
+
+mod attempt;
+mod calling;
+mod claim;
+mod failure;
+mod legacy;
+mod taken;
+
+use std::convert::Infallible;
+use std::fmt;
+use std::future::{pending, poll_fn};
+use std::panic::Location;
+use std::pin::pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use atomix_resource::{ResourceError, Sequence};
+use futures_util::future::{BoxFuture, OptionFuture, join, select};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+
+pub use self::attempt::Attempt;
+use self::attempt::Phase;
+use self::calling::{call_mut, call_shared};
+use self::claim::{Claimant, Claimed, Report};
+pub(super) use self::claim::{outlast, pause, persist};
+pub use self::failure::Failure;
+pub use self::taken::TakenTask;
+use super::tasks::DistributedTaskQueue;
+use crate::queue::error::QueueError;
+use crate::queue::op::Leave;
+
+/// Most open requests of a worker. A queue has room for 10,000 of all its workers.
+const MOST_REQUESTS: usize = 128;
+/// Longest time for which a worker runs a suspect task alone.
+const QUARANTINE: Duration = Duration::from_secs(30);
+/// Time that a stopping worker gives the cluster for its last commands.
+const LAST_WAIT: Duration = Duration::from_secs(1);
+
+/// Does tasks one after the other, until the queue or the client has ended. `location` is the program's call.
+pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
+    tasks: &DistributedTaskQueue<T>,
+    location: &'static Location<'static>,
+    mut handler: impl AsyncFnMut(T) -> Result<(), E>,
+) -> Result<Infallible, QueueError> {
+    let claimant = Claimant { location, phase: None };
+    let mut report = None;
+    loop {
+        // The report and the next request share one round trip. If the report fails, that request shows
+        // whether the client can go on.
+        let claimed = match join(OptionFuture::from(report.take()), tasks.next_claim(&claimant)).await.1 {
+            Err(QueueError::Resource(ResourceError::NotUnderstood { .. })) => {
+                legacy::attempt(&tasks.queue, location, &mut handler).await?;
+                continue;
+            }
+            claimed => claimed?,
+        };
+        let attempt = claimed.attempt.clone();
+        let handling = async {
+            let task = tasks.decode(&attempt)?;
+            call_mut(&mut handler, task).await.map_err(|error| Failure::of_any(&error))
+        };
+        report = claimed.run(handling).await;
+    }
+}
+
+/// Runs a handler for the tasks of a queue, several at a time. [`DistributedTaskQueue::worker`] creates it.
+///
+/// A task is done when the handler returns `Ok`. A [`Failure`] or a panic is a failed attempt. The worker
+/// drops a handler as soon as it has lost the task: see [the module](crate::queue). It goes on through the
+/// recoveries of its client.
+///
+/// All handlers run within the worker's future, as with `join!`. So they may borrow, and the future can be
+/// spawned if they are `Send`. A handler that computes for long passes that work to `spawn_blocking`, because
+/// it would hold up the others, and the tasks that the worker has requested.
+///
+/// If a task was in hand at two crashes in a row, it may have caused them. Its worker then begins no other
+/// task until this one has ended, for 30 s at most. So a task that ends its process does not use up all
+/// attempts of the tasks beside it.
+///
+/// ```
+/// # use atomix_collections::{DistributedTaskQueue, register};
+/// # use atomix_collections::queue::QueueSettings;
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
+/// let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", QueueSettings::default()).await?;
+/// let stop = mails.submit_and_wait("ada@example.org"); // in a service: `tokio::signal::ctrl_c()`
+/// let send = async |address: String, attempt: atomix_collections::queue::Attempt| {
+///     println!("attempt {} at a mail to {address}", attempt.number());
+///     Ok(())
+/// };
+/// mails.worker().concurrency(16).run_until(stop, send).await?;
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "a worker does nothing until it runs"]
+pub struct Worker<T> {
+    tasks: DistributedTaskQueue<T>,
+    location: &'static Location<'static>,
+    concurrency: usize,
+    grace: Duration,
+}
+
+impl<T: Serialize + DeserializeOwned> Worker<T> {
+    pub(super) fn new(tasks: DistributedTaskQueue<T>, location: &'static Location<'static>) -> Self {
+        Worker { tasks, location, concurrency: 1, grace: Duration::MAX }
+    }
+
+    /// Runs at most this many handlers at a time. The default is 1, which is also the least.
+    pub fn concurrency(self, handlers: usize) -> Self {
+        Worker { concurrency: handlers.max(1), ..self }
+    }
+
+    /// Waits at most this long for its handlers when it stops. Then it cancels them, and gives their tasks
+    /// back without using up an attempt. By default it waits for all.
+    pub fn grace(self, grace: Duration) -> Self {
+        Worker { grace, ..self }
+    }
+
+    /// Does tasks until this future is dropped. The tasks that are under way then return: see [the
+    /// module](crate::queue).
+    ///
+    /// # Errors
+    /// As [`Worker::run_until`].
+    pub async fn run(
+        self,
+        handler: impl AsyncFn(T, Attempt) -> Result<(), Failure>,
+    ) -> Result<Infallible, QueueError> {
+        self.run_until(pending::<Infallible>(), handler).await?;
+        unreachable!("only an error ends a worker that is never stopped")
+    }
+
+    /// Does tasks until `stop` resolves, and then stops gracefully. The worker takes no new task, and
+    /// finishes those that it has begun. When this returns `Ok`, the cluster has their results. It waits for
+    /// that until a second after the grace period.
+    ///
+    /// # Errors
+    /// *unknown* if a last result may not have reached the cluster; [`ResourceError::Deleted`];
+    /// [`ResourceError::NotDone`] if the session has ended and the client opens no other;
+    /// [`ResourceError::NotUnderstood`] while a server has an earlier version. The worker stops gracefully
+    /// before it returns an error.
+    pub async fn run_until(
+        self,
+        stop: impl Future,
+        handler: impl AsyncFn(T, Attempt) -> Result<(), Failure>,
+    ) -> Result<(), QueueError> {
+        let (phase, receiver) = watch::channel(Phase::Running);
+        let claimant = Claimant { location: self.location, phase: Some(receiver) };
+        let mut stop = pin!(stop);
+        let mut window = Window { size: 1, most: self.concurrency };
+        let mut claims = FuturesUnordered::new();
+        let mut running = Running::new();
+        let mut quarantine = None::<BoxFuture<'_, ()>>;
+        let end = poll_fn(|cx| {
+            if stop.as_mut().poll(cx).is_ready() {
+                return Poll::Ready(Ok(()));
+            }
+            running.poll(cx);
+            quarantine.take_if(|time| running.handlers.is_empty() || time.as_mut().poll(cx).is_ready());
+            let most = if quarantine.is_some() { 0 } else { self.concurrency };
+            while claims.len() < window.size && claims.len() + running.handlers.len() < most {
+                claims.push(self.tasks.next_claim(&claimant));
+            }
+            while let Poll::Ready(Some(claimed)) = claims.poll_next_unpin(cx) {
+                let claimed: Claimed = claimed?;
+                window.follow(claimed.attempt.0.ticket.has_more);
+                if claimed.attempt.is_suspect() {
+                    (window.size, quarantine) = (1, Some(self.sleep(QUARANTINE)));
+                    claims.clear();
+                }
+                running.handlers.push(handle(&self.tasks, &handler, claimed));
+                running.poll(cx);
+                // The next poll looks at `stop`, and makes further requests.
+                cx.waker().wake_by_ref();
+            }
+            Poll::Pending
+        })
+        .await;
+        drop(claims);
+        let has_reported = self.wind_down(running, &phase).await;
+        end.and(has_reported)
+    }
+
+    /// Waits for the handlers within the grace period, and until the cluster knows what has become of each
+    /// task.
+    async fn wind_down<H: Future<Output = Option<Report>>>(
+        &self,
+        mut running: Running<H>,
+        phase: &watch::Sender<Phase>,
+    ) -> Result<(), QueueError> {
+        // This command changes nothing. Its reply follows the commands that have withdrawn the requests.
+        let withdrawn = self.tasks.handle().pinned().reserved().command(&Leave::from(Sequence::ZERO));
+        let withdrawn = select(withdrawn, self.sleep(LAST_WAIT));
+        let mut give_up = self.sleep(self.grace.saturating_add(LAST_WAIT));
+        running.failed_report = None;
+        phase.send_replace(Phase::Stopping);
+        select(poll_fn(|cx| running.poll_end(cx)), self.sleep(self.grace)).await;
+        phase.send_replace(Phase::Cancelling);
+        select(poll_fn(|cx| running.poll_end(cx)), &mut give_up).await;
+        withdrawn.await;
+        let cause = match running.failed_report {
+            Some(error) => error.to_string(),
+            None if running.reports.is_empty() => return Ok(()),
+            None => "the cluster has not answered within the grace period".into(),
+        };
+        Err(ResourceError::Unknown(format!("the worker has stopped, but a last result may be lost: {cause}"))
+            .into())
+    }
+
+    /// Returns a future that ends this long after the call.
+    fn sleep(&self, time: Duration) -> BoxFuture<'_, ()> {
+        let session = self.tasks.handle().session();
+        session.sleep_until(session.now() + time)
+    }
+}
+
+/// Makes one attempt. Returns the report that is on its way.
+async fn handle<T: DeserializeOwned, H: AsyncFn(T, Attempt) -> Result<(), Failure>>(
+    tasks: &DistributedTaskQueue<T>,
+    handler: &H,
+    claimed: Claimed,
+) -> Option<Report> {
+    let attempt = claimed.attempt.clone();
+    let handling = async move {
+        let task = tasks.decode(&attempt)?;
+        call_shared(handler, task, attempt).await
+    };
+    claimed.run(handling).await
+}
+
+/// The handlers of a worker, and the reports of those that have ended. A report holds no place, so that it
+/// shares one round trip with the next request.
+struct Running<H> {
+    handlers: FuturesUnordered<H>,
+    reports: FuturesUnordered<Report>,
+    /// The error of the last report that has failed. While the worker runs, its next request shows whether
+    /// the client can go on.
+    failed_report: Option<QueueError>,
+}
+
+impl<H: Future<Output = Option<Report>>> Running<H> {
+    fn new() -> Self {
+        Running { handlers: FuturesUnordered::new(), reports: FuturesUnordered::new(), failed_report: None }
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) {
+        while let Poll::Ready(Some(report)) = self.handlers.poll_next_unpin(cx) {
+            self.reports.extend(report);
+        }
+        while let Poll::Ready(Some(reported)) = self.reports.poll_next_unpin(cx) {
+            self.failed_report = reported.err().or(self.failed_report.take());
+        }
+    }
+
+    /// Is ready when nothing is left.
+    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.poll(cx);
+        if self.handlers.is_empty() && self.reports.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+    }
+}
+
+/// How many requests a worker keeps open. An idle worker has one, so that tasks which arrive singly spread
+/// over all workers.
+struct Window {
+    size: usize,
+    most: usize,
+}
+
+impl Window {
+    /// Grows while the queue has further tasks, and shrinks otherwise.
+    fn follow(&mut self, has_more: bool) {
+        self.size =
+            if has_more { self.size + 1 } else { self.size - 1 }.clamp(1, self.most.min(MOST_REQUESTS));
+    }
+}
+
+impl<T> fmt::Debug for Worker<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Worker")
+            .field("concurrency", &self.concurrency)
+            .field("grace", &self.grace)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,163 @@
+//! The candidacy of a client, from one leadership to the next.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::panic::Location;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use atomix_resource::grant::{Denied, WeakHold};
+use futures_core::Stream;
+
+use crate::election::op::Stand;
+use crate::election::state::Election;
+use crate::error::LockError;
+use crate::guard::Leadership;
+use crate::guard::contender::{Contender, Requested};
+use crate::guard::inner::Usage;
+
+/// The candidacy of a client. Dropping it withdraws the candidacy, but does not end a leadership.
+///
+/// This is also a [`Stream`] of leaderships, whose last item is the error that ended it.
+pub struct Elections {
+    election: Arc<Contender<Election>>,
+    step: Step,
+    /// The leadership that this candidacy returned last.
+    last: Option<Arc<Usage>>,
+    /// The program's line that asked last.
+    location: &'static Location<'static>,
+    /// Whether the [`Stream`] has returned its last item.
+    is_over: bool,
+}
+
+enum Step {
+    /// The client is no candidate. It registers when the program asks for the next leadership.
+    Idle,
+    /// The client is a candidate.
+    Standing(Requested),
+    /// A request has failed. The future ends when the client can register again.
+    Recovering(Pin<Box<dyn Future<Output = Result<(), Denied>> + Send>>),
+}
+
+impl Elections {
+    /// Immediately registers a candidate.
+    #[track_caller]
+    pub(super) fn register(
+        election: Arc<Contender<Election>>,
+    ) -> impl Future<Output = Result<Self, LockError>> + Send + use<> {
+        election.lost.end_own(WeakHold::give_up_if_lost);
+        let requests = election.requests.clone();
+        let location = Location::caller();
+        let candidate = election.handle().in_open_session(move |_| {
+            let queued = requests.enqueue_from(location, &Stand {});
+            async move {
+                match queued.await {
+                    Err(Denied::Resource(error)) => Err(error),
+                    queued => Ok(queued),
+                }
+            }
+        });
+        async move {
+            let step = Step::Standing(election.guarded(candidate.await??.granted(), location));
+            Ok(Elections { election, step, last: None, location, is_over: false })
+        }
+    }
+
+    /// Waits until this client is elected. After an earlier leadership it registers again, as the last
+    /// candidate. Dropping the future does not withdraw the candidacy.
+    ///
+    /// If the earlier [`Leadership`] is lost, this call gives it up, although the program may still keep it.
+    /// So stop the leader's work first. A leadership stays until it is dropped if it is valid at this call,
+    /// or if another task has used it last. That task then has the time to stop.
+    ///
+    /// If the client recovers, this goes on in its next session, again as the last candidate. That session
+    /// opens after the program has dropped its other guards.
+    #[doc = example!(r#"
+let mut elections = election.on_election().await?;
+let mut leadership = elections.next().await?;
+let first = leadership.epoch();
+election.evict(first).await?;
+leadership.lost().await;
+leadership = elections.next().await?;
+assert!(leadership.epoch() > first);
+"#)]
+    /// # Errors
+    /// As [`DistributedLeaderElection::on_election`](crate::election::DistributedLeaderElection::on_election).
+    #[expect(clippy::should_implement_trait, reason = "it returns a future, as the `next` of all streams")]
+    #[track_caller]
+    pub fn next(&mut self) -> impl Future<Output = Result<Leadership, LockError>> + Send {
+        self.location = Location::caller();
+        async {
+            self.give_up_last();
+            poll_fn(|cx| self.poll_elected(cx)).await
+        }
+    }
+
+    /// Runs once for each ask of the program. On a later poll, the program may be stopping the leader's work.
+    fn give_up_last(&self) {
+        self.election.lost.end_own(WeakHold::give_up_if_lost);
+        let Some(last) = self.last.as_ref().filter(|_| matches!(self.step, Step::Idle)) else { return };
+        if last.give_up_if_lost() {
+            tracing::info!(
+                path = self.election.handle().path(),
+                asked_at = %self.location,
+                "the program still holds its last leadership; the next one waits until it drops that"
+            );
+        }
+    }
+
+    fn poll_elected(&mut self, cx: &mut Context<'_>) -> Poll<Result<Leadership, LockError>> {
+        loop {
+            match &mut self.step {
+                Step::Idle => {
+                    let request = self.election.requests.request_from(self.location, &Stand {}, None);
+                    self.step = Step::Standing(self.election.guarded(request, self.location));
+                }
+                Step::Standing(request) => match ready!(Pin::new(request).poll(cx)) {
+                    Ok(held) => {
+                        self.step = Step::Idle;
+                        self.last = Some(held.usage());
+                        return Poll::Ready(Ok(Leadership(held)));
+                    }
+                    Err(denied) => {
+                        let requests = self.election.requests.clone();
+                        self.step = Step::Recovering(Box::pin(async move {
+                            if requests.recover_from(&denied).await { Ok(()) } else { Err(denied) }
+                        }));
+                    }
+                },
+                Step::Recovering(recovery) => {
+                    let recovered = ready!(recovery.as_mut().poll(cx));
+                    self.step = Step::Idle;
+                    recovered?;
+                }
+            }
+        }
+    }
+}
+
+impl Stream for Elections {
+    type Item = Result<Leadership, LockError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.is_over {
+            return Poll::Ready(None);
+        }
+        if matches!(self.step, Step::Idle) {
+            self.give_up_last();
+        }
+        let elected = ready!(self.poll_elected(cx));
+        self.is_over = elected.is_err();
+        Poll::Ready(Some(elected))
+    }
+}
+
+impl fmt::Debug for Elections {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Elections")
+            .field("election", &self.election)
+            .field("is_candidate", &matches!(self.step, Step::Standing(_)))
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,129 @@
+//! The handle of an election.
+
+pub(super) mod candidacy;
+
+use std::sync::Arc;
+
+use atomix_resource::{
+    Consistency, Following, Handle, News, ResourceError, ResourceHandle, Session, SessionId, Sharing, open,
+};
+
+use self::candidacy::Elections;
+use super::op::{ElectionEvent, Evict, Inspect, Inspection, IsLeader, Leader, Promote, Unwatch, Watch};
+use super::state::Election;
+use crate::error::LockError;
+use crate::guard::contender::Contender;
+use crate::token::Token;
+
+/// A leader election. See [the module](crate::election) for what it promises.
+///
+/// Clones are cheap and share the open election. Each method submits its command when it is called.
+#[derive(Clone, Debug)]
+pub struct DistributedLeaderElection(Arc<Contender<Election>>);
+
+impl DistributedLeaderElection {
+    /// Opens the election at a path, and creates it if there is none.
+    ///
+    /// # Errors
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
+        open(session, path, &(), Sharing::Shared)
+    }
+
+    /// The path of the election.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.0.handle().path()
+    }
+
+    /// Registers this client as a candidate, behind earlier ones. When the future completes, the client can
+    /// be elected.
+    #[doc = example!(r#"
+let mut elections = election.on_election().await?;
+let leadership = elections.next().await?; // waits until this client leads
+assert!(election.is_leader(leadership.epoch()).await?);
+"#)]
+    /// The call gives up a lost leadership of its own task, as [`Elections::next`] does.
+    ///
+    /// # Errors
+    /// [`LockError::QueueFull`]; [`LockError::Deleted`]; *not done*; *unknown*: the candidacy is withdrawn.
+    #[track_caller]
+    pub fn on_election(&self) -> impl Future<Output = Result<Elections, LockError>> + Send + use<> {
+        Elections::register(self.0.clone())
+    }
+
+    /// Returns whether this client leads with this epoch. Linearizable. Ask before a critical step: a client
+    /// that was replaced may not know it yet. Without a session, a client does not lead.
+    #[doc = example!(r#"
+let leadership = election.on_election().await?.next().await?;
+let epoch = leadership.epoch();
+leadership.resign().await?;
+assert!(!election.is_leader(epoch).await?);
+"#)]
+    /// # Errors
+    /// [`LockError::Deleted`]; *not done*.
+    pub fn is_leader(&self, epoch: Token) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
+        let handle = self.0.handle().present();
+        let answer = handle.query(&IsLeader { epoch }, Consistency::Linearizable).reply();
+        async move {
+            let answer = answer.await;
+            if handle.session().state().is_final() { Ok(false) } else { answer }
+        }
+    }
+
+    /// Returns the leader and the candidates. Linearizable.
+    ///
+    /// # Errors
+    /// As [`DistributedLeaderElection::is_leader`].
+    pub fn inspect(&self) -> impl Future<Output = Result<Inspection, LockError>> + Send + use<> {
+        self.0.handle().query(&Inspect {}, Consistency::Linearizable).reply()
+    }
+
+    /// Follows the leader. The stream begins with the present one.
+    #[doc = example!(r#"
+let mut leaders = election.watch().await?;
+assert_eq!(leaders.next().await?, None); // there is no leader yet
+let leadership = election.on_election().await?.next().await?;
+assert_eq!(leaders.next().await?.map(|leader| leader.epoch), Some(leadership.epoch()));
+"#)]
+    /// # Errors
+    /// As [`DistributedLeaderElection::on_election`].
+    pub fn watch(&self) -> impl Future<Output = Result<Following<Option<Leader>>, LockError>> + Send + use<> {
+        let leaders = Following::start::<_, _, Unwatch>(self.0.handle(), &Watch {}, |event| match event {
+            ElectionEvent::Leader(leader) => News::Value(leader),
+            ElectionEvent::Grant(_) => News::Nothing,
+            ElectionEvent::Deleted => News::End,
+        });
+        async move { Ok(leaders.await?) }
+    }
+
+    /// Takes the leadership from the present leader. Returns false if another epoch has begun. The next
+    /// candidate leads after the present leader has dropped its [`Leadership`](crate::Leadership), has asked
+    /// for the next one, or has lost its session.
+    ///
+    /// # Errors
+    /// [`LockError::Deleted`]; *not done* or *unknown*.
+    pub fn evict(&self, epoch: Token) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
+        self.0.handle().command(&Evict { epoch }).reply()
+    }
+
+    /// Moves a client's candidate to the head of the queue. Returns false if it has none.
+    ///
+    /// # Errors
+    /// As [`DistributedLeaderElection::evict`].
+    pub fn promote(&self, client: SessionId) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
+        self.0.handle().command(&Promote { session: client }).reply()
+    }
+}
+
+impl ResourceHandle for DistributedLeaderElection {
+    type State = Election;
+
+    fn from_handle(handle: Handle<Election>) -> Self {
+        DistributedLeaderElection(Contender::of(&handle))
+    }
+}

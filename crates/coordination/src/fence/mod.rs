@@ -1,0 +1,380 @@
+//! A check for the receiver of a holder's requests: it refuses tokens of earlier holders.
+
+pub mod file;
+
+use std::fmt;
+use std::fs::{File, OpenOptions, TryLockError};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+
+use atomix_resource::{Effect, HasEffect};
+use thiserror::Error;
+
+use self::file::{FILE_BYTES, Step};
+use crate::token::Token;
+
+/// Remembers the greatest token of one lock, and refuses smaller ones.
+///
+/// A request of a former holder can arrive after the next holder has begun. The receiver checks the token of
+/// each request. So it refuses the former holder as soon as it has had a request of the next one.
+///
+/// **Reads must pass the fence too.** Otherwise the next holder can read, the former holder's late write can
+/// then pass, and the next holder overwrites it. A fence can't ask the lock, so it also accepts a number that
+/// the lock never granted. For data in the cluster, use the `fenced` handles instead, which ask the lock.
+///
+/// No other request may come between the check and the effect. So keep the fence with the data that it
+/// protects, behind the same mutex or in the same task. Use one fence for each lock, because tokens of
+/// different locks can't be compared.
+#[doc = example!(r#"
+let mut fence = Fence::in_memory();
+let paused = lock.lock().await?.token(); // dropped at once
+let present = lock.lock().await?;
+
+fence.check(present.token())?;
+fence.check(present.token())?;
+let refused = fence.check(paused).unwrap_err();
+assert_eq!(refused, FenceError::Stale { token: paused, greatest: present.token() });
+"#)]
+#[derive(Debug)]
+pub struct Fence {
+    greatest: Token,
+    file: Option<FenceFile>,
+}
+
+/// Why a request must be refused.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum FenceError {
+    /// A later holder of the lock has been here.
+    #[error("token {token} is out of date: a holder with token {greatest} has been here")]
+    Stale {
+        /// The token.
+        token: Token,
+        /// The greatest seen.
+        greatest: Token,
+    },
+    /// Another `Fence` has this file open.
+    #[error("the fence in {0} is in use")]
+    InUse(PathBuf),
+    /// The file was not written by a fence, or is damaged. It is left unchanged.
+    #[error("{0} is not the file of a fence, or was damaged")]
+    Damaged(PathBuf),
+    /// The file can't be read or written. After a failed write, the fence refuses all tokens until it is
+    /// opened again, because it is unknown what the disk holds.
+    #[error("the fence in {path} can't be used: {reason}")]
+    Unusable {
+        /// The file.
+        path: PathBuf,
+        /// The error of the operating system.
+        reason: String,
+    },
+}
+
+impl FenceError {
+    /// Returns whether the operation certainly was not done, and never will be.
+    #[must_use]
+    pub fn is_not_done(&self) -> bool {
+        self.effect() == Effect::NotDone
+    }
+
+    /// Returns whether it is unknown if the operation was done, or may yet be.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        self.effect() == Effect::Unknown
+    }
+}
+
+/// The receiver refuses the request after each of these errors.
+impl HasEffect for FenceError {
+    fn effect(&self) -> Effect {
+        match self {
+            FenceError::Stale { .. }
+            | FenceError::InUse(_)
+            | FenceError::Damaged(_)
+            | FenceError::Unusable { .. } => Effect::NotDone,
+        }
+    }
+}
+
+#[derive(Debug)]
+struct FenceFile {
+    path: PathBuf,
+    folder: PathBuf,
+    /// A locked file that keeps others from opening the fence. The fence's own file can't be locked, because
+    /// each write replaces it.
+    _exclusive: File,
+    /// Error of a failed write. All tokens are refused from then on.
+    failed: Option<String>,
+}
+
+impl Fence {
+    /// Creates a fence that forgets its token when the process ends. Use it for data in memory.
+    #[must_use]
+    pub fn in_memory() -> Self {
+        Fence { greatest: Token::NONE, file: None }
+    }
+
+    /// Opens the fence in a file, and creates the file if there is none. A token that was accepted is durable
+    /// before [`Fence::check`] returns. If the file is removed, the fence forgets its token.
+    ///
+    /// Only one `Fence` can have the file open at a time. A second file, with `.lock` appended to its name,
+    /// ensures this. It is not removed.
+    #[doc = example!(r#"
+# let directory = std::env::temp_dir().join(format!("atomix-fence-example-{}", std::process::id()));
+# std::fs::create_dir_all(&directory)?;
+let path = directory.join("backups");
+Fence::in_file(&path)?.check(Token::from(12))?;
+
+let mut reopened = Fence::in_file(&path)?;
+assert!(reopened.check(Token::from(11)).is_err());
+# std::fs::remove_dir_all(&directory)?;
+"#)]
+    /// # Errors
+    /// [`FenceError::InUse`]; [`FenceError::Damaged`]; [`FenceError::Unusable`].
+    pub fn in_file(path: impl AsRef<Path>) -> Result<Self, FenceError> {
+        let path = path.as_ref();
+        let unusable = |error: io::Error| unusable(path, &error);
+        // An absolute path stays valid if the program changes its working directory.
+        let absolute = std::path::absolute(path).map_err(unusable)?;
+        let Some(folder) = absolute.parent().filter(|_| absolute.file_name().is_some()) else {
+            return Err(unusable(io::ErrorKind::IsADirectory.into()));
+        };
+        let folder = folder.to_owned();
+        let exclusive = open_private(OpenOptions::new().write(true).create(true), &beside(&absolute, "lock"))
+            .map_err(unusable)?;
+        match exclusive.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => return Err(FenceError::InUse(path.to_owned())),
+            Err(TryLockError::Error(error)) => return Err(unusable(error)),
+        }
+        let greatest = match read(&absolute) {
+            Ok(bytes) => {
+                file::decode(&bytes).map(Token::from).ok_or_else(|| FenceError::Damaged(path.to_owned()))?
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Token::NONE,
+            Err(error) => return Err(unusable(error)),
+        };
+        let file = FenceFile { path: absolute, folder, _exclusive: exclusive, failed: None };
+        Ok(Fence { greatest, file: Some(file) })
+    }
+
+    /// Accepts a token, unless it is smaller than an earlier one. The same token is accepted any number of
+    /// times.
+    #[doc = example!(r#"
+let guard = lock.lock().await?;
+let mut fence = Fence::in_memory();
+fence.check(guard.token())?; // and now do what the holder has asked for
+"#)]
+    /// # Errors
+    /// [`FenceError::Stale`]; for a fence in a file also [`FenceError::Unusable`]. Refuse the request then.
+    pub fn check(&mut self, token: Token) -> Result<(), FenceError> {
+        if let Some(file) = &self.file
+            && let Some(reason) = &file.failed
+        {
+            return Err(FenceError::Unusable { path: file.path.clone(), reason: reason.clone() });
+        }
+        if token < self.greatest {
+            return Err(FenceError::Stale { token, greatest: self.greatest });
+        }
+        if token > self.greatest {
+            if let Some(file) = &mut self.file {
+                file.write(token)?;
+            }
+            self.greatest = token;
+        }
+        Ok(())
+    }
+
+    /// Returns the greatest accepted token. `None` if there was none.
+    #[must_use]
+    pub fn greatest(&self) -> Option<Token> {
+        (self.greatest > Token::NONE).then_some(self.greatest)
+    }
+}
+
+impl FenceFile {
+    fn write(&mut self, token: Token) -> Result<(), FenceError> {
+        self.replace(token).map_err(|error| {
+            self.failed = Some(error.to_string());
+            unusable(&self.path, &error)
+        })
+    }
+
+    /// Replaces the file.
+    fn replace(&self, token: Token) -> io::Result<()> {
+        let new = beside(&self.path, "new");
+        let mut file = None;
+        for step in file::replace(token.into()) {
+            match step {
+                Step::Clear => match std::fs::remove_file(&new) {
+                    Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                    _ => {}
+                },
+                Step::Create(content) => {
+                    let options = &mut OpenOptions::new();
+                    let created = file.insert(open_private(options.write(true).create_new(true), &new)?);
+                    created.write_all(content.as_bytes())?;
+                }
+                Step::Sync => file.take().map_or(Ok(()), |file: File| file.sync_all())?,
+                Step::Rename => std::fs::rename(&new, &self.path)?,
+                Step::SyncFolder => sync_folder(&self.folder)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads a file, but not more than one byte beyond the length of a fence's file.
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn beside(path: &Path, extension: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(".");
+    name.push(extension);
+    name.into()
+}
+
+/// Opens a file that only its owner can read and write.
+fn open_private(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(options, 0o600);
+    options.open(path)
+}
+
+/// Makes a rename durable. On other systems than Unix a folder can't be opened, and needs no sync.
+fn sync_folder(folder: &Path) -> io::Result<()> {
+    if cfg!(unix) { File::open(folder)?.sync_all() } else { Ok(()) }
+}
+
+fn unusable(path: &Path, error: &dyn fmt::Display) -> FenceError {
+    FenceError::Unusable { path: path.to_owned(), reason: error.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn token(token: u64) -> Token {
+        Token::from(token)
+    }
+
+    fn check(fence: &mut Fence) {
+        assert_eq!(fence.greatest(), None);
+        for passes in [5, 5, 9, 9, 10] {
+            assert_eq!(fence.check(token(passes)), Ok(()));
+        }
+        let stale = FenceError::Stale { token: token(9), greatest: token(10) };
+        assert_eq!(fence.check(token(9)), Err(stale));
+        assert_eq!((fence.check(token(10)), fence.greatest()), (Ok(()), Some(token(10))));
+    }
+
+    #[test]
+    fn nothing_passes_behind_a_greater_token() {
+        check(&mut Fence::in_memory());
+        let folder = tempfile::tempdir().unwrap();
+        check(&mut Fence::in_file(folder.path().join("fence")).unwrap());
+    }
+
+    #[test]
+    fn a_fence_in_a_file_remembers() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("fence");
+        Fence::in_file(&path).unwrap().check(token(300)).unwrap();
+        assert_eq!(
+            std::fs::read_to_string(&path).unwrap(),
+            "atomix-fence-1 000000000000012c fffffffffffffed3\n"
+        );
+        // A crash in the middle of the next write.
+        std::fs::write(folder.path().join("fence.new"), "atomix-fe").unwrap();
+        let mut fence = Fence::in_file(&path).unwrap();
+        assert_eq!(fence.greatest(), Some(token(300)));
+        assert!(fence.check(token(299)).is_err());
+        fence.check(token(301)).unwrap();
+        drop(fence);
+        assert_eq!(Fence::in_file(&path).unwrap().greatest(), Some(token(301)));
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn the_files_are_the_owner_s_alone() {
+        use std::os::unix::fs::PermissionsExt;
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("fence");
+        let mut fence = Fence::in_file(&path).unwrap();
+        fence.check(token(1)).unwrap();
+        for path in [&path, &beside(&path, "lock")] {
+            assert_eq!(std::fs::metadata(path).unwrap().permissions().mode() & 0o777, 0o600, "{path:?}");
+        }
+    }
+
+    #[test]
+    fn a_second_one_on_the_same_file_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("fence");
+        let mut fence = Fence::in_file(&path).unwrap();
+        fence.check(token(1)).unwrap();
+        assert_eq!(Fence::in_file(&path).unwrap_err(), FenceError::InUse(path.clone()));
+        fence.check(token(2)).unwrap();
+        assert_eq!(Fence::in_file(&path).unwrap_err(), FenceError::InUse(path.clone()));
+        drop(fence);
+        assert_eq!(Fence::in_file(&path).unwrap().greatest(), Some(token(2)));
+    }
+
+    #[test]
+    fn what_a_fence_never_wrote_is_refused_and_left_alone() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("fence");
+        let whole = file::encode(300);
+        let mut damaged: Vec<Vec<u8>> =
+            (0..whole.len()).map(|end| whole.as_bytes()[..end].to_vec()).collect();
+        damaged.extend((0..whole.len()).map(|place| {
+            let mut bytes = whole.clone().into_bytes();
+            bytes[place] ^= 1;
+            bytes
+        }));
+        damaged.extend([
+            whole.to_uppercase().into_bytes(),
+            format!("{whole}\n").into_bytes(),
+            vec![0xff; 49],
+        ]);
+        for bytes in damaged {
+            std::fs::write(&path, &bytes).unwrap();
+            assert_eq!(Fence::in_file(&path).unwrap_err(), FenceError::Damaged(path.clone()), "{bytes:?}");
+            assert_eq!(std::fs::read(&path).unwrap(), bytes);
+        }
+    }
+
+    #[test]
+    fn after_a_failed_write_nothing_passes_until_it_is_opened_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("fence");
+        let mut fence = Fence::in_file(&path).unwrap();
+        fence.check(token(1)).unwrap();
+        // Something blocks the next write, and is then removed.
+        let obstacle = beside(&path, "new");
+        std::fs::create_dir(&obstacle).unwrap();
+        assert!(matches!(fence.check(token(2)), Err(FenceError::Unusable { .. })));
+        std::fs::remove_dir(&obstacle).unwrap();
+        for refused in [1, 2, 3] {
+            assert!(matches!(fence.check(token(refused)), Err(FenceError::Unusable { .. })));
+        }
+        drop(fence);
+        let mut fence = Fence::in_file(&path).unwrap();
+        assert_eq!((fence.greatest(), fence.check(token(2))), (Some(token(1)), Ok(())));
+    }
+
+    #[test]
+    fn a_fence_needs_a_place_for_its_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let nowhere = folder.path().join("nowhere/fence");
+        assert!(matches!(Fence::in_file(nowhere), Err(FenceError::Unusable { .. })));
+        assert!(matches!(Fence::in_file("/"), Err(FenceError::Unusable { .. })));
+        let occupied = folder.path().join("folder");
+        std::fs::create_dir(&occupied).unwrap();
+        assert!(matches!(Fence::in_file(occupied), Err(FenceError::Unusable { .. })));
+    }
+}

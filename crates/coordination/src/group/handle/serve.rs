@@ -1,0 +1,365 @@
+//! The member's side of tasks: runs them, and returns their output.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::future::{poll_fn, ready};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
+use std::time::Duration;
+
+use atomix_resource::encoding::{Encoder, decode_value};
+use atomix_resource::grant::GrantEvent;
+use atomix_resource::{Bytes, Call, Handle, Index, NotDone, ResourceError, Sequence, Subscription};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::inner::PAUSE;
+use super::pool::{Pool, Step, Work};
+use super::schedule::{Assignment, Schedule, TICK};
+use crate::group::error::GroupError;
+use crate::group::op::{Finish, GroupEvent, Report, Serve, Stalls, StopServing, TaskEnd, TaskRefusal};
+use crate::group::state::Group;
+
+/// Most polls of tasks before a driver yields to its runtime.
+const POLLS_IN_A_ROW: usize = 256;
+/// Time for which a handler may block its thread before another thread polls the other tasks.
+const BLOCKED: Duration = Duration::from_millis(500);
+/// Pause before a report is sent again to servers of an earlier version.
+const UPGRADE_PAUSE: Duration = Duration::from_secs(10);
+/// Name of the report in the pool. No task has this index.
+const REPORT: Index = Index::ZERO;
+
+/// A task that members can run. The programs of caller and member both contain the type.
+///
+/// The type can change after a release, by serde's rules: see [`encoding`](atomix_resource::encoding).
+pub trait Task: Serialize + DeserializeOwned + Send + 'static {
+    /// Name of the task. It never changes.
+    const NAME: &'static str;
+    /// Output of the task.
+    type Output: Serialize + DeserializeOwned + Send;
+}
+
+type Run = Arc<dyn Fn(&Bytes, Encoder) -> Work<TaskEnd> + Send + Sync>;
+
+/// The tasks that a member runs, and how.
+#[derive(Clone, Default)]
+pub struct Tasks(BTreeMap<&'static str, Run>);
+
+impl Tasks {
+    /// No tasks.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Runs the tasks of the type `T` with this function.
+    #[must_use]
+    pub fn on<T: Task, F>(mut self, run: impl Fn(T) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = T::Output> + Send + 'static,
+    {
+        let run = move |body: &Bytes, encoder: Encoder| -> Work<TaskEnd> {
+            match decode_value::<T>(body) {
+                Ok(task) => {
+                    let output = run(task);
+                    Box::pin(async move {
+                        let output = encoder.readable_value::<T::Output, T::Output>(&output.await);
+                        output.map_or_else(|error| TaskEnd::NoOutput(error.to_string()), TaskEnd::Done)
+                    })
+                }
+                Err(error) => Box::pin(ready(TaskEnd::Refused(TaskRefusal::Unreadable(error.to_string())))),
+            }
+        };
+        self.0.insert(T::NAME, Arc::new(run));
+        self
+    }
+}
+
+impl fmt::Debug for Tasks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+/// Passes the events of one session to the pool. It is dropped when that session has ended.
+struct Sink {
+    pool: Arc<Pool>,
+    serve: Arc<OnceLock<Sequence>>,
+}
+
+impl Sink {
+    fn hear(&self, event: Result<GroupEvent, ResourceError>) {
+        match event {
+            Ok(GroupEvent::Task { serve, task, name, body }) if self.serve.get() == Some(&serve) => {
+                self.pool.update(|state| state.schedule.add(Assignment { task, name, body }));
+            }
+            Ok(GroupEvent::Ended(GrantEvent::Revoked { through })) => {
+                self.pool.lock().schedule.abandon(through)
+            }
+            Ok(GroupEvent::Deleted) => self.pool.update(|state| state.is_over = true),
+            _ => {}
+        }
+    }
+}
+
+impl Drop for Sink {
+    fn drop(&mut self) {
+        self.pool.update(|state| state.is_over = true);
+    }
+}
+
+/// Runs tasks in one session. Dropping it ends that, and unfinished tasks are lost.
+pub(super) struct Server {
+    driver: Driver,
+    _events: Subscription,
+}
+
+impl Server {
+    /// Submits the command immediately. The future runs tasks, and returns why it has ended.
+    pub(super) fn serve(
+        handle: &Handle<Group>,
+        tasks: Tasks,
+    ) -> impl Future<Output = GroupError> + Send + use<> {
+        let handle = handle.clone();
+        let pool = Pool::new(Schedule::new(tasks.0.len()));
+        let serve = Arc::new(OnceLock::new());
+        let sink = Sink { pool: pool.clone(), serve: serve.clone() };
+        let events = handle.events(move |_, event| sink.hear(event));
+        let names = tasks.0.keys().map(|name| (*name).to_owned()).collect();
+        let begun = handle.command_numbered(&Serve { names }, |sequence| {
+            serve.get_or_init(|| sequence);
+        });
+        let driver = Driver { handle, tasks: Arc::new(tasks), pool, serve: serve.get().copied() };
+        driver.report(Stalls::default());
+        Server { driver, _events: events }.run(begun)
+    }
+
+    /// Runs tasks until the session has ended. Returns why.
+    async fn run(mut self, begun: Call<bool>) -> GroupError {
+        let _watchdog = self.driver.handle.session().spawn(Box::pin(self.driver.clone().relieve_blocked()));
+        match begun.await {
+            Ok((_, true)) => {}
+            Ok((_, false)) => {
+                self.driver.serve = None;
+                return GroupError::IsServing;
+            }
+            Err(error) => return error.into(),
+        }
+        let handle = &self.driver.handle;
+        self.driver.drive(|| false).await;
+        match handle.session().state().is_final() {
+            true => handle.session_ended().into(),
+            false => ResourceError::Deleted.into(),
+        }
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.driver.pool.close();
+        if let Some(serve) = self.driver.serve {
+            self.driver.handle.command_detached(&StopServing { serve });
+        }
+    }
+}
+
+/// Starts, polls and stops the tasks in a pool.
+#[derive(Clone)]
+struct Driver {
+    handle: Handle<Group>,
+    tasks: Arc<Tasks>,
+    pool: Arc<Pool>,
+    /// Sequence number of the [`Serve`] command. `None` if it was refused.
+    serve: Option<Sequence>,
+}
+
+impl Driver {
+    /// Drives the pool until it is over, or until `can_retire` returns true.
+    async fn drive(&self, can_retire: impl Fn() -> bool) {
+        let session = self.handle.session();
+        let mut changes = self.pool.changes();
+        let mut tick = None;
+        loop {
+            changes.mark_unchanged();
+            let has_more = self.round();
+            let (is_over, is_idle) = {
+                let state = self.pool.lock();
+                (state.is_over, state.schedule.is_idle())
+            };
+            if is_over || can_retire() {
+                return;
+            }
+            if is_idle {
+                tick = None;
+            } else if tick.is_none() {
+                tick = Some(session.sleep_until(session.now() + TICK));
+            }
+            if has_more {
+                yield_now().await;
+            }
+            let mut changed = pin!(changes.changed());
+            let is_tick = poll_fn(|cx| {
+                if tick.as_mut().is_some_and(|tick| tick.as_mut().poll(cx).is_ready()) {
+                    Poll::Ready(true)
+                } else if has_more {
+                    Poll::Ready(false)
+                } else {
+                    changed.as_mut().poll(cx).map(|_| false)
+                }
+            });
+            if is_tick.await {
+                tick = None;
+                self.tick();
+            }
+        }
+    }
+
+    /// Polls the woken tasks, until it is time to yield. Returns whether some may be left.
+    fn round(&self) -> bool {
+        for _ in 0..POLLS_IN_A_ROW {
+            match self.step() {
+                Step::Idle => return false,
+                Step::Polled => {}
+                Step::Yielded => break,
+            }
+        }
+        true
+    }
+
+    /// Starts the tasks that have room, and polls one.
+    fn step(&self) -> Step {
+        loop {
+            let mut state = self.pool.lock();
+            if state.is_over {
+                return Step::Idle;
+            }
+            let Some(assignment) = state.schedule.start_next() else { break };
+            drop(state);
+            self.start(assignment);
+        }
+        self.pool.poll_next()
+    }
+
+    fn tick(&self) {
+        let decisions = {
+            let mut state = self.pool.lock();
+            let polled = state.polled();
+            state.schedule.tick(|task| !polled.contains(&task))
+        };
+        for (task, may_have_run) in decisions.stop {
+            self.pool.put(task, Box::pin(finish(self.handle.clone(), task, TaskEnd::Lost { may_have_run })));
+        }
+        decisions.start.into_iter().for_each(|assignment| self.start(assignment));
+        if let Some(stalls) = decisions.report {
+            self.report(stalls);
+        }
+    }
+
+    /// Runs a task, and sends its output. A panic of the handler ends only this task.
+    fn start(&self, Assignment { task, name, body }: Assignment) {
+        let handle = self.handle.clone();
+        let run = self.tasks.0.get(name.as_str()).cloned();
+        let encoder = handle.encoder();
+        let mut work = Box::pin(async move {
+            let Some(run) = run else { return TaskEnd::Refused(TaskRefusal::NotServed) };
+            let work = run(&body, encoder);
+            drop(body);
+            work.await
+        });
+        let caught = poll_fn(move |cx| {
+            let lost = Poll::Ready(TaskEnd::Lost { may_have_run: true });
+            catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(cx))).unwrap_or(lost)
+        });
+        self.pool.put(task, Box::pin(async move { finish(handle, task, caught.await).await }));
+    }
+
+    /// Submits a report immediately, and repeats it until the cluster has it or a later one replaces it.
+    fn report(&self, stalls: Stalls) {
+        let Some(serve) = self.serve else { return };
+        let handle = self.handle.clone();
+        let report = Report { serve, stalls };
+        let mut call = handle.command(&report);
+        let reporting = async move {
+            let session = handle.session();
+            loop {
+                let pause = match call.await {
+                    Err(ResourceError::NotUnderstood { .. }) => UPGRADE_PAUSE,
+                    Err(error) if !error.is_denied() && !session.state().is_final() => PAUSE,
+                    _ => return,
+                };
+                session.sleep_until(session.now() + pause).await;
+                call = handle.command(&report);
+            }
+        };
+        self.pool.put(REPORT, Box::pin(reporting));
+    }
+
+    /// Starts a driver on another thread whenever handlers block all drivers.
+    async fn relieve_blocked(self) {
+        let session = self.handle.session();
+        let mut changes = self.pool.changes();
+        let mut reliefs = Vec::new();
+        loop {
+            while self.pool.lock().schedule.is_idle() {
+                // The pool keeps the sender.
+                let _ = changes.changed().await;
+            }
+            let before = self.pool.lock().polls;
+            session.sleep_until(session.now() + BLOCKED).await;
+            let (drivers, is_blocked) = {
+                let state = self.pool.lock();
+                (state.drivers, state.polls == before && state.polling == state.drivers)
+            };
+            if drivers == 1 && !is_blocked {
+                reliefs.clear();
+            }
+            if is_blocked {
+                reliefs.push(session.spawn_apart(Box::pin(self.clone().relieve())));
+            }
+        }
+    }
+
+    /// Drives the pool until another driver is free again.
+    async fn relieve(self) {
+        self.pool.lock().drivers += 1;
+        let retire = || {
+            let mut state = self.pool.lock();
+            let has_other = state.drivers - state.polling > 1;
+            state.drivers -= usize::from(has_other);
+            has_other
+        };
+        self.drive(retire).await;
+        // The other driver takes over the work that is woken.
+        self.pool.update(|_| ());
+    }
+}
+
+/// Sends the end of a task until the cluster has it.
+async fn finish(handle: Handle<Group>, task: Index, mut end: TaskEnd) {
+    loop {
+        match handle.reserved().command(&Finish { task, end: end.clone() }).await {
+            Err(ResourceError::NotDone(NotDone::TooLarge)) => {
+                end = TaskEnd::NoOutput("it is too large".into())
+            }
+            Err(_) if !handle.session().state().is_final() => {
+                handle.session().sleep_until(handle.session().now() + PAUSE).await;
+            }
+            _ => return,
+        }
+    }
+}
+
+/// Lets the runtime poll its other tasks.
+async fn yield_now() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}

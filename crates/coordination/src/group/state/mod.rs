@@ -1,0 +1,420 @@
+//! The replicated state of a group: its members, and the clients that watch.
+
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+pub(super) mod table;
+mod tasks;
+
+use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::time::Duration;
+
+use atomix_resource::grant::{GrantEvent, Granting};
+use atomix_resource::parts::{Deadlines, Watchers};
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Content, Context, Deletion, Fact,
+    InstanceId, Operation, QueryContext, Resource, Right, Sequence, SessionId, Slice, TimerId,
+};
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use self::table::Tasks;
+use super::op::{
+    Cancel, Finish, GroupEvent, GroupOperations, How, Join, JoinRefusal, Leave, Leaving, Listed, Members,
+    Remove, SetData, Stalls, Status, StopServing, TaskEnd, Unwatch, Watch,
+};
+
+/// Longest id of a member.
+const ID_BYTES: usize = 256;
+/// Most data of all members together.
+const DATA_BYTES: usize = 1 << 20;
+/// Bytes that each member counts, beside its id and its data.
+const MEMBER_BYTES: usize = 64;
+/// How many clients of an ended session are cleaned up with one entry. All tasks together have a limit of
+/// their own.
+const PER_SLICE: usize = 128;
+/// Size of a page of members.
+const PAGE_BYTES: usize = 64 << 10;
+
+/// Returns whether a page of members has room left, so that no member follows it.
+fn is_last_page(page: &[(String, Listed)]) -> bool {
+    page.iter().map(|(id, member)| id.len() + member.data.len() + MEMBER_BYTES).sum::<usize>() < PAGE_BYTES
+}
+
+/// The members of a group, their tasks, and the clients that watch.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Group {
+    #[serde(with = "atomix_resource::ordered")]
+    members: OrdMap<String, Member>,
+    /// Size of all members.
+    bytes: usize,
+    /// Membership and tasks of each instance.
+    #[serde(with = "atomix_resource::ordered")]
+    clients: OrdMap<(SessionId, InstanceId), Client>,
+    /// When dead members are removed.
+    forget: Deadlines<String>,
+    tasks: Tasks,
+    watchers: Watchers<()>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Member {
+    data: Bytes,
+    /// The command by which it has joined.
+    client: Caller,
+    /// For persistent members: after how many milliseconds a dead one is removed.
+    persistence: Option<Option<u64>>,
+    status: Status,
+    /// Set by a client that has recovered: its instance in the previous session. If the previous session
+    /// joined without a reply, this shows that the member is the same client.
+    before: Option<InstanceId>,
+    /// Whether the group already had a member with this id.
+    was_there: bool,
+}
+
+/// An instance that is a member, or runs tasks.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Client {
+    member: Option<String>,
+    serves: Serves,
+}
+
+/// The tasks that an instance runs. The first two variants have the bytes of an `Option`, which earlier
+/// servers write.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+enum Serves {
+    #[default]
+    Nothing,
+    /// The instance has sent no [`Report`](super::op::Report). Servers of all versions treat it alike.
+    Legacy(Serving),
+    Reporting(Serving, Stalls),
+}
+
+impl Serves {
+    fn serving(&self) -> Option<&Serving> {
+        match self {
+            Serves::Nothing => None,
+            Serves::Legacy(serving) | Serves::Reporting(serving, _) => Some(serving),
+        }
+    }
+
+    fn stalls(&self) -> Option<&Stalls> {
+        match self {
+            Serves::Nothing | Serves::Legacy(_) => None,
+            Serves::Reporting(_, stalls) => Some(stalls),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Serving {
+    /// The [`Serve`] command.
+    serve: Sequence,
+    /// Names of the tasks.
+    names: BTreeSet<String>,
+}
+
+impl Member {
+    fn size(&self, id: &str) -> usize {
+        id.len() + self.data.len() + MEMBER_BYTES
+    }
+
+    fn listed(&self) -> Listed {
+        Listed { data: self.data.clone(), status: self.status }
+    }
+}
+
+/// The instance of a caller.
+fn place(caller: Caller) -> (SessionId, InstanceId) {
+    (caller.session, caller.instance)
+}
+
+impl Group {
+    /// Id of the member that an instance is.
+    fn member_of(&self, client: (SessionId, InstanceId)) -> Option<String> {
+        self.clients.get(&client)?.member.clone()
+    }
+
+    /// Publishes the present state of a member to the watching clients.
+    fn tell(&mut self, cx: &mut Context<'_>, id: &str) {
+        let event = match self.members.get(id) {
+            Some(member) => GroupEvent::Member(id.to_owned(), member.listed()),
+            None => GroupEvent::Left(id.to_owned()),
+        };
+        self.watchers.tell(cx, [()], &event);
+    }
+
+    /// Adds a member, or replaces the one with the same id. Returns false if there is no room.
+    fn put(&mut self, cx: &mut Context<'_>, id: &str, member: Member) -> bool {
+        let before = self.members.get(id).map_or(0, |before| before.size(id));
+        let bytes = self.bytes - before + member.size(id);
+        if bytes > DATA_BYTES {
+            return false;
+        }
+        self.bytes = bytes;
+        self.members.insert(id.to_owned(), member);
+        self.tell(cx, id);
+        true
+    }
+
+    /// Ends the membership of a client, for example because another client joined with the same id. Its
+    /// unfinished tasks are lost.
+    fn detach(&mut self, cx: &mut Context<'_>, id: &str) {
+        let Some(client) = self.members.get(id).map(|member| member.client) else { return };
+        if self.member_of(place(client)).as_deref() == Some(id) {
+            self.update(place(client), |client| client.member = None);
+            self.abandon_in_hand(cx, id, client);
+            self.lose_in_hand(cx, id);
+        }
+    }
+
+    /// Changes the membership or the tasks of an instance.
+    fn update(&mut self, client: (SessionId, InstanceId), change: impl FnOnce(&mut Client)) {
+        let state = self.clients.entry(client).or_default();
+        change(state);
+        if state.member.is_none() && state.serves.serving().is_none() {
+            self.clients.remove(&client);
+        }
+    }
+
+    /// Removes a member and ends its tasks.
+    fn remove(&mut self, cx: &mut Context<'_>, id: &str) -> bool {
+        self.detach(cx, id);
+        let Some(member) = self.members.remove(id) else { return false };
+        self.bytes -= member.size(id);
+        self.forget.clear(cx, &id.to_owned());
+        self.lose_waiting(cx, id, |_| true, &TaskEnd::Lost { may_have_run: false });
+        self.tell(cx, id);
+        true
+    }
+
+    /// Handles the end of a member's client.
+    fn gone(&mut self, cx: &mut Context<'_>, id: &str) {
+        let Some(mut member) = self.members.get(id).cloned() else { return };
+        let Some(forget_after) = member.persistence else {
+            self.remove(cx, id);
+            return;
+        };
+        self.detach(cx, id);
+        member.status = Status::Dead;
+        self.put(cx, id, member);
+        if let Some(after) = forget_after {
+            self.forget.set(cx, id.to_owned(), Duration::from_millis(after));
+        }
+        // Scheduled tasks wait for its return.
+        self.lose_waiting(cx, id, |task| !task.is_scheduled, &TaskEnd::Lost { may_have_run: false });
+    }
+
+    /// Returns whether another client has taken the id of a recovered client.
+    fn has_moved(&self, id: &str, before: InstanceId) -> bool {
+        self.members
+            .get(id)
+            .is_some_and(|member| member.client.instance != before && member.before != Some(before))
+    }
+}
+
+impl Resource for Group {
+    const KIND: &'static str = "std/group";
+    const IS_REMOVED_UNUSED: bool = true;
+    const CONFIRMS_DELIVERY: bool = true;
+    const RIGHT: Right = Right::Own;
+    const COMMANDS_OF_READERS: &'static [u16] =
+        &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER, StopServing::NUMBER, Finish::NUMBER, Cancel::NUMBER];
+    type Operations = GroupOperations;
+    type Configuration = ();
+    type Event = GroupEvent;
+
+    fn create((): ()) -> Result<Self, BadConfiguration> {
+        Ok(Group::default())
+    }
+
+    fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
+        for _ in 0..PER_SLICE {
+            let of_session = (session, InstanceId(0))..=(session, InstanceId(u64::MAX));
+            let Some(client) = self.clients.range(of_session).next().map(|(client, _)| *client) else {
+                self.caller_ended(cx, session);
+                return self.watchers.end_session(session);
+            };
+            if let Some(id) = self.member_of(client) {
+                self.gone(cx, &id);
+            }
+            self.clients.remove(&client);
+        }
+        Slice::More
+    }
+
+    fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
+        while let Some(id) = self.forget.next_due(cx, timer) {
+            self.remove(cx, &id);
+        }
+        self.fall_due(cx, timer);
+    }
+
+    fn deletion_asked(&mut self, cx: &mut Context<'_>, _: bool) -> Deletion {
+        self.lose_all(cx);
+        let of = |(session, instance): &(SessionId, InstanceId)| Caller {
+            session: *session,
+            instance: *instance,
+            sequence: Sequence::ZERO,
+        };
+        cx.publish(self.clients.keys().map(of).chain(self.watchers.all()), &GroupEvent::Deleted);
+        Deletion::Now
+    }
+
+    fn is_idle(&self) -> bool {
+        self.members.is_empty()
+    }
+}
+
+impl Apply<Join> for Group {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        Join { how, data }: Join,
+    ) -> Result<String, JoinRefusal> {
+        let client = cx.caller();
+        let present = self.member_of(place(client));
+        let before = match &how {
+            How::Again { before, .. } => Some(*before),
+            _ => None,
+        };
+        let (id, persistence) = match how {
+            How::Temporary => match present.as_ref().and_then(|id| Some((id, self.members.get(id)?))) {
+                Some((id, member)) => (id.clone(), member.persistence),
+                None => {
+                    let mut names = (cx.index().0..).map(|number| format!("member-{number}"));
+                    (names.find(|id| !self.members.contains_key(id)).unwrap_or_default(), None)
+                }
+            },
+            How::Persistent { id, forget_after_ms } => (id, Some(forget_after_ms)),
+            How::Again { id, before, .. } if self.has_moved(&id, before) && present.as_ref() != Some(&id) => {
+                return Err(JoinRefusal::Moved);
+            }
+            How::Again { id, persistence, .. } => (id, persistence),
+        };
+        if id.is_empty() || id.len() > ID_BYTES {
+            return Err(JoinRefusal::BadId);
+        }
+        if let Some(other) = present.filter(|present| *present != id) {
+            return Err(JoinRefusal::IsMember(other));
+        }
+        let earlier = self.members.get(&id);
+        let was_there =
+            earlier.is_some_and(|earlier| place(earlier.client) != place(client) || earlier.was_there);
+        let earlier =
+            earlier.map(|earlier| earlier.client).filter(|earlier| place(*earlier) != place(client));
+        let was_alive = earlier.filter(|earlier| self.member_of(place(*earlier)).as_ref() == Some(&id));
+        let member = Member { data, client, persistence, status: Status::Alive, before, was_there };
+        if !self.put(cx, &id, member) {
+            return Err(JoinRefusal::Full);
+        }
+        if let Some(earlier) = was_alive {
+            self.update(place(earlier), |earlier| earlier.member = None);
+            self.abandon_in_hand(cx, &id, earlier);
+            self.lose_in_hand(cx, &id);
+            cx.publish([earlier], &GroupEvent::Dismissed);
+        }
+        self.forget.clear(cx, &id);
+        self.update(place(client), |client| client.member = Some(id.clone()));
+        self.hand_out(cx, &id);
+        cx.confirm_delivery();
+        Ok(id)
+    }
+}
+
+impl Apply<SetData> for Group {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, SetData { data }: SetData) -> bool {
+        let id = self.member_of(place(cx.caller()));
+        let Some((id, member)) = id.and_then(|id| self.members.get(&id).cloned().map(|member| (id, member)))
+        else {
+            return false;
+        };
+        cx.confirm_delivery();
+        self.put(cx, &id, Member { data, ..member })
+    }
+}
+
+impl Apply<Leave> for Group {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Leave { how }: Leave) -> bool {
+        let Some(id) = self.member_of(place(cx.caller())) else { return false };
+        let stays = match how {
+            Leaving::Gone => false,
+            Leaving::Stays => true,
+            Leaving::TakenBack => self.members.get(&id).is_some_and(|member| member.was_there),
+        };
+        if stays {
+            self.gone(cx, &id);
+        } else {
+            self.remove(cx, &id);
+        }
+        true
+    }
+}
+
+impl Apply<Remove> for Group {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Remove { id }: Remove) -> bool {
+        let client = self.members.get(&id).filter(|member| member.status == Status::Alive);
+        let client = client.map(|member| member.client);
+        cx.publish(client, &GroupEvent::Dismissed);
+        self.remove(cx, &id)
+    }
+}
+
+impl Apply<Watch> for Group {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, _: Watch) {
+        self.watchers.add(cx.caller(), ());
+    }
+}
+
+impl Apply<Unwatch> for Group {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Unwatch { watch }: Unwatch) {
+        self.watchers.remove(Caller { sequence: watch, ..cx.caller() });
+    }
+}
+
+impl Answer<Members> for Group {
+    fn answer(&self, _: &QueryContext, Members { after }: Members) -> Vec<(String, Listed)> {
+        let behind = self.members.range::<_, String>((after.map_or(Unbounded, Excluded), Unbounded));
+        let mut bytes = 0;
+        let page = behind.take_while(|(id, member)| {
+            let fits = bytes < PAGE_BYTES;
+            bytes += member.size(id);
+            fits
+        });
+        page.map(|(id, member)| (id.clone(), member.listed())).collect()
+    }
+}
+
+impl Granting for Group {
+    type Grant = TaskEnd;
+    type Leave = Cancel;
+
+    fn told(event: GroupEvent) -> Option<GrantEvent<TaskEnd>> {
+        if let GroupEvent::Ended(event) = event { Some(event) } else { None }
+    }
+}
+
+impl Content for Group {
+    type Key = String;
+    type Value = Listed;
+    type Watch = Watch;
+    type Unwatch = Unwatch;
+    type Page = Members;
+
+    fn watch() -> Watch {
+        Watch {}
+    }
+
+    fn bytes(id: &String, member: &Listed) -> usize {
+        id.len() + member.data.len()
+    }
+
+    fn told(event: GroupEvent) -> Fact<String, Listed> {
+        match event {
+            GroupEvent::Member(id, member) => Fact::Is(id, Some(member)),
+            GroupEvent::Left(id) => Fact::Is(id, None),
+            GroupEvent::Deleted => Fact::End,
+            GroupEvent::Task { .. } | GroupEvent::Dismissed | GroupEvent::Ended(_) => Fact::Nothing,
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! The table of a group's unfinished tasks, with its indexes and limits.
+
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+use std::collections::BTreeSet;
+
+use atomix_resource::parts::Deadlines;
+use atomix_resource::{Bytes, Caller, Index, InstanceId, Sequence, SessionId};
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+use crate::group::op::Stalls;
+
+/// Most tasks of a group.
+const TASKS: usize = 16_384;
+/// Most bytes of all tasks.
+const TASK_BYTES: usize = 64 << 20;
+/// Most tasks that one member has at the same time, beside its stalls.
+const IN_HAND: usize = 256;
+/// Most bytes of these tasks. A single task may be larger.
+const IN_HAND_BYTES: usize = 1 << 20;
+/// The member of [held](Stage::Held) tasks. No member has this id.
+pub(super) const NO_MEMBER: &str = "";
+
+/// All tasks that have not ended.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(from = "Written")]
+pub(super) struct Tasks {
+    #[serde(with = "atomix_resource::ordered")]
+    pub(super) all: OrdMap<Index, Task>,
+    /// Size of each task, by member and stage. Invariant: one to one with `all`.
+    pub(super) by_member: ByMember,
+    /// The task of each call. Invariant: one to one with `all`.
+    #[serde(with = "atomix_resource::ordered")]
+    pub(super) calls: OrdMap<Caller, Index>,
+    /// When scheduled tasks begin to wait for their member.
+    pub(super) due: Deadlines<Index>,
+    /// Size of all tasks that are not held.
+    bytes: usize,
+    #[serde(skip)]
+    derived: Derived,
+}
+
+/// [`Tasks`] in a snapshot.
+#[derive(Deserialize)]
+struct Written {
+    #[serde(with = "atomix_resource::ordered")]
+    all: OrdMap<Index, Task>,
+    by_member: ByMember,
+    #[serde(with = "atomix_resource::ordered")]
+    calls: OrdMap<Caller, Index>,
+    due: Deadlines<Index>,
+    bytes: usize,
+}
+
+impl From<Written> for Tasks {
+    fn from(Written { all, by_member, calls, due, bytes }: Written) -> Self {
+        let mut derived = Derived::default();
+        all.iter().for_each(|(index, task)| derived.add(*index, task));
+        Tasks { all, by_member, calls, due, bytes, derived }
+    }
+}
+
+/// The indexes that snapshots do not contain.
+#[derive(Clone, Debug, Default)]
+struct Derived {
+    /// The waiting tasks, by member and name.
+    waiting: OrdSet<(String, String, Index)>,
+    orphans: OrdSet<Index>,
+    held_bytes: usize,
+}
+
+impl Derived {
+    fn add(&mut self, index: Index, task: &Task) {
+        match task.stage {
+            Stage::Waiting => drop(self.waiting.insert((task.to.clone(), task.name.clone(), index))),
+            Stage::Orphaned => drop(self.orphans.insert(index)),
+            Stage::Held => self.held_bytes += task.size(),
+            Stage::InHand | Stage::Delayed => {}
+        }
+    }
+
+    fn remove(&mut self, index: Index, task: &Task) {
+        match task.stage {
+            Stage::Waiting => drop(self.waiting.remove(&(task.to.clone(), task.name.clone(), index))),
+            Stage::Orphaned => drop(self.orphans.remove(&index)),
+            Stage::Held => self.held_bytes -= task.size(),
+            Stage::InHand | Stage::Delayed => {}
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct ByMember(#[serde(with = "atomix_resource::ordered")] OrdMap<(String, Stage, Index), usize>);
+
+impl ByMember {
+    /// The tasks of a member at a stage, with their sizes.
+    pub(super) fn at(&self, id: &str, stage: Stage) -> impl Iterator<Item = (Index, usize)> + '_ {
+        let range = (id.to_owned(), stage, Index::ZERO)..=(id.to_owned(), stage, Index(u64::MAX));
+        self.0.range(range).map(|((_, _, task), size)| (*task, *size))
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Task {
+    pub(super) to: String,
+    pub(super) call: Caller,
+    pub(super) name: String,
+    pub(super) body: Bytes,
+    pub(super) is_scheduled: bool,
+    pub(super) stage: Stage,
+}
+
+impl Task {
+    pub(super) fn size(&self) -> usize {
+        self.name.len() + self.body.len()
+    }
+
+    pub(super) fn has_reached_member(&self) -> bool {
+        matches!(self.stage, Stage::InHand | Stage::Held)
+    }
+}
+
+/// The last two stages occur only after a [`Report`](crate::group::op::Report), so earlier servers never read them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Stage {
+    /// The member has the task.
+    InHand,
+    /// The task waits for the member.
+    Waiting,
+    /// The scheduled time has not come.
+    Delayed,
+    /// The session of the caller has ended. The task waits behind all others.
+    Orphaned,
+    /// The member has run the task. Its body is the output, which waits for room in the caller's outbox.
+    Held,
+}
+
+/// Number and size of tasks that a member has.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Load {
+    tasks: usize,
+    bytes: usize,
+}
+
+impl Load {
+    pub(super) fn has_room_for(self, size: usize) -> bool {
+        self.tasks < IN_HAND && (self.bytes == 0 || self.bytes + size <= IN_HAND_BYTES)
+    }
+
+    pub(super) fn with(self, size: usize) -> Self {
+        Load { tasks: self.tasks + 1, bytes: self.bytes + size }
+    }
+}
+
+impl Tasks {
+    pub(super) fn add(&mut self, index: Index, task: Task) {
+        if task.stage != Stage::Held {
+            self.bytes += task.size();
+        }
+        self.derived.add(index, &task);
+        self.by_member.0.insert((task.to.clone(), task.stage, index), task.size());
+        self.calls.insert(task.call, index);
+        self.all.insert(index, task);
+    }
+
+    pub(super) fn take(&mut self, index: Index) -> Option<Task> {
+        let task = self.all.remove(&index)?;
+        self.calls.remove(&task.call);
+        let size = self.by_member.0.remove(&(task.to.clone(), task.stage, index)).unwrap_or(0);
+        if task.stage != Stage::Held {
+            self.bytes -= size;
+        }
+        self.derived.remove(index, &task);
+        Some(task)
+    }
+
+    pub(super) fn set_stage(&mut self, index: Index, stage: Stage) {
+        if let Some(task) = self.take(index) {
+            self.add(index, Task { stage, ..task });
+        }
+    }
+
+    /// Keeps the output of a task for its caller. The task no longer depends on its member.
+    pub(super) fn hold(&mut self, index: Index, output: Bytes) {
+        if let Some(task) = self.take(index) {
+            self.add(index, Task { to: NO_MEMBER.into(), body: output, stage: Stage::Held, ..task });
+        }
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        self.derived.held_bytes
+    }
+
+    /// Returns whether a further task fits into the group. Removes orphaned tasks until it does.
+    pub(super) fn make_room(&mut self, size: usize) -> bool {
+        while self.all.len() >= TASKS || self.bytes + size > TASK_BYTES {
+            let Some(orphan) = self.derived.orphans.get_max().copied() else { return false };
+            self.take(orphan);
+        }
+        true
+    }
+
+    /// Returns the tasks that a session has asked for.
+    pub(super) fn called_by(&self, session: SessionId) -> Vec<Index> {
+        let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
+        let calls = self.calls.range(first..).take_while(|(call, _)| call.session == session);
+        calls.map(|(_, task)| *task).collect()
+    }
+
+    /// Returns the load of a member, without these stalls.
+    pub(super) fn load(&self, id: &str, stalls: Option<&Stalls>) -> Load {
+        let is_stalled = |index: &Index, stalls: &Stalls| {
+            let is_stuck = || self.all.get(index).is_some_and(|task| stalls.handlers.contains(&task.name));
+            stalls.tasks.contains(index) || !stalls.handlers.is_empty() && is_stuck()
+        };
+        let in_hand = self.by_member.at(id, Stage::InHand);
+        let moving = in_hand.filter(|(index, _)| !stalls.is_some_and(|stalls| is_stalled(index, stalls)));
+        moving.fold(Load::default(), |load, (_, size)| load.with(size))
+    }
+
+    /// Returns the next task for a member that serves `names`. Tasks of stuck handlers are passed over.
+    pub(super) fn next(
+        &self,
+        id: &str,
+        names: &BTreeSet<String>,
+        stalls: Option<&Stalls>,
+    ) -> Option<(Index, &Task)> {
+        let first = |stage| self.by_member.at(id, stage).next().map(|(index, _)| index);
+        let stuck = stalls.map(|stalls| &stalls.handlers).filter(|stuck| !stuck.is_empty());
+        let index = match stuck {
+            None => first(Stage::Waiting).or_else(|| first(Stage::Orphaned)),
+            Some(stuck) => names.difference(stuck).filter_map(|name| self.first_named(id, name)).min(),
+        }?;
+        Some((index, self.all.get(&index)?))
+    }
+
+    fn first_named(&self, id: &str, name: &str) -> Option<Index> {
+        let key = |index| (id.to_owned(), name.to_owned(), index);
+        self.derived.waiting.range(key(Index::ZERO)..=key(Index(u64::MAX))).next().map(|(_, _, index)| *index)
+    }
+}

@@ -1,0 +1,204 @@
+//! Guards of locks, shares, permits and leaderships.
+
+pub(crate) mod contender;
+pub(crate) mod inner;
+pub(crate) mod wait_limit;
+
+use std::fmt;
+use std::time::Duration;
+
+use atomix_resource::Joinable;
+use atomix_resource::fencing::{Fencing, FencingToken};
+
+pub use atomix_resource::grant::Lost;
+
+use self::inner::Held;
+use crate::error::LockError;
+use crate::token::Token;
+
+/// The lock, held. Dropping it gives the lock back, also outside a runtime.
+///
+/// A lost lock stays lost: once [`LockGuard::valid_for`] has returned zero, or [`LockGuard::lost`] has
+/// resolved, both stay so, even if the session recovers and no other client had the lock meanwhile.
+///
+/// If the session has survived, the cluster counts a lost guard until it is dropped. A task may still write
+/// `guard = lock.lock().await?`: see [`DistributedLock::lock`](crate::DistributedLock::lock).
+///
+/// When the lock is deleted by force, the guard is lost at once. The server deletes the lock only after the
+/// guard was dropped, or its session has ended. So the holder has the time to stop.
+#[must_use = "dropping it gives the lock back"]
+pub struct LockGuard(pub(crate) Held);
+
+impl LockGuard {
+    /// The fencing token of this grant. A later holder of the same lock has a greater one.
+    #[doc = example!(r#"
+let first = lock.lock().await?;
+let token = first.token();
+first.unlock().await?;
+assert!(lock.lock().await?.token() > token);
+"#)]
+    #[must_use]
+    pub fn token(&self) -> Token {
+        self.0.used().index().into()
+    }
+
+    /// Gives the lock back, and returns when the cluster has it. The guard is no longer valid from this call
+    /// on. Dropping the future gives the lock back all the same.
+    #[doc = example!(r#"
+lock.lock().await?.unlock().await?;
+assert_eq!(lock.holder().await?, None);
+"#)]
+    /// # Errors
+    /// *Not done* or *unknown*. The lock is given back as soon as the cluster takes it, or when the session
+    /// ends.
+    pub fn unlock(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
+        let release = self.0.release();
+        async move { Ok(release.await?) }
+    }
+
+    /// See [`LockGuard::unlock`].
+    ///
+    /// # Errors
+    /// As [`LockGuard::unlock`].
+    #[deprecated(note = "use `unlock`")]
+    pub fn release(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
+        self.unlock()
+    }
+}
+
+/// The leadership, held. Dropping it resigns, also outside a runtime.
+///
+/// A lost leadership stays lost. After an eviction, the next candidate leads only when this was dropped, or
+/// the session has ended. Asking for the [next](crate::Elections::next) leadership after the loss counts as
+/// dropping this one.
+#[must_use = "dropping it resigns"]
+pub struct Leadership(pub(crate) Held);
+
+impl Leadership {
+    /// The epoch of this leadership. A later leader has a greater one. Pass it along with each effect, so
+    /// that the receiver can refuse an earlier leader: see [`Fence`](crate::Fence).
+    #[must_use]
+    pub fn epoch(&self) -> Token {
+        self.0.used().index().into()
+    }
+
+    /// Resigns, and returns when the cluster knows it.
+    ///
+    /// # Errors
+    /// *Not done* or *unknown*. The leadership ends as soon as the cluster can be reached, or when the
+    /// session ends.
+    pub fn resign(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
+        let release = self.0.release();
+        async move { Ok(release.await?) }
+    }
+}
+
+/// A share of a lock, held for reading. Dropping it gives the share back, also outside a runtime.
+///
+/// It has no fencing token. Several clients hold shares at once, so a fence would refuse all but the last of
+/// them.
+#[must_use = "dropping it gives the share back"]
+pub struct ReadGuard(pub(crate) Held);
+
+impl ReadGuard {
+    /// Gives the share back, and returns when the cluster has it.
+    ///
+    /// # Errors
+    /// As [`LockGuard::unlock`].
+    pub fn unlock(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
+        let release = self.0.release();
+        async move { Ok(release.await?) }
+    }
+}
+
+/// Permits of a semaphore, held. Dropping this gives them back, also outside a runtime.
+///
+/// It has no fencing token, for the reason given at [`ReadGuard`].
+#[must_use = "dropping it gives the permits back"]
+pub struct Permit(pub(crate) Held);
+
+impl Permit {
+    /// Gives the permits back, and returns when the cluster has them.
+    ///
+    /// # Errors
+    /// As [`LockGuard::unlock`].
+    pub fn release(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
+        let release = self.0.release();
+        async move { Ok(release.await?) }
+    }
+}
+
+/// Implements the methods that all guards have in common.
+macro_rules! guard {
+    ($guard:ident) => {
+        impl $guard {
+            /// Returns how much longer no other client can get this, on the session's clock, if the cluster
+            /// sends nothing more. Returns zero after the guard is lost or given back. [The lock's
+            /// page](crate::lock) describes what this assumes of clocks.
+            #[doc = example!(r#"
+let guard = lock.lock().await?;
+assert!(guard.valid_for() > Duration::from_secs(4)); // the session's timeout is 5 seconds
+loopback.expire(session.id());
+assert_eq!(guard.valid_for(), Duration::ZERO);
+"#)]
+            #[must_use]
+            pub fn valid_for(&self) -> Duration {
+                self.0.valid_for()
+            }
+
+            /// Resolves when this is lost: the session has ended, it was revoked, or `valid_for` has reached
+            /// zero. Several tasks can wait for it.
+            #[doc = example!(r#"
+let guard = lock.lock().await?;
+loopback.expire(session.id());
+guard.lost().await;
+"#)]
+            pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
+                Joinable::new(self.0.lost())
+            }
+
+            /// Runs a future as long as this is held. When it is lost, the future is dropped before this
+            /// resolves.
+            ///
+            /// The future can be dropped between two of its steps, after the first has taken effect. So pass
+            /// the token or epoch along with each effect, and have it checked there.
+            #[doc = example!(r#"
+let guard = lock.lock().await?;
+assert_eq!(guard.run(async { 6 * 7 }).await, Ok(42));
+loopback.expire(session.id());
+assert_eq!(guard.run(std::future::pending::<()>()).await, Err(Lost));
+"#)]
+            /// # Errors
+            /// [`Lost`], also if this was lost before the call. Then the future is not polled.
+            pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
+                self.0.run(work).await
+            }
+        }
+
+        impl fmt::Debug for $guard {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.debug_struct(stringify!($guard))
+                    .field("index", &self.0.used().index())
+                    .field("session", &self.0.used().session().id())
+                    .finish_non_exhaustive()
+            }
+        }
+    };
+}
+
+guard!(LockGuard);
+guard!(Leadership);
+guard!(ReadGuard);
+guard!(Permit);
+
+impl Fencing for LockGuard {
+    fn fencing_token(&self) -> FencingToken {
+        self.0.used().fencing_token()
+    }
+}
+
+impl Fencing for Leadership {
+    fn fencing_token(&self) -> FencingToken {
+        self.0.used().fencing_token()
+    }
+}

@@ -1,0 +1,90 @@
+//! The replicated state of a semaphore.
+
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+pub(super) mod limit;
+
+use atomix_resource::grant::{GrantEvent, Granting, Grants, Verdict};
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, Right,
+    serve_grants,
+};
+use serde::{Deserialize, Serialize};
+
+use self::limit::Limit;
+use super::op::{Acquire, Inspect, Inspection, IsSet, Leave, SemaphoreOperations, SetPermits};
+
+/// Most grants that an inspection returns.
+const MOST_HOLDERS: usize = 100;
+
+/// The permits of a semaphore, their holders, and the requests that wait.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Semaphore(Grants<Limit>);
+
+impl Resource for Semaphore {
+    const KIND: &'static str = "std/semaphore";
+    const IS_REMOVED_UNUSED: bool = true;
+    const RIGHT: Right = Right::Own;
+    const COMMANDS_OF_READERS: &'static [u16] = &[Leave::NUMBER];
+    type Operations = SemaphoreOperations;
+    type Configuration = Option<u32>;
+    type Event = GrantEvent<()>;
+
+    fn create(permits: Option<u32>) -> Result<Self, BadConfiguration> {
+        Ok(Semaphore(Grants::new(Limit::new(permits.ok_or(BadConfiguration)?))))
+    }
+
+    serve_grants!(0);
+
+    fn is_idle(&self) -> bool {
+        self.0.is_idle() && !self.0.capacity().is_set()
+    }
+}
+
+impl Apply<Acquire> for Semaphore {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Acquire { permits, wait }: Acquire) -> Verdict<()> {
+        let request = cx.caller();
+        self.0.request(cx, request, permits, wait)
+    }
+}
+
+impl Apply<Leave> for Semaphore {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Leave { request }: Leave) -> bool {
+        let request = Caller { sequence: request, ..cx.caller() };
+        self.0.leave(cx, request)
+    }
+}
+
+impl Apply<SetPermits> for Semaphore {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, SetPermits { permits }: SetPermits) -> u32 {
+        self.0.resize(cx, |limit| limit.set(permits))
+    }
+}
+
+impl Answer<IsSet> for Semaphore {
+    fn answer(&self, _: &QueryContext, _: IsSet) -> bool {
+        self.0.capacity().is_set()
+    }
+}
+
+impl Answer<Inspect> for Semaphore {
+    fn answer(&self, _: &QueryContext, _: Inspect) -> Inspection {
+        let holders =
+            self.0.held().take(MOST_HOLDERS).map(|(request, _, permits)| (request.session, *permits));
+        Inspection {
+            permits: self.0.capacity().total(),
+            available: self.0.capacity().available(),
+            waiting: self.0.queue().len() as u64,
+            holders: holders.collect(),
+        }
+    }
+}
+
+impl Granting for Semaphore {
+    type Grant = ();
+    type Leave = Leave;
+
+    fn told(event: GrantEvent<()>) -> Option<GrantEvent<()>> {
+        Some(event)
+    }
+}

@@ -1,0 +1,4 @@
+//! Tests that concern several resources. Each resource has its own tests in its folder.
+
+mod recovery;
+pub(crate) mod support;

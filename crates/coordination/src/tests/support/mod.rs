@@ -1,0 +1,3 @@
+//! Fixtures that the tests of several resources share.
+
+pub(crate) mod model;

@@ -1,0 +1,242 @@
+//! Consumers, and the requests that they get.
+
+use std::fmt;
+use std::future::{pending, poll_fn};
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use atomix_resource::Joinable;
+use atomix_resource::encoding::decode_value;
+use atomix_resource::stream::StreamEnd;
+use futures_core::Stream;
+use parking_lot::Mutex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::mpsc;
+use tokio::task::coop;
+
+use super::core::Asker;
+use super::driver::Order;
+use super::frame::End;
+use super::inbox::{Effect, Inbox};
+use super::inner::Opened;
+use super::message::encode;
+use crate::bus::error::BusError;
+
+/// The inbox that the driver and the consumers share.
+#[derive(Debug)]
+pub(super) struct Consumers {
+    inbox: Mutex<Inbox>,
+    /// Weak: the driver keeps no bus open.
+    orders: mpsc::WeakUnboundedSender<Order>,
+}
+
+/// A request is unwind-safe, as released. No code of the program runs while the inbox is locked.
+impl std::panic::RefUnwindSafe for Consumers {}
+
+impl Consumers {
+    pub(super) fn new(orders: mpsc::WeakUnboundedSender<Order>) -> Arc<Self> {
+        Arc::new(Consumers { inbox: Mutex::default(), orders })
+    }
+
+    /// Changes the inbox, and carries out the effects.
+    pub(super) fn with<T>(&self, change: impl FnOnce(&mut Inbox) -> T) -> T {
+        let mut inbox = self.inbox.lock();
+        let result = change(&mut inbox);
+        let mut wakers = Vec::new();
+        // Orders are sent with the lock held, so that no refusal follows a later report of readiness.
+        for effect in inbox.take_effects() {
+            match effect {
+                Effect::Wake(waker) => wakers.push(waker),
+                Effect::Refuse(asker, end) => self.order(Order::Answer(asker, end)),
+                Effect::Ready(caller, name) => self.order(Order::Ready(caller, name)),
+            }
+        }
+        drop(inbox);
+        wakers.into_iter().for_each(std::task::Waker::wake);
+        result
+    }
+
+    fn order(&self, order: Order) {
+        // If the bus is closed, the caller has lost its connection.
+        if let Some(orders) = self.orders.upgrade() {
+            let _ = orders.send(order);
+        }
+    }
+}
+
+/// Answers a request. If it is dropped without an answer, the caller gets an error.
+struct Answering {
+    consumers: Arc<Consumers>,
+    /// Keeps the driver running until the answer is there.
+    orders: mpsc::UnboundedSender<Order>,
+    asker: Asker,
+    end: End,
+}
+
+impl Answering {
+    fn end(mut self, end: End) {
+        self.end = end;
+    }
+}
+
+impl Drop for Answering {
+    fn drop(&mut self) {
+        self.consumers.with(|inbox| inbox.finish(self.asker));
+        let end = std::mem::replace(&mut self.end, End::Unanswered);
+        // If the bus is closed, the caller has lost its connection.
+        let _ = self.orders.send(Order::Answer(self.asker, end));
+    }
+}
+
+/// Takes the requests to a name: messages of the type `Q`, to be answered with an `A`. Dropping this
+/// withdraws the consumer.
+///
+/// As a [`Stream`], it returns the error of [`Consumer::next`] once, and then ends.
+pub struct Consumer<Q, A> {
+    bus: Arc<Opened>,
+    name: Arc<str>,
+    number: u64,
+    /// Whether the stream has returned its error.
+    is_over: bool,
+    types: PhantomData<fn(Q) -> A>,
+}
+
+impl<Q: DeserializeOwned, A: Serialize> Consumer<Q, A> {
+    pub(super) fn new(bus: Arc<Opened>, name: &str) -> Self {
+        let name = name.into();
+        let number = bus.consumers.with(|inbox| inbox.add(&name));
+        Consumer { bus, name, number, is_over: false, types: PhantomData }
+    }
+
+    /// Waits for the next request. If the future is dropped, no request is lost. A message that does not
+    /// decode as a `Q` is refused, and its caller gets [`BusError::Unreadable`].
+    ///
+    /// # Errors
+    /// [`StreamEnd::Ended`] if the client has ended, or the bus was deleted.
+    pub async fn next(&mut self) -> Result<Request<Q, A>, StreamEnd> {
+        let mut waiting = Waiting(Some(self));
+        let request = poll_fn(|cx| self.poll(cx)).await;
+        waiting.0 = None;
+        request
+    }
+
+    fn poll(&self, cx: &mut Context<'_>) -> Poll<Result<Request<Q, A>, StreamEnd>> {
+        loop {
+            // A consumer with a long queue must let the driver run.
+            let budget = ready!(coop::poll_proceed(cx));
+            let consumers = &self.bus.consumers;
+            let taken = ready!(consumers.with(|inbox| inbox.take(&self.name, self.number, cx.waker())));
+            budget.made_progress();
+            let (asker, message) = taken.ok_or(StreamEnd::Ended)?;
+            let orders = self.bus.orders.clone();
+            let answering = Answering { consumers: consumers.clone(), orders, asker, end: End::Unanswered };
+            match decode_value(&message) {
+                Ok(message) => return Poll::Ready(Ok(Request { message, answering, answer: PhantomData })),
+                Err(error) => answering.end(End::Unreadable(error.to_string())),
+            }
+        }
+    }
+}
+
+/// A consumer in [`Consumer::next`]. If that is cancelled, the consumer loses its turn.
+struct Waiting<'a, Q, A>(Option<&'a Consumer<Q, A>>);
+
+impl<Q, A> Drop for Waiting<'_, Q, A> {
+    fn drop(&mut self) {
+        if let Some(Consumer { bus, name, number, .. }) = self.0 {
+            bus.consumers.with(|inbox| inbox.stop_waiting(name, *number));
+        }
+    }
+}
+
+impl<Q: DeserializeOwned, A: Serialize> Stream for Consumer<Q, A> {
+    type Item = Result<Request<Q, A>, StreamEnd>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.is_over {
+            return Poll::Ready(None);
+        }
+        let request = ready!(Consumer::poll(&self, cx));
+        self.is_over = request.is_err();
+        Poll::Ready(Some(request))
+    }
+}
+
+impl<Q, A> Drop for Consumer<Q, A> {
+    fn drop(&mut self) {
+        if self.bus.consumers.with(|inbox| inbox.remove(&self.name, self.number)) {
+            self.bus.show_detached();
+        }
+    }
+}
+
+impl<Q, A> fmt::Debug for Consumer<Q, A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Consumer").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// A request of another client. If it is dropped without an answer, the caller gets [`BusError::Unanswered`].
+pub struct Request<Q, A> {
+    message: Q,
+    answering: Answering,
+    answer: PhantomData<fn(A)>,
+}
+
+impl<Q, A: Serialize> Request<Q, A> {
+    /// The message.
+    pub fn message(&self) -> &Q {
+        &self.message
+    }
+
+    /// Returns whether the caller has given up: it has dropped its future, has timed out, or is gone. That is
+    /// never so for a [one-way request](super#cancelling).
+    #[must_use]
+    pub fn is_abandoned(&self) -> bool {
+        self.answering.consumers.with(|inbox| inbox.is_abandoned(self.answering.asker))
+    }
+
+    /// Resolves when the request [is abandoned](Request::is_abandoned). A handler can then stop its work.
+    ///
+    /// ```
+    /// # async fn render(page: &str) -> String { page.into() }
+    /// async fn handle(request: atomix_messaging::Request<String, String>) {
+    ///     let page = request.message().clone();
+    ///     tokio::select! {
+    ///         html = render(&page) => drop(request.reply(&html)),
+    ///         () = request.abandoned() => {}
+    ///     }
+    /// }
+    /// ```
+    pub fn abandoned(&self) -> Joinable<impl Future<Output = ()> + Send + use<Q, A>> {
+        let watch = self.answering.consumers.with(|inbox| inbox.watch(self.answering.asker));
+        Joinable::new(async move {
+            if let Some(mut watch) = watch
+                && watch.wait_for(|is_abandoned| *is_abandoned).await.is_err()
+            {
+                // The request was answered in time.
+                pending().await
+            }
+        })
+    }
+
+    /// Answers the request.
+    ///
+    /// # Errors
+    /// [`BusError::Unreadable`] or [`BusError::TooLarge`] if this can't be sent. The caller gets
+    /// [`BusError::Unanswered`].
+    pub fn reply(self, answer: &A) -> Result<(), BusError> {
+        let answer = encode(answer)?;
+        self.answering.end(End::Answered(answer));
+        Ok(())
+    }
+}
+
+impl<Q: fmt::Debug, A> fmt::Debug for Request<Q, A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Request").field("message", &self.message).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,451 @@
+//! Decides to which client each request goes, and how it ends. Does no I/O. A request goes to a second client
+//! only after the first has reported that no consumer has seen it. So it is handled at most once.
+//!
+//! This file has the connections. `routing` has the requests of this client, and `callers` those of others.
+
+mod callers;
+mod routing;
+mod shares;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix_resource::Bytes;
+
+use self::callers::Caller;
+use self::routing::Request;
+use self::shares::{Peer, Service, Share};
+use super::frame::{End, Frame, VERSION};
+use crate::bus::error::BusError;
+use crate::bus::op::Place;
+
+/// A client that does not complete the handshake in this time counts as unreachable.
+const GREETING: Duration = Duration::from_secs(1);
+/// A place that was not reached gets no requests for this time, if there are others.
+const AVOIDED: Duration = Duration::from_secs(5);
+/// Bytes of replies after which this client confirms that it has read them.
+const CONFIRMED_BYTES: usize = 1 << 20;
+/// Stands for this client where callers are named by their link. No link has this number.
+pub(super) const OWN: u64 = 0;
+
+/// Names a request at the client that handles it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Asker {
+    /// This client itself.
+    Own(u64),
+    /// The client at the other end of a connection.
+    Link(u64, u64),
+}
+
+impl Asker {
+    /// Returns the link of the caller, or [`OWN`].
+    pub(super) fn caller(self) -> u64 {
+        match self {
+            Asker::Own(_) => OWN,
+            Asker::Link(link, _) => link,
+        }
+    }
+}
+
+/// What the driver has to do.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Output {
+    /// Connect a link to an address.
+    Dial(u64, String),
+    /// Send a frame on a link.
+    Send(u64, Bytes),
+    /// Close a link.
+    Close(u64),
+    /// A consumer of this client gets a request.
+    Handle {
+        /// The client that gets the answer.
+        asker: Asker,
+        /// The name of the consumer.
+        name: Arc<str>,
+        /// The message.
+        message: Bytes,
+    },
+    /// The consumers of this client learn something about a caller.
+    Notify(Notice),
+    /// A request of this client has ended.
+    Ended(u64, Result<Bytes, BusError>),
+}
+
+/// News about a caller, or about one of its requests.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// A caller has connected.
+    Connected,
+    /// The request is to be handled although its caller wants no answer.
+    OneWay(Asker),
+    /// The caller has stopped waiting for the request.
+    Abandoned(Asker),
+    /// The caller wants to know when all its requests to a name are taken.
+    Probe {
+        /// The caller's link.
+        caller: u64,
+        /// The name.
+        name: Arc<str>,
+        /// Most requests that the caller wants back, for another consumer.
+        recall: usize,
+    },
+    /// The caller has fallen behind in reading its answers, or has caught up.
+    Behind {
+        /// The caller's link.
+        caller: u64,
+        /// Whether it is behind now.
+        is_behind: bool,
+    },
+    /// The connection of a caller has ended.
+    Gone {
+        /// The caller's link.
+        caller: u64,
+        /// Whether the caller has marked its one-way requests. A legacy caller marks none.
+        marks_one_way: bool,
+    },
+}
+
+#[derive(Debug)]
+enum Link {
+    /// This client connects to a place. Its requests wait.
+    Greeting { place: u64, waiting: BTreeSet<u64> },
+    /// The place has greeted.
+    Open(Open),
+    /// Another client has connected, and has not greeted.
+    Stranger,
+    /// It sends requests.
+    Caller(Caller),
+}
+
+/// A connection on which this client sends requests.
+#[derive(Debug, Default)]
+struct Open {
+    place: u64,
+    /// Number of requests that were sent on it, and have not ended.
+    sent: usize,
+    /// When the place has last sent something.
+    heard: Duration,
+    /// Whether the place has sent [`Frame::OFFER`].
+    is_current: bool,
+    /// Bytes of replies that this client has not confirmed.
+    unconfirmed: usize,
+    /// Names of the requests that have ended without a reply. A late answer shows that their consumers work
+    /// again.
+    owing: BTreeSet<Arc<str>>,
+}
+
+/// What is due at some time.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Limit {
+    Request(u64),
+    Greeting(u64),
+    /// A new look at the consumers of a name.
+    Service(Arc<str>),
+}
+
+/// The connections of one client.
+#[derive(Debug, Default)]
+struct Connections {
+    /// The identity of this client's place.
+    own: u64,
+    /// Connections to places, by their identity.
+    dialled: BTreeMap<u64, u64>,
+    /// Places that were not reached, and until when they are avoided.
+    avoided: BTreeMap<u64, Duration>,
+    links: BTreeMap<u64, Link>,
+    last_link: u64,
+}
+
+impl Connections {
+    fn peer(&self, now: Duration, place: u64) -> Peer {
+        match self.dialled.get(&place).and_then(|link| self.links.get(link)) {
+            Some(Link::Open(Open { is_current: true, .. })) => Peer::Current,
+            Some(Link::Open(_)) => Peer::Legacy,
+            _ if place == self.own => Peer::Current,
+            _ if self.avoided.get(&place).is_some_and(|until| *until > now) => Peer::Unreachable,
+            _ => Peer::Unknown,
+        }
+    }
+
+    fn open(&mut self, link: u64) -> Option<&mut Open> {
+        match self.links.get_mut(&link) {
+            Some(Link::Open(open)) => Some(open),
+            _ => None,
+        }
+    }
+
+    fn forget(&mut self, place: u64, link: u64) {
+        if self.dialled.get(&place) == Some(&link) {
+            self.dialled.remove(&place);
+        }
+    }
+}
+
+/// The requests and connections of one client.
+#[derive(Debug, Default)]
+pub struct Core {
+    connections: Connections,
+    names: BTreeMap<Arc<str>, Service>,
+    /// Names whose requests the next tick looks at.
+    changed: BTreeSet<Arc<str>>,
+    requests: BTreeMap<u64, Request>,
+    last_request: u64,
+    /// As [`Open::owing`], for the consumers of this client.
+    own_owing: BTreeSet<Arc<str>>,
+    limits: BTreeSet<(Duration, Limit)>,
+    outputs: Vec<Output>,
+}
+
+impl Core {
+    /// Begins for a place, with neither requests nor connections.
+    pub fn new(own: u64) -> Self {
+        Core { connections: Connections { own, ..Connections::default() }, ..Core::default() }
+    }
+
+    /// What is to be done now, in this order.
+    pub fn take_outputs(&mut self) -> Vec<Output> {
+        mem::take(&mut self.outputs)
+    }
+
+    /// When [`Core::tick`] is due. It is also due after any other input.
+    pub fn next_limit(&self) -> Option<Duration> {
+        self.limits.first().map(|(at, _)| *at)
+    }
+
+    /// The places have changed. Connections to places that are gone close when their requests have ended.
+    pub fn set_places<'a>(&mut self, places: impl Iterator<Item = &'a Place>) {
+        let mut known: BTreeMap<(&str, u64), Share> = BTreeMap::new();
+        let names: Vec<Arc<str>> = self.names.keys().cloned().collect();
+        for (name, service) in names.iter().zip(self.names.values_mut()) {
+            known.extend(service.shares.drain(..).map(|share| ((&**name, share.place), share)));
+        }
+        let mut present = BTreeSet::new();
+        // While a client recovers, its place can be there for two sessions.
+        for place in places.filter(|place| present.insert(place.identity)) {
+            let address: Arc<str> = place.address.as_str().into();
+            for name in &place.names {
+                let share = known.remove(&(name, place.identity));
+                let share = share.unwrap_or_else(|| Share::new(place.identity, address.clone()));
+                self.names.entry(name.as_str().into()).or_default().shares.push(share);
+            }
+        }
+        self.changed.extend(names.iter().cloned());
+        let gone = self.connections.dialled.iter().filter(|(place, _)| !present.contains(place));
+        for link in gone.map(|(_, link)| *link).collect::<Vec<_>>() {
+            self.retire(link);
+        }
+        self.connections.avoided.retain(|place, _| present.contains(place));
+    }
+
+    /// A consumer of this client is done with a request.
+    pub fn answer(&mut self, now: Duration, asker: Asker, end: End) {
+        match asker {
+            Asker::Own(number) => self.replied(now, number, None, end),
+            Asker::Link(link, number) => {
+                if let Some(Link::Caller(caller)) = self.connections.links.get_mut(&link) {
+                    caller.reply(link, number, &end, &mut self.outputs);
+                }
+            }
+        }
+    }
+
+    /// The consumers of a name have taken all requests of a caller that has probed them.
+    pub fn ready(&mut self, caller: u64, name: &str) {
+        if caller == OWN {
+            self.update(name, self.connections.own, Share::ready);
+        } else if self.connections.links.contains_key(&caller) {
+            self.outputs.push(Output::Send(caller, Frame::Ready { name }.encode()));
+        }
+    }
+
+    /// Another client has connected. Returns the number of the link.
+    pub fn accepted(&mut self, now: Duration) -> u64 {
+        self.add_link(now, Link::Stranger)
+    }
+
+    /// A frame has arrived on a link.
+    pub fn frame(&mut self, now: Duration, link: u64, bytes: &Bytes) {
+        let own = self.connections.own;
+        let is_expected = match (self.connections.links.get_mut(&link), Frame::decode(bytes)) {
+            (Some(state @ Link::Stranger), Some(Frame::Hello { version: VERSION, to })) if to == own => {
+                *state = Link::Caller(Caller::default());
+                self.outputs.push(Output::Send(link, Frame::Welcome.encode()));
+                self.outputs.push(Output::Send(link, Frame::OFFER.encode()));
+                self.outputs.push(Output::Notify(Notice::Connected));
+                true
+            }
+            (Some(Link::Greeting { place, waiting }), Some(Frame::Welcome)) => {
+                let place = *place;
+                let waiting = mem::take(waiting);
+                self.connections
+                    .links
+                    .insert(link, Link::Open(Open { place, heard: now, ..Open::default() }));
+                self.connections.avoided.remove(&place);
+                waiting.into_iter().for_each(|number| self.send(now, number, link));
+                self.update_all(place, |share| share.progressed(now));
+                true
+            }
+            (Some(Link::Caller(caller)), Some(frame)) => caller.frame(link, frame, bytes, &mut self.outputs),
+            (Some(Link::Open(_)), Some(frame)) => self.consumer_frame(now, link, frame, bytes),
+            (None, _) => true,
+            (Some(_), _) => false,
+        };
+        // It is another process, or speaks another version.
+        if !is_expected {
+            self.outputs.push(Output::Close(link));
+            self.closed(now, link);
+        }
+    }
+
+    /// Handles a frame of a place that this client has dialled. Returns false if consumers send no such
+    /// frame.
+    fn consumer_frame(&mut self, now: Duration, link: u64, frame: Frame<'_>, bytes: &Bytes) -> bool {
+        let Some(open) = self.connections.open(link) else { return false };
+        open.heard = now;
+        let place = open.place;
+        match frame {
+            offer if offer == Frame::OFFER => {
+                open.is_current = true;
+                self.accept_offer(link, place);
+            }
+            Frame::Reply { number, end } => {
+                open.unconfirmed = open.unconfirmed.saturating_add(bytes.len());
+                if open.is_current && open.unconfirmed >= CONFIRMED_BYTES {
+                    let read = Frame::Read { bytes: mem::take(&mut open.unconfirmed) };
+                    self.outputs.push(Output::Send(link, read.encode()));
+                }
+                self.replied(now, number, Some(link), end.map(|answer| bytes.slice_ref(answer.0)));
+            }
+            Frame::Ready { name } => self.update(name, place, Share::ready),
+            Frame::Alive => {}
+            _ => return false,
+        }
+        true
+    }
+
+    /// A link could not be dialled, or is lost.
+    pub fn closed(&mut self, now: Duration, link: u64) {
+        match self.connections.links.remove(&link) {
+            Some(Link::Greeting { place, waiting }) => {
+                self.connections.dialled.remove(&place);
+                self.connections.avoided.insert(place, now + AVOIDED);
+                waiting.into_iter().for_each(|number| self.try_elsewhere(now, number));
+            }
+            Some(Link::Open(Open { place, .. })) => {
+                self.connections.forget(place, link);
+                let lost = self.sent_on(link);
+                lost.into_iter().for_each(|number| self.end(number, Err(BusError::Disconnected)));
+                // The next connection begins without a probe, so no report of readiness would come.
+                self.update_all(place, |share| share.progressed(now));
+            }
+            Some(Link::Caller(Caller { is_current, .. })) => {
+                self.outputs.push(Output::Notify(Notice::Gone { caller: link, marks_one_way: is_current }));
+            }
+            Some(Link::Stranger) | None => {}
+        }
+    }
+
+    /// Sends the requests that have room now, and ends what has taken too long.
+    pub fn tick(&mut self, now: Duration) {
+        // Even a request without any time goes to a consumer that has room.
+        self.dispatch_changed(now);
+        while self.next_limit().is_some_and(|at| at <= now) {
+            match self.limits.pop_first() {
+                Some((_, Limit::Request(number))) => self.time_out(now, number),
+                Some((_, Limit::Greeting(link))) => {
+                    if matches!(
+                        self.connections.links.get(&link),
+                        Some(Link::Greeting { .. } | Link::Stranger)
+                    ) {
+                        self.outputs.push(Output::Close(link));
+                        self.closed(now, link);
+                    }
+                }
+                Some((_, Limit::Service(name))) => {
+                    self.names.entry(name.clone()).or_default().alarm = None;
+                    self.changed.insert(name);
+                }
+                None => {}
+            }
+        }
+        self.dispatch_changed(now);
+    }
+
+    /// The bus closes: all requests end. Answers and one-way requests that still wait are sent first.
+    pub fn end_all(&mut self, now: Duration) {
+        self.dispatch_changed(now);
+        self.flush_one_way(now);
+        for (link, state) in &mut self.connections.links {
+            if let Link::Caller(caller) = state {
+                caller.flush(*link, &mut self.outputs);
+            }
+        }
+        for (number, request) in mem::take(&mut self.requests) {
+            let error = if request.is_sent() { BusError::Disconnected } else { BusError::NotOpen };
+            self.outputs.push(Output::Ended(number, Err(error)));
+        }
+    }
+
+    /// Changes the share of a place in a name, if it has one.
+    fn update(&mut self, name: &str, place: u64, change: impl FnOnce(&mut Share)) {
+        let Some((name, _)) = self.names.get_key_value(name) else { return };
+        let name = name.clone();
+        if let Some(share) = self.names.get_mut(&name).and_then(|service| service.share(place)) {
+            change(share);
+        }
+        self.changed.insert(name);
+    }
+
+    /// Changes all shares of a place.
+    fn update_all(&mut self, place: u64, change: impl Fn(&mut Share)) {
+        for (name, service) in &mut self.names {
+            if let Some(share) = service.share(place) {
+                change(share);
+                self.changed.insert(name.clone());
+            }
+        }
+    }
+
+    /// Returns the link to a place. Dials it if there is none.
+    fn link_to(&mut self, now: Duration, place: u64, address: &str) -> u64 {
+        if let Some(link) = self.connections.dialled.get(&place) {
+            return *link;
+        }
+        let link = self.add_link(now, Link::Greeting { place, waiting: BTreeSet::new() });
+        self.connections.dialled.insert(place, link);
+        self.outputs.push(Output::Dial(link, address.into()));
+        self.outputs.push(Output::Send(link, Frame::Hello { version: VERSION, to: place }.encode()));
+        link
+    }
+
+    fn add_link(&mut self, now: Duration, state: Link) -> u64 {
+        self.connections.last_link += 1;
+        let link = self.connections.last_link;
+        self.connections.links.insert(link, state);
+        self.limits.insert((now + GREETING, Limit::Greeting(link)));
+        link
+    }
+
+    /// A request that was sent on a link is over.
+    fn leave(&mut self, link: u64) {
+        let Some(open) = self.connections.open(link) else { return };
+        open.sent -= 1;
+        let place = open.place;
+        let is_unused = open.sent == 0;
+        if is_unused && self.connections.dialled.get(&place) != Some(&link) {
+            self.retire(link);
+        }
+    }
+
+    /// Later requests to the place connect anew. The link closes when its requests have ended.
+    fn retire(&mut self, link: u64) {
+        let Some(&mut Open { place, sent, .. }) = self.connections.open(link) else { return };
+        self.connections.forget(place, link);
+        if sent == 0 {
+            self.connections.links.remove(&link);
+            self.outputs.push(Output::Close(link));
+        }
+    }
+}

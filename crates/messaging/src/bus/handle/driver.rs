@@ -1,0 +1,205 @@
+//! The task of an open bus: moves frames between the connections and the core, which decides.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use atomix_resource::stream::StreamEnd;
+use atomix_resource::{Bytes, View, ViewChanges};
+use atomix_transport::{LinkEvent, Links};
+use imbl::OrdMap;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep_until};
+
+use super::consumer::Consumers;
+use super::core::{Asker, Core, Output};
+use super::frame::End;
+use super::inbox::Inbox;
+use super::producer::Room;
+use crate::bus::error::BusError;
+use crate::bus::op::{Place, PlaceId};
+use crate::bus::state::Bus;
+
+/// Most events that are taken before their outputs are carried out.
+const PER_TURN: usize = 256;
+/// Time that a consumer has to take the request for which it was woken. Then the other consumers of its name
+/// are woken.
+const TURN: Duration = Duration::from_millis(5);
+
+/// What the program wants.
+#[derive(Debug)]
+pub(super) enum Order {
+    /// An answer to a message, in this time. The driver stores the number of the request for the next two
+    /// orders.
+    Ask { name: Arc<str>, message: Bytes, within: Duration, number: Arc<AtomicU64>, asking: Asking },
+    /// The request is one-way.
+    Detach(Arc<AtomicU64>),
+    /// The program has stopped waiting for the request.
+    Abandon(Arc<AtomicU64>),
+    /// A consumer is done with a request.
+    Answer(Asker, End),
+    /// The consumers of a name have taken all requests of this caller.
+    Ready(u64, Arc<str>),
+}
+
+/// A request of the program that has not ended.
+#[derive(Debug)]
+pub(super) struct Asking {
+    pub(super) room: Room,
+    pub(super) answer: oneshot::Sender<Result<Bytes, BusError>>,
+}
+
+impl Asking {
+    fn end(self, result: Result<Bytes, BusError>) {
+        // The program may use the room as soon as it has the result.
+        drop(self.room);
+        let _ = self.answer.send(result);
+    }
+}
+
+pub(super) struct Driver {
+    pub(super) links: Links,
+    pub(super) core: Core,
+    pub(super) view: View<Bus>,
+    pub(super) consumers: Arc<Consumers>,
+    pub(super) begin: Instant,
+    /// The places that the core knows.
+    pub(super) places: OrdMap<PlaceId, Place>,
+    pub(super) answers: BTreeMap<u64, Asking>,
+    /// When all consumers are woken for requests that are still queued.
+    pub(super) end_of_turn: Option<Duration>,
+}
+
+enum Event {
+    Link(LinkEvent),
+    Order(Order),
+}
+
+impl Driver {
+    /// Runs until the program has dropped the bus, or the client has ended.
+    pub(super) async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
+        let mut change = pin!(next(self.view.clone(), self.view.changes()));
+        let mut alarm = pin!(sleep_until(self.begin));
+        let mut events = Vec::new();
+        loop {
+            let limit = self.core.next_limit().into_iter().chain(self.end_of_turn).min();
+            let limit = limit.map(|at| self.begin + at);
+            // Most limits end before their time, so an alarm that is too early costs less than a new one for
+            // each.
+            if let Some(limit) = limit
+                && (alarm.is_elapsed() || alarm.deadline() > limit)
+            {
+                alarm.as_mut().reset(limit);
+            }
+            tokio::select! {
+                event = self.links.next() => events.push(Event::Link(event)),
+                order = orders.recv() => match order {
+                    Some(order) => events.push(Event::Order(order)),
+                    None => break,
+                },
+                changes = &mut change => {
+                    let Ok(changes) = changes else { break };
+                    change.set(next(self.view.clone(), changes));
+                }
+                () = &mut alarm, if limit.is_some() => {}
+            };
+            while events.len() < PER_TURN {
+                let more = self.links.try_next().map(Event::Link);
+                let Some(more) = more.or_else(|| orders.try_recv().ok().map(Event::Order)) else { break };
+                events.push(more);
+            }
+            self.look_at_places();
+            let now = self.begin.elapsed();
+            events.drain(..).for_each(|event| self.take(now, event));
+            self.core.tick(now);
+            self.carry_out();
+            self.watch_turns(now);
+        }
+        self.close(orders).await;
+    }
+
+    async fn close(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
+        orders.close();
+        self.consumers.with(Inbox::end);
+        let now = self.begin.elapsed();
+        // A one-way request may have been sent just before the client was closed.
+        while let Ok(order) = orders.try_recv() {
+            self.take(now, Event::Order(order));
+        }
+        self.core.end_all(now);
+        self.carry_out();
+        self.links.close_all().await;
+    }
+
+    fn watch_turns(&mut self, now: Duration) {
+        if self.end_of_turn.take_if(|end| *end <= now).is_some() {
+            self.consumers.with(Inbox::wake_others);
+        } else if self.end_of_turn.is_none() && self.consumers.with(|inbox| inbox.has_woken_one()) {
+            self.end_of_turn = Some(now + TURN);
+        }
+    }
+
+    /// A client learns that its place is known after the views have it. So the driver finds the place for
+    /// each later request, if it looks after it has received the request.
+    fn look_at_places(&mut self) {
+        let places = self.view.values();
+        if !places.ptr_eq(&self.places) {
+            self.core.set_places(places.values());
+            self.places = places;
+        }
+    }
+
+    fn take(&mut self, now: Duration, event: Event) {
+        match event {
+            Event::Link(LinkEvent::Accepted(connection)) => {
+                let link = self.core.accepted(now);
+                self.links.adopt(link, connection);
+            }
+            Event::Link(LinkEvent::Frames(link, frames)) => {
+                frames.iter().for_each(|frame| self.core.frame(now, link, frame));
+            }
+            Event::Link(LinkEvent::Closed(link, _)) => self.core.closed(now, link),
+            Event::Link(LinkEvent::Dialed(_)) => {}
+            Event::Order(Order::Ask { name, message, within, number, asking }) => {
+                let asked = self.core.ask(now, name, message, within);
+                number.store(asked, Ordering::Relaxed);
+                self.answers.insert(asked, asking);
+            }
+            Event::Order(Order::Detach(number)) => self.core.detach(number.load(Ordering::Relaxed)),
+            Event::Order(Order::Abandon(number)) => self.core.abandon(now, number.load(Ordering::Relaxed)),
+            Event::Order(Order::Ready(caller, name)) => self.core.ready(caller, &name),
+            Event::Order(Order::Answer(asker, end)) => self.core.answer(now, asker, end),
+        }
+    }
+
+    fn carry_out(&mut self) {
+        for output in self.core.take_outputs() {
+            match output {
+                Output::Dial(link, address) => self.links.dial(link, &address),
+                Output::Send(link, frame) => self.links.send(link, frame),
+                Output::Close(link) => self.links.close(link),
+                Output::Handle { asker, name, message } => {
+                    self.consumers.with(|inbox| inbox.deliver(name, asker, message));
+                }
+                Output::Notify(notice) => self.consumers.with(|inbox| inbox.notice(notice)),
+                Output::Ended(number, result) => {
+                    if let Some(asking) = self.answers.remove(&number) {
+                        asking.end(result);
+                    }
+                }
+            }
+        }
+        self.links.flush();
+    }
+}
+
+/// Waits for the next change of the places.
+async fn next(view: View<Bus>, mut changes: ViewChanges<Bus>) -> Result<ViewChanges<Bus>, StreamEnd> {
+    match changes.next().await {
+        Ok(_) => Ok(changes),
+        Err(StreamEnd::Lagged) => Ok(view.changes()),
+        Err(end) => Err(end),
+    }
+}

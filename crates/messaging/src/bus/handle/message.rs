@@ -1,0 +1,16 @@
+//! Encoding of requests and answers.
+
+use atomix_resource::Bytes;
+use atomix_resource::encoding::Encoder;
+use serde::Serialize;
+
+use super::limits::MESSAGE_BYTES;
+use crate::bus::error::BusError;
+
+/// Encodes a request or an answer, and stops at the limit.
+pub(super) fn encode(message: &(impl Serialize + ?Sized)) -> Result<Bytes, BusError> {
+    Encoder::new(MESSAGE_BYTES).value(message).map_err(|error| match error.exceeding_length() {
+        Some(length) => BusError::TooLarge(length),
+        None => BusError::Unreadable(error.to_string()),
+    })
+}

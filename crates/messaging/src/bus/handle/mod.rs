@@ -1,0 +1,251 @@
+//! The handle of a bus, and its producers.
+
+pub(super) mod consumer;
+pub(super) mod core;
+mod driver;
+pub(super) mod frame;
+mod inbox;
+mod inner;
+pub(super) mod limits;
+mod message;
+pub(super) mod producer;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+
+use atomix_host::{Host, System};
+use atomix_resource::{Handle, ResourceError, Session, Sharing, View};
+use atomix_transport::{LinkLimits, Links, Transport};
+use imbl::OrdMap;
+use parking_lot::Mutex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use self::consumer::{Consumer, Consumers};
+use self::core::Core;
+use self::driver::Driver;
+use self::inner::Opened;
+use self::limits::LINK_BYTES;
+use self::producer::Producer;
+use super::error::BusError;
+use super::state::Bus;
+
+/// A message bus. See [the module](crate::bus) for what it promises.
+///
+/// Clones are cheap and share the bus. So do the other handles of this bus in this client: once one has
+/// opened it, all can use it. It closes when all these handles, their producers and their consumers are
+/// dropped.
+#[derive(Clone)]
+pub struct DistributedMessageBus(Arc<Shared>);
+
+struct Shared {
+    handle: Handle<Bus>,
+    transport: Arc<dyn Transport>,
+    host: Arc<dyn Host>,
+    place: Mutex<Option<Place>>,
+    siblings: Arc<Siblings>,
+}
+
+/// The open bus that a handle uses.
+#[derive(Clone, Debug)]
+struct Place {
+    opened: Arc<Opened>,
+    /// Whether the program has called `open` on this handle.
+    is_own: bool,
+}
+
+/// The handles of one path in one client.
+#[derive(Default)]
+struct Siblings {
+    handles: Mutex<Vec<Weak<Shared>>>,
+    opening: tokio::sync::Mutex<()>,
+}
+
+impl Shared {
+    fn place(&self) -> Option<Place> {
+        self.place.lock().clone().filter(|place| place.opened.is_open())
+    }
+
+    fn set_place(&self, opened: Arc<Opened>, is_own: bool) {
+        let last = self.place.lock().replace(Place { opened, is_own });
+        // It uses the session if it closes the bus.
+        drop(last);
+    }
+}
+
+impl Siblings {
+    /// Adds a handle, if there is a new one. Then each handle without an open bus gets that of another
+    /// handle.
+    fn share(&self, new: Option<&Arc<Shared>>) {
+        let mut handles = self.handles.lock();
+        handles.retain(|handle| handle.strong_count() > 0);
+        handles.extend(new.map(Arc::downgrade));
+        let live: Vec<Arc<Shared>> = handles.iter().filter_map(Weak::upgrade).collect();
+        let Some(Place { opened, .. }) = live.iter().find_map(|shared| shared.place()) else { return };
+        // A handle of a deleted bus never reaches a later one at its path.
+        let resource = opened.handle.resource();
+        for shared in
+            live.iter().filter(|shared| shared.place().is_none() && shared.handle.resource() == resource)
+        {
+            shared.set_place(opened.clone(), false);
+        }
+    }
+}
+
+impl DistributedMessageBus {
+    /// Finds the bus at a path, and creates it if there is none. Its clients connect to each other over
+    /// `transport`.
+    ///
+    /// # Errors
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can try again.
+    pub fn find(
+        session: &Arc<dyn Session>,
+        path: &str,
+        transport: Arc<dyn Transport>,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
+        Self::find_on(Arc::new(System), session, path, transport)
+    }
+
+    /// As [`DistributedMessageBus::find`], with the random numbers of another host than the operating system.
+    ///
+    /// # Errors
+    /// As [`DistributedMessageBus::find`].
+    pub fn find_on(
+        host: Arc<dyn Host>,
+        session: &Arc<dyn Session>,
+        path: &str,
+        transport: Arc<dyn Transport>,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
+        let handle = Handle::open(session, path, &(), Sharing::Own);
+        async move {
+            let handle = handle.await?;
+            let transport = transport.between_clients().unwrap_or(transport);
+            let siblings: Arc<Siblings> = match handle.session().locals() {
+                Some(locals) => locals.get_or_create(&handle.path().into(), |_| true, Arc::default),
+                None => Arc::default(),
+            };
+            let shared = Arc::new(Shared { handle, transport, host, place: Mutex::default(), siblings });
+            shared.siblings.share(Some(&shared));
+            Ok(DistributedMessageBus(shared))
+        }
+    }
+
+    /// The path of the bus.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.0.handle.path()
+    }
+
+    /// Listens at an address at which the other clients reach this one. Completes when all of them know.
+    /// Returns the address; a port of zero is replaced by the one that was given.
+    ///
+    /// If another handle of this client has opened the bus at this address, this returns at once. At another
+    /// address, this handle listens by itself from then on.
+    ///
+    /// Must be called within a tokio runtime, which then moves the messages.
+    ///
+    /// # Errors
+    /// [`BusError::CannotListen`]; [`BusError::IsOpen`]; [`BusError::Resource`] if the cluster has not
+    /// registered this client.
+    pub async fn open(&self, address: &str) -> Result<String, BusError> {
+        let _one_at_a_time = self.0.siblings.opening.lock().await;
+        match self.0.place() {
+            Some(Place { opened, is_own: true }) => return Err(BusError::IsOpen(opened.address.clone())),
+            Some(Place { opened, .. }) if opened.address == address => {
+                self.0.set_place(opened, true);
+                return Ok(address.into());
+            }
+            _ => {}
+        }
+        if address.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
+            let reason =
+                format!("other clients can't reach this one at {address}: name an address of this machine");
+            return Err(BusError::CannotListen(reason));
+        }
+        let Shared { handle, transport, host, .. } = &*self.0;
+        let identity = host.random().map_err(|error| {
+            BusError::CannotListen(format!("the operating system provides no random numbers: {error}"))
+        })?;
+        let listener = transport.listen(address).await;
+        let listener = listener.map_err(|error| BusError::CannotListen(error.to_string()))?;
+        let view = View::new(handle.clone()).await?;
+        let (orders, received) = mpsc::unbounded_channel();
+        let consumers = Consumers::new(orders.downgrade());
+        let place = Arc::new(Opened {
+            handle: handle.clone(),
+            view: view.clone(),
+            address: listener.address(),
+            identity,
+            consumers: consumers.clone(),
+            orders,
+            unfinished: Arc::default(),
+            showing: Mutex::default(),
+        });
+        // Until here, giving up frees the address at once. Clients that connect wait for the listener.
+        place.renew_always();
+        place.show().await?;
+        let limits = LinkLimits { queued_bytes: LINK_BYTES, ..LinkLimits::default() };
+        let mut links = Links::new(transport.clone(), limits);
+        links.serve(listener);
+        let driver = Driver {
+            links,
+            core: Core::new(identity),
+            view,
+            consumers,
+            begin: Instant::now(),
+            places: OrdMap::new(),
+            answers: BTreeMap::new(),
+            end_of_turn: None,
+        };
+        tokio::spawn(driver.run(received));
+        let address = place.address.clone();
+        self.0.set_place(place, true);
+        self.0.siblings.share(None);
+        Ok(address)
+    }
+
+    /// Serves a name. When the future completes, all clients know. Several consumers of a name share its
+    /// requests.
+    ///
+    /// # Errors
+    /// [`BusError::NotOpen`]; [`BusError::Resource`] if the cluster has not registered the name.
+    pub fn consumer<Q, A>(
+        &self,
+        name: &str,
+    ) -> impl Future<Output = Result<Consumer<Q, A>, BusError>> + Send + use<Q, A>
+    where
+        Q: DeserializeOwned,
+        A: Serialize,
+    {
+        let registering = self.opened().map(|opened| (Consumer::new(opened.clone(), name), opened.show()));
+        async move {
+            let (consumer, shown) = registering?;
+            shown.await?;
+            Ok(consumer)
+        }
+    }
+
+    /// Sends requests to the consumers of a name.
+    #[must_use]
+    pub fn producer(&self, name: &str) -> Producer {
+        Producer::new(self.clone(), name)
+    }
+
+    fn opened(&self) -> Result<Arc<Opened>, BusError> {
+        self.0.place().map(|place| place.opened).ok_or(BusError::NotOpen)
+    }
+}
+
+impl fmt::Debug for DistributedMessageBus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DistributedMessageBus")
+            .field("path", &self.path())
+            .field("opened", &self.0.place().map(|place| place.opened.address.clone()))
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,146 @@
+//! Producers, and their requests until the answer.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use atomix_resource::Bytes;
+use atomix_resource::encoding::decode_value;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::{mpsc, oneshot};
+
+use super::DistributedMessageBus;
+use super::driver::{Asking, Order};
+use super::limits::{UNFINISHED_BYTES, charge};
+use super::message::encode;
+use crate::bus::error::BusError;
+
+/// Default time limit of a request.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Sends requests to the consumers of a name.
+#[derive(Clone, Debug)]
+pub struct Producer {
+    bus: DistributedMessageBus,
+    name: Arc<str>,
+    patience: Duration,
+    buffer: usize,
+}
+
+impl Producer {
+    pub(super) fn new(bus: DistributedMessageBus, name: &str) -> Self {
+        Producer { bus, name: name.into(), patience: PATIENCE, buffer: UNFINISHED_BYTES }
+    }
+
+    /// Sets how long a request may take, its wait for room included. The default is 10 seconds.
+    #[must_use]
+    pub fn within(mut self, limit: Duration) -> Self {
+        self.patience = limit;
+        self
+    }
+
+    /// Sets the bytes of unfinished requests beyond which this producer's calls end as [`BusError::Busy`].
+    /// The requests of all producers of the open bus count. The default is 256 MiB.
+    ///
+    /// ```
+    /// # fn thumbnails(bus: &atomix_messaging::DistributedMessageBus) -> atomix_messaging::Producer {
+    /// bus.producer("thumbnails").with_buffer(32 << 20)
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_buffer(mut self, bytes: usize) -> Self {
+        self.buffer = bytes;
+        self
+    }
+
+    /// Sends a message to one consumer, and waits for its answer. The message is on its way when this
+    /// returns.
+    ///
+    /// For a one-way message, drop the future without polling it. If it is dropped later, the request
+    /// [gives way to others](super#cancelling).
+    ///
+    /// # Errors
+    /// See [`BusError`]. [`BusError::is_not_done`] returns whether the request was certainly not handled.
+    pub fn send<Q, A>(&self, message: &Q) -> impl Future<Output = Result<A, BusError>> + Send + use<Q, A>
+    where
+        Q: Serialize + ?Sized,
+        A: DeserializeOwned,
+    {
+        let answer = self.ask(message);
+        async move { decode_value(&answer?.await?).map_err(BusError::UnreadableAnswer) }
+    }
+
+    fn ask(&self, message: &(impl Serialize + ?Sized)) -> Result<Answer, BusError> {
+        let message = encode(message)?;
+        let opened = self.bus.opened()?;
+        let room = Room::reserve(&opened.unfinished, charge(&message), self.buffer).ok_or(BusError::Busy)?;
+        let (answer, receiver) = oneshot::channel();
+        let number = Arc::new(AtomicU64::new(0));
+        let order = Order::Ask {
+            name: self.name.clone(),
+            message,
+            within: self.patience,
+            number: number.clone(),
+            asking: Asking { room, answer },
+        };
+        opened.orders.send(order).map_err(|_| BusError::NotOpen)?;
+        Ok(Answer { receiver, orders: opened.orders.downgrade(), number, when_dropped: Some(Order::Detach) })
+    }
+}
+
+/// The bytes of one unfinished request. Dropping this frees them.
+#[derive(Debug)]
+pub(super) struct Room {
+    used: Arc<AtomicUsize>,
+    bytes: usize,
+}
+
+impl Room {
+    /// Returns `None` if the total would exceed `most`. A single request always has room.
+    fn reserve(used: &Arc<AtomicUsize>, bytes: usize, most: usize) -> Option<Self> {
+        let before = used.fetch_add(bytes, Ordering::Relaxed);
+        let room = Room { used: used.clone(), bytes };
+        (before == 0 || before + bytes <= most).then_some(room)
+    }
+}
+
+impl Drop for Room {
+    fn drop(&mut self) {
+        self.used.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+/// The answer to a request. If this is dropped before, the driver learns whether the program has ever waited
+/// for it.
+struct Answer {
+    receiver: oneshot::Receiver<Result<Bytes, BusError>>,
+    /// Weak: a request keeps no bus open.
+    orders: mpsc::WeakUnboundedSender<Order>,
+    number: Arc<AtomicU64>,
+    when_dropped: Option<fn(Arc<AtomicU64>) -> Order>,
+}
+
+impl Future for Answer {
+    type Output = Result<Bytes, BusError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.when_dropped = Some(Order::Abandon);
+        let answer = ready!(Pin::new(&mut self.receiver).poll(cx));
+        self.when_dropped = None;
+        Poll::Ready(answer.unwrap_or(Err(BusError::Disconnected)))
+    }
+}
+
+impl Drop for Answer {
+    fn drop(&mut self) {
+        if let Some(order) = self.when_dropped
+            && let Some(orders) = self.orders.upgrade()
+        {
+            // If the bus is closed, the request has ended.
+            let _ = orders.send(order(self.number.clone()));
+        }
+    }
+}

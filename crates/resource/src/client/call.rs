@@ -1,0 +1,93 @@
+//! An operation that was submitted, and the decoding of its reply.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use atomix_protocol::envelope::OperationStatus;
+use atomix_protocol::oversize::ReplyTooLarge;
+use atomix_protocol::stop::stop_reason;
+use atomix_protocol::{Index, codec};
+use atomix_session::{Completion, Outcome};
+use serde::de::DeserializeOwned;
+
+use super::instance::Place;
+use crate::encoding::{Encoding, EncodingError};
+use crate::error::ResourceError;
+use crate::fencing::wire;
+
+/// Returns the error of a reply that does not decode.
+fn unreadable(error: EncodingError) -> ResourceError {
+    if error.is_beyond_limit() {
+        ResourceError::Done(format!("done, but the reply can't be read: {error}"))
+    } else {
+        ResourceError::Undecodable
+    }
+}
+
+/// What the servers answer to an operation of a resource that was deleted.
+pub(crate) fn deleted() -> Outcome {
+    Outcome { index: Index::ZERO, body: codec::to_bytes(&OperationStatus::Deleted) }
+}
+
+/// An operation that was submitted. Await it to get an index and the reply. The index is where the command
+/// took effect, or the state that the query read.
+#[must_use = "the operation was submitted, but only awaiting this returns its outcome"]
+pub struct Call<T> {
+    /// An error if the operation could not be encoded.
+    pub(crate) completion: Result<Completion, EncodingError>,
+    pub(crate) kind: &'static str,
+    pub(crate) operation: u16,
+    pub(crate) encoding: Encoding,
+    /// Keeps the instance open: a query could arrive behind the operation that closes it.
+    pub(crate) _place: Option<Arc<Place>>,
+    pub(crate) reply: PhantomData<fn() -> T>,
+}
+
+impl<T: DeserializeOwned> Call<T> {
+    /// Waits for the reply, without its index.
+    ///
+    /// # Errors
+    /// As awaiting the call.
+    pub async fn reply<E: From<ResourceError>>(self) -> Result<T, E> {
+        Ok(self.await?.1)
+    }
+}
+
+impl<T: DeserializeOwned> Future for Call<T> {
+    type Output = Result<(Index, T), ResourceError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let completion = self.completion.as_mut().map_err(|error| error.clone().of_operation())?;
+        let outcome = ready!(Pin::new(completion).poll(cx))?;
+        let not_understood = ResourceError::NotUnderstood { kind: self.kind, operation: self.operation };
+        Poll::Ready(match codec::take_from_bytes::<OperationStatus>(&outcome.body) {
+            Ok((OperationStatus::Ok, reply)) => {
+                Ok((outcome.index, self.encoding.decode(&reply).map_err(unreadable)?))
+            }
+            Ok((OperationStatus::UnknownInstance, _)) => Err(ResourceError::NotOpen),
+            Ok((OperationStatus::Deleted, _)) => Err(ResourceError::Deleted),
+            Ok((OperationStatus::UnknownOperation | OperationStatus::Malformed, _)) => Err(not_understood),
+            Err(_) if let Some(ReplyTooLarge { bytes, most }) = ReplyTooLarge::decode(&outcome.body) => {
+                Err(ResourceError::ReplyTooLarge { bytes, most })
+            }
+            Err(_) if let Some(refusal) = wire::refusal_in(&outcome.body) => {
+                Err(ResourceError::Fenced(refusal))
+            }
+            Err(_) => {
+                Err(stop_reason(&outcome.body).map_or(ResourceError::Undecodable, ResourceError::Stopped))
+            }
+        })
+    }
+}
+
+impl<T> fmt::Debug for Call<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Call")
+            .field("kind", &self.kind)
+            .field("operation", &self.operation)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,89 @@
+//! Kinds that a newer kind replaces.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix_protocol::envelope::Sharing;
+use atomix_session::Session;
+
+use super::handle::Handle;
+use super::management;
+use super::opening::Opening;
+use crate::error::ResourceError;
+use crate::state::resource::Resource;
+
+/// How often a resource is opened again that another client deletes meanwhile, and creates as the other kind.
+const ATTEMPTS: usize = 5;
+
+/// An open resource: of the kind `N`, or of the earlier kind `E` that it replaces.
+#[derive(Clone, Debug)]
+pub enum Replaced<N: Resource, E: Resource> {
+    /// The newer kind.
+    Current(Handle<N>),
+    /// The earlier kind.
+    Earlier(Handle<E>),
+}
+
+impl<N, E> Replaced<N, E>
+where
+    N: Resource<Configuration = ()>,
+    E: Resource<Configuration = ()>,
+{
+    /// Opens the resource at a path, whichever of the two kinds it has. If there is none, one of the newer
+    /// kind is created. While a server of the cluster does not know that kind, one of the earlier kind is
+    /// created.
+    ///
+    /// # Errors
+    /// As [`Handle::open`].
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+        sharing: Sharing,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<N, E> {
+        // The first attempt does not wait for the level of the newer kind: the path may have a resource
+        // already.
+        let opening = Opening::<N>::new(session, path, &(), sharing, Duration::ZERO);
+        let session = session.clone();
+        let path = Arc::<str>::from(path);
+        async move {
+            let mut current = opening.await;
+            for _ in 0..ATTEMPTS {
+                if let Err(ResourceError::UnknownKind(_)) = current
+                    && management::exists(&session, &path).await?.is_none()
+                {
+                    // The servers of a cluster that has just formed take a moment to find out what all of
+                    // them know.
+                    current = Handle::open(&session, &path, &(), sharing).await;
+                    if let Err(ResourceError::UnknownKind(_)) = current {
+                        // If one of them is away, both kinds get their levels at once when it returns. Then
+                        // the newer one must win.
+                        wait_for_level::<E>(&session).await?;
+                        current = Opening::new(&session, &path, &(), sharing, Duration::ZERO).await;
+                    }
+                }
+                match current {
+                    Err(ResourceError::WrongKind { found, .. }) if found == E::KIND => {}
+                    Err(ResourceError::UnknownKind(_)) => {}
+                    other => return other.map(Replaced::Current),
+                }
+                match Handle::open(&session, &path, &(), sharing).await {
+                    Err(ResourceError::WrongKind { found, .. }) if found == N::KIND => {}
+                    earlier => return earlier.map(Replaced::Earlier),
+                }
+                current = Handle::open(&session, &path, &(), sharing).await;
+            }
+            current.map(Replaced::Current)
+        }
+    }
+}
+
+/// Waits until the cluster has a level for a kind, and creates nothing: servers check the level first, and
+/// then refuse the empty path.
+async fn wait_for_level<R: Resource<Configuration = ()>>(
+    session: &Arc<dyn Session>,
+) -> Result<(), ResourceError> {
+    match Handle::<R>::open(session, "", &(), Sharing::Shared).await {
+        Err(unknown @ ResourceError::UnknownKind(_)) => Err(unknown),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,451 @@
+//! The client side of a resource. It encodes operations, waits for their outcome, and decodes the replies.
+//!
+//! An operation is submitted when its method is called, not when the future is first polled. So operations
+//! take effect in the order of the calls. If the future is dropped, the reply is lost, but the
+//! operation still takes effect.
+
+mod sending;
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::panic::Location;
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix_protocol::client::Consistency;
+use atomix_protocol::envelope::Sharing;
+use atomix_protocol::question::Delivered;
+use atomix_protocol::{Index, InstanceId, ResourceId, Sequence};
+use atomix_session::{CallKind, Guard, GuardOrigin, NotDone, Session, SessionError, Sessions, Subscription};
+use bytes::Bytes;
+
+pub(crate) use self::sending::is_between_sessions;
+use self::sending::submit;
+use super::call::Call;
+use super::instance::{Checking, Opened, Place};
+use super::opening::{LEVEL_PATIENCE, Opening};
+use crate::encoding::Encoder;
+use crate::error::ResourceError;
+use crate::fencing::{FenceRefusal, Fenceable, Fenced, Fencing, FencingToken, Form};
+use crate::state::operation::{Answer, Apply, Operation};
+use crate::state::resource::{Resource, encoding_of};
+
+/// Pause before a query is sent again that was refused.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// A typed handle that users call, such as `DistributedMap`. It wraps a [`Handle`].
+pub trait ResourceHandle: Sized {
+    /// The replicated state of the resource.
+    type State: Resource;
+
+    /// Wraps an open handle.
+    fn from_handle(handle: Handle<Self::State>) -> Self;
+
+    /// Opens the resource at a path. Users call [`open`], which calls this method. Override it if the handle
+    /// serves several kinds, or compares configurations.
+    ///
+    /// # Errors
+    /// As [`Handle::open`].
+    fn open_at(
+        session: &Arc<dyn Session>,
+        path: &str,
+        configuration: &<Self::State as Resource>::Configuration,
+        sharing: Sharing,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<Self> {
+        let opening = Handle::open(session, path, configuration, sharing);
+        async move { opening.await.map(Self::from_handle) }
+    }
+}
+
+/// Opens the resource at a path, and creates it if there is none. See [`Handle::open`].
+///
+/// # Errors
+/// As [`Handle::open`].
+pub fn open<H: ResourceHandle>(
+    session: &Arc<dyn Session>,
+    path: &str,
+    configuration: &<H::State as Resource>::Configuration,
+    sharing: Sharing,
+) -> impl Future<Output = Result<H, ResourceError>> + Send + use<H> {
+    let opening = H::open_at(session, path, configuration, sharing);
+    async move { opening.await.map_err(ResourceError::for_users) }
+}
+
+/// An open resource with the state `R`. Clones share the instance.
+///
+/// If the client recovers, the handle goes on in each later session. Then the sinks of [`Handle::events`]
+/// have ended. A handle that keeps more than single calls attaches that with [`Renewed`](crate::Renewed).
+pub struct Handle<R> {
+    opened: Opened,
+    /// The client, if it recovers. With it, errors distinguish whether a retry can help.
+    client: Option<Arc<Sessions>>,
+    path: Arc<str>,
+    encoder: Encoder,
+    /// The token that commands carry.
+    fence: Option<FencingToken>,
+    /// Whether commands use reserved room.
+    is_reserved: bool,
+    sharing: Sharing,
+    state: PhantomData<fn() -> R>,
+}
+
+impl<R: Resource> Handle<R> {
+    /// Opens the resource at `path`. If there is none, it is created with `configuration`. An existing
+    /// resource keeps its own configuration.
+    ///
+    /// With [`Sharing::Shared`], all handles of this session use one instance. With [`Sharing::Own`], this
+    /// handle gets a new one. For example, it is then a contender of its own for a lock.
+    ///
+    /// # Errors
+    /// [`ResourceError::WrongKind`] if the path holds a resource of another kind. [`ResourceError::BadPath`],
+    /// [`ResourceError::BadConfiguration`] or [`ResourceError::UnknownKind`] if the servers refuse. *not
+    /// done* or *unknown*, after which it is harmless to open again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+        configuration: &R::Configuration,
+        sharing: Sharing,
+    ) -> Opening<R> {
+        Opening::new(session, path, configuration, sharing, LEVEL_PATIENCE)
+    }
+
+    pub(crate) fn new(
+        opened: Opened,
+        client: Option<Arc<Sessions>>,
+        path: Arc<str>,
+        sharing: Sharing,
+    ) -> Self {
+        let encoder = Encoder::new(opened.place().session.command_bytes());
+        Handle { opened, client, path, encoder, fence: None, is_reserved: false, sharing, state: PhantomData }
+    }
+
+    /// Returns this handle in the client's present session. It ends with that session.
+    #[must_use]
+    pub fn present(&self) -> Self {
+        Handle { opened: Opened::Once(self.opened.place()), ..self.clone() }
+    }
+
+    /// As [`Handle::present`], for operations that make sense only in that session. After its end, errors
+    /// state that a retry can't help.
+    #[must_use]
+    pub fn pinned(&self) -> Self {
+        Handle { client: None, ..self.present() }
+    }
+
+    /// Returns this handle for commands that the library sends by itself, such as a release or the report
+    /// that a task is done. They wait for room, however many calls of the program wait.
+    #[must_use]
+    pub fn reserved(&self) -> Self {
+        Handle { is_reserved: true, ..self.clone() }
+    }
+
+    /// Returns the value that all [shared](Sharing::Shared) handles of this resource have in this client, so
+    /// that they agree. The first caller's `create` makes it. `handle_of` returns the handle that the value
+    /// keeps. Neither may call this method.
+    ///
+    /// A handle with an instance of its own gets a value of its own.
+    pub fn shared<T: Send + Sync + 'static>(
+        &self,
+        handle_of: fn(&T) -> &Self,
+        create: impl FnOnce() -> Arc<T>,
+    ) -> Arc<T> {
+        match self.session().locals().filter(|_| self.sharing == Sharing::Shared) {
+            Some(locals) => {
+                let is_same = |value: &T| handle_of(value).opened.continues_as(&self.opened);
+                locals.get_or_create(&self.path, is_same, create)
+            }
+            None => create(),
+        }
+    }
+
+    /// Returns this handle with commands that carry the token of a lock's guard. Once the lock has a later
+    /// holder, they fail with
+    /// [`ResourceError::Fenced`]: see [`fencing`](crate::fencing). Queries are not affected.
+    /// The returned handle ends with the present session.
+    ///
+    /// While a server has an earlier version, the commands fail with [`ResourceError::NotUnderstood`].
+    #[must_use]
+    pub fn fenced(&self, guard: &impl Fencing) -> Self {
+        Handle { fence: Some(guard.fencing_token()), ..self.for_fencing() }
+    }
+
+    /// Returns a [pinned](Handle::pinned) handle for fenced commands. Asks the servers to record the tokens
+    /// of locks from now on, so that they know a token after its holder has given it back.
+    #[must_use]
+    pub fn for_fencing(&self) -> Self {
+        let pinned = self.pinned();
+        pinned.announce_fencing();
+        pinned
+    }
+
+    fn announce_fencing(&self) {
+        let place = self.opened.place();
+        place.announcement.submit(&*place.session, &self.path);
+    }
+
+    /// Returns this handle as that of another kind, which has the same operations and events.
+    #[must_use]
+    pub fn as_kind<Q>(&self) -> Handle<Q>
+    where
+        Q: Resource<Operations = R::Operations, Event = R::Event>,
+    {
+        Handle {
+            fence: self.fence,
+            is_reserved: self.is_reserved,
+            ..Handle::new(self.opened.clone(), self.client.clone(), self.path.clone(), self.sharing)
+        }
+    }
+
+    /// Waits until the resource is open in a session that goes on. Returns `false` if no later session will
+    /// follow.
+    pub async fn recovered(&self) -> bool {
+        let is_open = || !self.opened.place().session.state().is_final();
+        match (&self.client, &self.opened) {
+            (Some(client), Opened::Again(_)) => client.recovered(is_open).await,
+            _ => is_open(),
+        }
+    }
+
+    /// The program holds something that this resource has granted in the present session. The client opens no
+    /// later session before the returned value is dropped.
+    #[must_use]
+    #[track_caller]
+    pub fn hold_back_recovery(&self) -> Option<Guard> {
+        self.hold_back_recovery_from(Location::caller())
+    }
+
+    /// As [`Handle::hold_back_recovery`]. Logs and errors name the guard by the resource's path and by
+    /// `location`.
+    #[must_use]
+    pub fn hold_back_recovery_from(&self, location: &'static Location<'static>) -> Option<Guard> {
+        self.client.as_ref().map(|client| client.guard_from(GuardOrigin::new(self.path.clone(), location)))
+    }
+
+    /// A resource that was removed while it was unused may have been created by another client, with another
+    /// configuration. Then `is_same` decides whether this handle can use it.
+    #[doc(hidden)]
+    pub fn check_again(&self, is_same: impl Fn(Self) -> Checking + Send + Sync + 'static) {
+        if let Opened::Again(reopened) = &self.opened {
+            let path = self.path.clone();
+            let sharing = self.sharing;
+            let check = move |place| is_same(Handle::new(Opened::Once(place), None, path.clone(), sharing));
+            // A handle is configured once.
+            let _ = reopened.again.is_as_configured.set(Box::new(check));
+        }
+    }
+
+    /// Returns the error of what was not done because the session has ended.
+    #[must_use]
+    pub fn session_ended(&self) -> ResourceError {
+        ResourceError::NotDone(self.client.as_ref().map_or(NotDone::SessionEnded, |client| client.refusal()))
+    }
+
+    /// Submits a command immediately.
+    pub fn command<O: Operation>(&self, command: &O) -> Call<O::Reply>
+    where
+        R: Apply<O>,
+    {
+        if self.patient_client().is_some() {
+            let is_reserved = self.is_reserved;
+            return self.patient_call(command, CallKind::Command, move |session, command| {
+                submit(session, is_reserved, command, &mut |_| ())
+            });
+        }
+        self.command_numbered(command, |_| ())
+    }
+
+    /// Submits a command immediately, and passes its sequence number to `numbered`. The resource knows the
+    /// command by this number (see [`Caller`](crate::Caller)).
+    ///
+    /// `numbered` is called before any event that the command causes can arrive. It is not called if the
+    /// session refuses the command. It must not use the session.
+    pub fn command_numbered<O: Operation>(
+        &self,
+        command: &O,
+        mut numbered: impl FnMut(Sequence),
+    ) -> Call<O::Reply>
+    where
+        R: Apply<O>,
+    {
+        self.call(command, |session, encoded| {
+            submit(
+                session,
+                self.is_reserved,
+                self.in_form(self.fence.map(Form::Wrapped), encoded),
+                &mut numbered,
+            )
+        })
+    }
+
+    /// Submits the fenced form of a command immediately. It is refused once the lock has a later holder.
+    ///
+    /// While a server has an earlier version, it is refused only after a later holder has used its token at
+    /// this resource.
+    pub fn command_fenced<O: Fenceable>(
+        &self,
+        guard: &impl Fencing,
+        operation: O,
+    ) -> Call<Result<O::Reply, FenceRefusal>>
+    where
+        R: Apply<Fenced<O>>,
+    {
+        let command = Fenced { token: guard.fencing_token(), operation };
+        self.call(&command, |session, encoded| {
+            session.submit(self.in_form(Some(Form::Marked), encoded), &mut |_| ())
+        })
+    }
+
+    /// Prepares an encoded command that is about to be submitted.
+    fn in_form(&self, form: Option<Form>, command: Bytes) -> Bytes {
+        let Some(form) = form else { return command };
+        self.announce_fencing();
+        form.of(command)
+    }
+
+    /// Submits a command immediately. The future completes when, besides, all live clients to which the
+    /// command has published an event have it. The resource has to call
+    /// [`CommandContext::confirm_delivery`](crate::CommandContext::confirm_delivery). A client that does not
+    /// answer delays this by its session timeout at most. Later commands of this client do not wait.
+    pub fn command_delivered<O>(
+        &self,
+        command: &O,
+    ) -> impl Future<Output = Result<(Index, O::Reply), ResourceError>> + Send + use<R, O>
+    where
+        R: Apply<O>,
+        O: Operation<Reply: Send>,
+    {
+        let opened = self.opened.clone();
+        let client = self.client.clone();
+        let call = self.command(command);
+        async move {
+            let (index, reply) = call.await?;
+            let place = opened.place();
+            let session = &place.session;
+            loop {
+                let query = session.query(Delivered { index }.encode(), Consistency::Linearizable);
+                match query.of(client.clone()).await {
+                    Ok(outcome) if outcome.body == Delivered::answer() => return Ok((index, reply)),
+                    Ok(_) => {
+                        return Err(ResourceError::Unconfirmed("a server has an earlier version".into()));
+                    }
+                    // A client that does not answer may take longer than a query may.
+                    Err(SessionError::NotDone(NotDone::TimedOut)) => {}
+                    Err(SessionError::NotDone(NotDone::Busy)) => {
+                        session.sleep_until(session.now() + PAUSE).await;
+                    }
+                    Err(error) => return Err(ResourceError::Unconfirmed(error.to_string())),
+                }
+            }
+        }
+    }
+
+    /// Waits until this client has all events of commands that completed before this call.
+    pub fn synchronize(&self) -> impl Future<Output = Result<(), ResourceError>> + Send + use<R> {
+        self.in_open_session(|present| {
+            let query = Delivered { index: Index::ZERO }.encode();
+            let answer = present.session().query(query, Consistency::Linearizable).of(present.client.clone());
+            async move { Ok(answer.await.map(drop)?) }
+        })
+    }
+
+    /// Submits a command without waiting for its reply, for use in `Drop`. The session reserves room for such
+    /// commands.
+    pub fn command_detached<O: Operation>(&self, command: &O)
+    where
+        R: Apply<O>,
+    {
+        let place = self.opened.place();
+        if let Ok(encoded) = self.encode(place.instance, command) {
+            // A former holder must still be able to end its watches, and to give back what it has.
+            let fence = self.fence.filter(|_| !R::COMMANDS_OF_READERS.contains(&O::NUMBER));
+            place.session.submit_detached(self.in_form(fence.map(Form::Wrapped), encoded));
+        }
+    }
+
+    /// Sends a query immediately.
+    pub fn query<O: Operation>(&self, query: &O, consistency: Consistency) -> Call<O::Reply>
+    where
+        R: Answer<O>,
+    {
+        let send = move |session: &dyn Session, encoded| session.query(encoded, consistency);
+        if self.patient_client().is_some() {
+            return self.patient_call(query, CallKind::Query, send);
+        }
+        self.call(query, send)
+    }
+
+    /// Passes every event of this instance to `sink`, with the index at which it was published. When the
+    /// subscription is dropped or the session ends, the sink is dropped. Each handle of an instance can have
+    /// sinks of its own.
+    ///
+    /// The session calls the sink while it holds its own lock. The sink may update local state and wake
+    /// tasks. It must not block, and must not use the session.
+    ///
+    /// The sink gets [`ResourceError::Lagged`] if events are missing. It gets [`ResourceError::Undecodable`]
+    /// if the event is not an `R::Event`, because the servers run another version.
+    pub fn events(
+        &self,
+        mut sink: impl FnMut(Index, Result<R::Event, ResourceError>) + Send + 'static,
+    ) -> Subscription {
+        let decode = move |index: Index, body: &Bytes| {
+            // The servers send empty bytes in place of events that are missing.
+            let error = |_| if body.is_empty() { ResourceError::Lagged } else { ResourceError::Undecodable };
+            sink(index, encoding_of::<R>().decode(body).map_err(error));
+        };
+        let place = self.opened.place();
+        place.session.events(place.instance, Box::new(decode))
+    }
+
+    /// Returns the session. If the client recovers, this stands for its sessions one after the other.
+    #[must_use]
+    pub fn session(&self) -> &Arc<dyn Session> {
+        self.opened.session()
+    }
+
+    /// Returns the instance: the session's opening of the resource.
+    #[must_use]
+    pub fn instance(&self) -> InstanceId {
+        self.opened.place().instance
+    }
+
+    pub(crate) fn place(&self) -> Arc<Place> {
+        self.opened.place()
+    }
+
+    /// Returns the id of the resource. If it is deleted and created again at the same path, the new resource
+    /// has another id.
+    #[must_use]
+    pub fn resource(&self) -> ResourceId {
+        self.opened.place().resource
+    }
+
+    /// Returns the path of the resource.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// Returns the encoder for keys and values in this handle's operations. It stops at the client's limit
+    /// for a command.
+    #[must_use]
+    pub fn encoder(&self) -> Encoder {
+        self.encoder
+    }
+}
+
+impl<R> Clone for Handle<R> {
+    fn clone(&self) -> Self {
+        Handle { opened: self.opened.clone(), client: self.client.clone(), path: self.path.clone(), ..*self }
+    }
+}
+
+impl<R: Resource> fmt::Debug for Handle<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Handle")
+            .field("kind", &R::KIND)
+            .field("path", &self.path)
+            .field("session", &self.session().id())
+            .field("instance", &self.instance())
+            .finish()
+    }
+}

@@ -1,0 +1,186 @@
+//! How an operation gets to a session: at once, or in the next session if calls wait for a recovery.
+
+use std::marker::PhantomData;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use atomix_protocol::envelope::{self, Envelope};
+use atomix_protocol::{Index, InstanceId, Sequence};
+use atomix_session::{CallKind, Completion, NotDone, Outcome, Session, SessionError, Sessions, Subscription};
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use super::Handle;
+use crate::client::call::{Call, deleted};
+use crate::client::instance::{Missing, Opened, Place};
+use crate::encoding::EncodingError;
+use crate::error::ResourceError;
+use crate::state::operation::Operation;
+use crate::state::resource::{Resource, encoding_of};
+
+impl<R: Resource> Handle<R> {
+    /// Immediately calls `attempt` with the [present](Handle::present) handle. Use it for a call that ties
+    /// something to a session, such as a watch.
+    ///
+    /// If the program has asked that calls wait for the next session, an attempt is repeated there that was
+    /// *not done* because its session had ended.
+    ///
+    /// # Errors
+    /// Those of the last attempt.
+    pub fn in_open_session<T, F, A>(
+        &self,
+        mut attempt: A,
+    ) -> impl Future<Output = Result<T, ResourceError>> + Send + use<R, T, F, A>
+    where
+        T: Send,
+        F: Future<Output = Result<T, ResourceError>> + Send,
+        A: FnMut(Self) -> F + Send,
+    {
+        let patient = self.patient_client().map(|client| (client.clone(), client.now(), self.clone()));
+        let first = attempt(self.present());
+        async move {
+            let mut result = first.await;
+            let Some((client, since, handle)) = patient else { return result };
+            while result.as_ref().is_err_and(is_between_sessions) && client.reopened(since).await {
+                result = attempt(handle.present()).await;
+            }
+            result
+        }
+    }
+
+    /// Immediately calls `attach` with the present handle. If calls wait for a recovery that is under way, it
+    /// is called in the next session instead, before the later calls of the program. If no session opens in
+    /// time, `attach` is dropped.
+    pub(crate) fn attach_in_open_session(
+        &self,
+        attach: impl FnOnce(Self) -> Subscription + Send + 'static,
+    ) -> Subscription {
+        let present = self.present();
+        let Some(client) = self.patient_client().filter(|_| present.session().state().is_final()) else {
+            return attach(present);
+        };
+        let (attached, subscription) = oneshot::channel();
+        let handle = self.clone();
+        let pending = Mutex::new(Some((attach, attached)));
+        let waiting = client.submit_patiently(CallKind::Query, 0, move || {
+            let present = handle.present();
+            if present.session().state().is_final() {
+                return Completion::ready(Err(SessionError::NotDone(NotDone::SessionEnded)));
+            }
+            if let Some((attach, attached)) = pending.lock().unwrap_or_else(PoisonError::into_inner).take() {
+                // The receiver keeps the subscription.
+                let _ = attached.send(attach(present));
+            }
+            Completion::ready(Ok(Outcome { index: Index::ZERO, body: Bytes::new() }))
+        });
+        let waiting = client.spawn(Box::pin(async move { drop(waiting.await) }));
+        Subscription::new(move || drop((waiting, subscription)))
+    }
+
+    /// Returns this handle for a write that goes through [`Handle::in_open_session`]. If the client holds a
+    /// guard, the guard may protect the write. Then the returned handle ends with the present session, so
+    /// that no later one repeats the write.
+    #[must_use]
+    pub fn for_write(&self) -> Self {
+        if self.is_guarded() { self.present() } else { self.clone() }
+    }
+
+    pub(crate) fn is_guarded(&self) -> bool {
+        self.client.as_ref().is_some_and(|client| client.holds_guards())
+    }
+
+    /// Returns the client, if the calls of this handle wait for its next session.
+    pub(crate) fn patient_client(&self) -> Option<&Arc<Sessions>> {
+        self.client.as_ref().filter(|client| client.is_patient() && matches!(self.opened, Opened::Again(_)))
+    }
+
+    pub(super) fn encode<O: Operation>(
+        &self,
+        instance: InstanceId,
+        operation: &O,
+    ) -> Result<Bytes, EncodingError> {
+        encoding_of::<R>().encode_request(&head::<O>(instance), operation, self.encoder.most)
+    }
+
+    /// Encodes an operation, and lets `send` submit it in the present session.
+    pub(super) fn call<O: Operation>(
+        &self,
+        operation: &O,
+        send: impl FnOnce(&dyn Session, Bytes) -> Completion,
+    ) -> Call<O::Reply> {
+        let place = self.opened.place();
+        let completion = match refusal(&place) {
+            Some(refusal) => Ok(refusal),
+            None => self.encode(place.instance, operation).map(|encoded| send(&*place.session, encoded)),
+        };
+        self.await_reply::<O>(completion, place)
+    }
+
+    /// As [`Handle::call`], and again in the next session if the present one has ended without doing the
+    /// operation.
+    pub(super) fn patient_call<O: Operation>(
+        &self,
+        operation: &O,
+        kind: CallKind,
+        send: impl Fn(&dyn Session, Bytes) -> Completion + Send + Sync + 'static,
+    ) -> Call<O::Reply> {
+        let Some(client) = self.patient_client() else { return self.call(operation, send) };
+        let opened = self.opened.clone();
+        let place = self.opened.place();
+        let first = place.instance;
+        let head_of = head::<O> as fn(InstanceId) -> Bytes;
+        let completion = self.encode(first, operation).map(|encoded| {
+            client.submit_patiently(kind, encoded.len(), move || {
+                let place = opened.place();
+                let request = if place.instance == first {
+                    encoded.clone()
+                } else {
+                    [&head_of(place.instance), &encoded[head_of(first).len()..]].concat().into()
+                };
+                refusal(&place).unwrap_or_else(|| send(&*place.session, request))
+            })
+        });
+        self.await_reply::<O>(completion, place)
+    }
+
+    fn await_reply<O: Operation>(
+        &self,
+        completion: Result<Completion, EncodingError>,
+        place: Arc<Place>,
+    ) -> Call<O::Reply> {
+        Call {
+            completion: completion.map(|completion| completion.of(self.client.clone())),
+            kind: R::KIND,
+            operation: O::NUMBER,
+            encoding: encoding_of::<R>(),
+            _place: Some(place).filter(|place| place.can_be_closed()),
+            reply: PhantomData,
+        }
+    }
+}
+
+/// Returns the bytes that precede an operation's own.
+fn head<O: Operation>(instance: InstanceId) -> Bytes {
+    Envelope::Operation(envelope::Operation { instance, number: O::NUMBER }, Bytes::new()).encode()
+}
+
+/// Returns the outcome of each operation, if the session could not open the resource.
+fn refusal(place: &Place) -> Option<Completion> {
+    Some(Completion::ready(match place.missing? {
+        Missing::Deleted => Ok(deleted()),
+        Missing::Denied(why) => Err(SessionError::NotDone(why)),
+    }))
+}
+
+pub(super) fn submit(
+    session: &dyn Session,
+    is_reserved: bool,
+    command: Bytes,
+    numbered: &mut dyn FnMut(Sequence),
+) -> Completion {
+    if is_reserved { session.submit_reserved(command, numbered) } else { session.submit(command, numbered) }
+}
+
+/// Returns whether a call was not done because its session has ended.
+pub(crate) fn is_between_sessions(error: &ResourceError) -> bool {
+    matches!(error, ResourceError::NotDone(NotDone::SessionEnded | NotDone::Recovering))
+}

@@ -1,0 +1,145 @@
+//! A resource that is being opened.
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
+use atomix_protocol::{InstanceId, ResourceId};
+use atomix_session::{NotDone, Session, SessionError};
+
+use super::handle::Handle;
+use super::instance::{Again, Opened, Place, Reopened};
+use crate::encoding::EncodingError;
+use crate::error::ResourceError;
+use crate::path::full_path;
+use crate::registry::reconfiguration as reconfigured;
+use crate::state::operation::Operations;
+use crate::state::resource::{Resource, encoding_of};
+use crate::unwritten;
+
+/// How long a client retries to open a resource whose kind has no level yet. After a cluster has formed
+/// or was upgraded, it takes a moment to commit the levels of its kinds.
+pub(crate) const LEVEL_PATIENCE: Duration = Duration::from_secs(2);
+/// Pause between two attempts.
+const LEVEL_PAUSE: Duration = Duration::from_millis(20);
+
+type PendingHandle<R> = Pin<Box<dyn Future<Output = Result<Handle<R>, ResourceError>> + Send>>;
+
+/// A resource that is being opened. Await it to get the handle. Dropping it closes the instance again.
+#[must_use = "the resource is being opened, but only awaiting this returns the handle"]
+pub struct Opening<R> {
+    path: Arc<str>,
+    /// `None` after the opening has ended.
+    handle: Option<PendingHandle<R>>,
+    session: Option<Arc<dyn Session>>,
+    /// Ends an opening that was dropped. `Drop` can't name the bounds that this needs.
+    abandon: fn(&mut Self),
+}
+
+impl<R: Resource> Opening<R> {
+    /// Submits the request immediately. While the kind has no level, the future repeats the request until
+    /// `patience` has passed.
+    pub(crate) fn new(
+        session: &Arc<dyn Session>,
+        path: &str,
+        configuration: &R::Configuration,
+        sharing: Sharing,
+        patience: Duration,
+    ) -> Self {
+        let client = session.client();
+        let path = Arc::<str>::from(full_path(path));
+        let session = client.as_ref().map_or_else(|| session.clone(), |client| client.present());
+        let submitted = encoding_of::<R>().encode_request(&[], configuration, session.command_bytes()).map(
+            |configuration| {
+                let path = path.to_string();
+                let kind = R::KIND.into();
+                let open = OpenResource { path, kind, configuration, sharing };
+                let open = if R::IS_REMOVED_UNWRITTEN {
+                    unwritten::marked(open)
+                } else {
+                    Envelope::Open(open).encode()
+                };
+                (session.submit(open.clone(), &mut |_| ()), open)
+            },
+        );
+        let give_up = session.now() + patience;
+        let shown = path.clone();
+        let spawner = session.clone();
+        let handle = Box::pin(async move {
+            let (mut reply, open) = submitted.map_err(EncodingError::of_operation)?;
+            let outcome = loop {
+                let again = match reply.of(client.clone()).await {
+                    Err(SessionError::NotDone(NotDone::UnknownKind)) => session.now() + LEVEL_PAUSE,
+                    outcome => break outcome?,
+                };
+                if again >= give_up {
+                    return Err(ResourceError::UnknownKind(R::KIND));
+                }
+                session.sleep_until(again).await;
+                reply = session.submit(open.clone(), &mut |_| ());
+            };
+            let close = R::Operations::CLOSE;
+            let is_removed_unused = R::IS_REMOVED_UNUSED;
+            let (reply, is_unwritten) =
+                unwritten::read_reply(&*session, &path, &outcome.body).ok_or(ResourceError::Undecodable)?;
+            let place = Place::new(session, opened::<R>(reply, path.to_string())?, close, is_unwritten);
+            let Some(client) = client else {
+                return Ok(Handle::new(Opened::Once(place), None, path, sharing));
+            };
+            let open = if R::KEEPS_CONFIGURATION { reconfigured::reopening(&open) } else { open };
+            let is_as_configured = OnceLock::new();
+            let again = Again { path: path.clone(), open, close, is_removed_unused, is_as_configured };
+            // The session may have ended meanwhile, and another one may have followed.
+            let reopened = Reopened::new(client.clone(), place, again);
+            let reopened = reopened.ok_or(ResourceError::NotDone(NotDone::Recovering))?;
+            Ok(Handle::new(Opened::Again(reopened), Some(client), path, sharing))
+        });
+        Opening { path: shown, handle: Some(handle), session: Some(spawner), abandon: Self::abandon }
+    }
+
+    /// The request is under way, so the servers will open an instance. The client waits for it in the
+    /// background, and closes it.
+    fn abandon(&mut self) {
+        let (Some(mut handle), Some(session)) = (self.handle.take(), self.session.take()) else { return };
+        if handle.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            session.spawn(Box::pin(async move { drop(handle.await) })).detach();
+        }
+    }
+}
+
+impl<R> Drop for Opening<R> {
+    fn drop(&mut self) {
+        (self.abandon)(self);
+    }
+}
+
+/// Returns the instance that the servers have opened at `path`, and its resource.
+fn opened<R: Resource>(reply: OpenReply, path: String) -> Result<(InstanceId, ResourceId), ResourceError> {
+    match reply {
+        OpenReply::Opened { instance, resource } => Ok((instance, resource)),
+        OpenReply::WrongKind(found) => Err(ResourceError::WrongKind { path, wanted: R::KIND, found }),
+        OpenReply::UnknownKind => Err(ResourceError::UnknownKind(R::KIND)),
+        OpenReply::BadPath => Err(ResourceError::BadPath(path)),
+        OpenReply::BadConfiguration => Err(ResourceError::BadConfiguration(path)),
+    }
+}
+
+impl<R: Resource> Future for Opening<R> {
+    type Output = Result<Handle<R>, ResourceError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let handle = self.handle.as_mut().expect("an opening is not polled after its end");
+        let opened = ready!(handle.as_mut().poll(cx));
+        (self.handle, self.session) = (None, None);
+        Poll::Ready(opened)
+    }
+}
+
+impl<R: Resource> fmt::Debug for Opening<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Opening").field("kind", &R::KIND).field("path", &self.path).finish_non_exhaustive()
+    }
+}

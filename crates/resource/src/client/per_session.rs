@@ -1,0 +1,69 @@
+//! What a handle attaches to its open resource: a subscription, waiting calls, streams.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use atomix_session::{Renewing, Session};
+
+use super::handle::Handle;
+use super::instance::Place;
+use crate::state::resource::Resource;
+
+/// Pause after a failed attempt to renew something.
+pub(crate) const PAUSE: Duration = Duration::from_millis(100);
+
+/// What a handle attaches to its open resource. It is attached when it is first used, and again in each later
+/// session of a client that recovers.
+pub struct Renewed<T>(Mutex<Option<(Arc<Place>, Arc<T>)>>);
+
+impl<T> Renewed<T> {
+    /// Returns what is attached in the session of `handle`, which is [present](Handle::present). If there is
+    /// nothing yet, `attach` makes it.
+    pub fn of<R: Resource>(&self, handle: &Handle<R>, attach: impl FnOnce() -> T) -> Arc<T> {
+        let place = handle.place();
+        let mut attached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, attached)) = attached.as_ref().filter(|(at, _)| Arc::ptr_eq(at, &place)) {
+            return attached.clone();
+        }
+        let new = Arc::new(attach());
+        let last = attached.replace((place, new.clone()));
+        drop(attached);
+        // It may use its session when it is dropped.
+        drop(last);
+        new
+    }
+}
+
+impl<T> Default for Renewed<T> {
+    fn default() -> Self {
+        Renewed(Mutex::new(None))
+    }
+}
+
+impl<T> fmt::Debug for Renewed<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Renewed")
+    }
+}
+
+/// Repeats an attempt to renew `owner` in a new session, until the attempt returns true or the session ends.
+///
+/// Between the attempts, the future does not keep `owner` alive. It ends when the program has dropped
+/// `owner`.
+#[doc(hidden)]
+pub fn keep_trying<T, F>(owner: &Arc<T>, session: Arc<dyn Session>, attempt: fn(Arc<T>) -> F) -> Renewing
+where
+    T: Send + Sync + 'static,
+    F: Future<Output = bool> + Send + 'static,
+{
+    let owner = Arc::downgrade(owner);
+    Box::pin(async move {
+        while !session.state().is_final()
+            && let Some(owner) = owner.upgrade()
+            && !attempt(owner).await
+        {
+            session.sleep_until(session.now() + PAUSE).await;
+        }
+    })
+}

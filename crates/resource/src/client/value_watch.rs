@@ -1,0 +1,305 @@
+//! The client side of a watch: the present value first, and then each later one.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use atomix_protocol::{Index, Sequence, limits};
+use atomix_session::Subscription;
+use bytes::Bytes;
+use futures_core::Stream;
+use serde::de::DeserializeOwned;
+
+use super::call::Call;
+use super::handle::Handle;
+use super::stream::{EventStream, Interruption, Resubscribing, StreamEnd};
+use crate::encoding::EncodingError;
+use crate::error::ResourceError;
+use crate::state::operation::{Apply, Operation};
+use crate::state::resource::{Resource, encoding_of};
+
+/// The meaning of an event for a client that follows a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum News<T> {
+    /// The value has changed.
+    Value(T),
+    /// Nothing.
+    Nothing,
+    /// This was the last event.
+    End,
+}
+
+/// The values of a resource, one after the other. Dropping this ends the watch.
+///
+/// This is also a [`Stream`], whose last item is the error that ended it.
+pub struct Following<T> {
+    values: Values<T>,
+    /// Whether the [`Stream`] has returned its last item.
+    is_over: bool,
+    resubscribe: Resubscribe<T>,
+}
+
+/// Makes a stream that continues the values of a watch with later watches.
+type Resubscribe<T> = Box<dyn FnOnce(Values<T>) -> Resubscribing<T, StreamEnd> + Send + Sync>;
+
+/// The values of one watch.
+struct Values<T> {
+    /// The value when the watch was registered, until it is returned.
+    first: Option<T>,
+    /// Events up to this index are older than `first`.
+    since: Index,
+    changes: EventStream<(Index, Result<T, Stop>)>,
+    /// The watch, or why it has ended.
+    watch: Result<Watch, Stop>,
+}
+
+/// Why a watch has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stop {
+    /// Another watch may succeed.
+    Lost(StreamEnd),
+    /// The resource has sent its last event.
+    Finished,
+}
+
+impl From<Stop> for StreamEnd {
+    fn from(stop: Stop) -> Self {
+        match stop {
+            Stop::Lost(end) => end,
+            Stop::Finished => StreamEnd::Ended,
+        }
+    }
+}
+
+impl From<ResourceError> for Stop {
+    fn from(_: ResourceError) -> Self {
+        Stop::Finished
+    }
+}
+
+impl<T> Values<T> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, Stop>> {
+        if let Some(first) = self.first.take() {
+            return Poll::Ready(Ok(first));
+        }
+        loop {
+            if let Err(stop) = self.watch {
+                return Poll::Ready(Err(stop));
+            }
+            match ready!(self.changes.poll_next(cx)) {
+                Ok((index, _)) if index <= self.since => {}
+                Ok((_, Ok(value))) => return Poll::Ready(Ok(value)),
+                Ok((_, Err(stop))) => self.watch = Err(stop),
+                Err(end) => self.watch = Err(Stop::Lost(end)),
+            }
+        }
+    }
+}
+
+// No value is ever pinned.
+impl<T> Unpin for Values<T> {}
+
+impl<T> Stream for Values<T> {
+    type Item = Result<T, Stop>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.poll(cx).map(Some)
+    }
+}
+
+impl<T> Following<T> {
+    /// Waits for the next value. If the future is dropped, no value is lost.
+    ///
+    /// # Errors
+    /// [`StreamEnd`], on this call and every later one.
+    pub async fn next(&mut self) -> Result<T, StreamEnd> {
+        poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    /// Polls for the next value, like [`Following::next`].
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, StreamEnd>> {
+        self.values.poll(cx).map_err(StreamEnd::from)
+    }
+
+    /// Makes the stream watch again after its client has recovered, or after it has lagged. If the stream
+    /// began with the present value, the present value also follows each gap.
+    pub fn resubscribing(self) -> Resubscribing<T, StreamEnd> {
+        (self.resubscribe)(self.values)
+    }
+}
+
+impl<T> Stream for Following<T> {
+    type Item = Result<T, StreamEnd>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        if this.is_over {
+            return Poll::Ready(None);
+        }
+        let value = ready!(this.poll_next(cx));
+        this.is_over = value.is_err();
+        Poll::Ready(Some(value))
+    }
+}
+
+impl<T: Send + 'static> Following<T> {
+    /// Immediately registers a watch with the command `watch`, whose reply is the present value. `read`
+    /// interprets events. The command `U` ends the watch.
+    ///
+    /// # Errors
+    /// As [`Handle::command`].
+    pub fn start<R, W, U>(
+        handle: &Handle<R>,
+        watch: &W,
+        read: fn(R::Event) -> News<T>,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T, R, W, U>
+    where
+        R: Resource + Apply<W> + Apply<U>,
+        W: Operation<Reply = T>,
+        U: Operation + From<Sequence> + 'static,
+    {
+        Self::begin::<R, W, U>(handle, watch, read, Some)
+    }
+
+    /// As [`Following::start`], for a command that replies no value. The first value is the next one.
+    ///
+    /// # Errors
+    /// As [`Handle::command`].
+    pub fn later<R, W, U>(
+        handle: &Handle<R>,
+        watch: &W,
+        read: fn(R::Event) -> News<T>,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T, R, W, U>
+    where
+        R: Resource + Apply<W> + Apply<U>,
+        W: Operation<Reply = ()>,
+        U: Operation + From<Sequence> + 'static,
+    {
+        Self::begin::<R, W, U>(handle, watch, read, |()| None)
+    }
+
+    /// Registers the watch. `first` makes the first value of the reply, if there is one.
+    fn begin<R, W, U>(
+        handle: &Handle<R>,
+        watch: &W,
+        read: fn(R::Event) -> News<T>,
+        first: fn(W::Reply) -> Option<T>,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T, R, W, U>
+    where
+        R: Resource + Apply<W> + Apply<U>,
+        W: Operation<Reply: Send + 'static>,
+        U: Operation + From<Sequence> + 'static,
+    {
+        let recipe = Arc::new(Recipe::new::<W, U>(watch, read, first));
+        let attempt = move |present: Handle<R>| recipe.watch(&present);
+        let (handle, values) = (handle.clone(), handle.in_open_session(attempt.clone()));
+        let resubscribe = Box::new(move |values| {
+            let interruption = |stop: &Stop| match stop {
+                Stop::Lost(_) => Interruption::Gap,
+                Stop::Finished => Interruption::End,
+            };
+            Resubscribing::new(&handle, values, interruption, attempt)
+                .convert(|value| Ok(Some(value)), StreamEnd::from)
+        });
+        async move { Ok(Following { values: values.await?, is_over: false, resubscribe }) }
+    }
+}
+
+/// All that is needed to register a watch again. Its command has the reply `P`.
+struct Recipe<R: Resource, P, T> {
+    /// The command is kept encoded, because its type need not be `Clone`, `Send` or `'static`.
+    command: Result<Bytes, ResourceError>,
+    register: Register<R, P>,
+    read: fn(R::Event) -> News<T>,
+    /// Makes the first value of the reply, if there is one.
+    first: fn(P) -> Option<T>,
+}
+
+/// Calls [`Watch::begin`] with an encoded command.
+type Register<R, P> = fn(&Handle<R>, &Bytes, Subscription) -> Result<(Watch, Call<P>), EncodingError>;
+
+impl<R: Resource, P: DeserializeOwned + Send + 'static, T: Send + 'static> Recipe<R, P, T> {
+    fn new<W, U>(watch: &W, read: fn(R::Event) -> News<T>, first: fn(P) -> Option<T>) -> Self
+    where
+        R: Apply<W> + Apply<U>,
+        W: Operation<Reply = P>,
+        U: Operation + From<Sequence> + 'static,
+    {
+        let command =
+            encoding_of::<R>().encode_request(&[], watch, usize::MAX).map_err(EncodingError::of_operation);
+        let register: Register<R, P> = |handle, command, events| {
+            Ok(Watch::begin::<R, W, U>(handle, &encoding_of::<R>().decode(command)?, events))
+        };
+        Recipe { command, register, read, first }
+    }
+
+    /// Immediately registers a watch in the session of `handle`.
+    fn watch(
+        &self,
+        handle: &Handle<R>,
+    ) -> impl Future<Output = Result<Values<T>, ResourceError>> + Send + use<R, P, T> {
+        let read = self.read;
+        let first = self.first;
+        let (mut feed, mut changes) = EventStream::unstarted(limits::STREAM_EVENTS);
+        let events = handle.sized_events(move |index, event, bytes| match event.map(read) {
+            Ok(News::Value(value)) => feed.push_sized((index, Ok(value)), bytes),
+            Ok(News::Nothing) => {}
+            // The gap may concern only an earlier watch of this instance.
+            Err(ResourceError::Lagged) => feed.push((index, Err(Stop::Lost(StreamEnd::Lagged)))),
+            Ok(News::End) => {
+                feed.push((index, Err(Stop::Finished)));
+                feed.end();
+            }
+            Err(_) => feed.end(),
+        });
+        let registered = self.command.clone().and_then(|command| {
+            (self.register)(handle, &command, events).map_err(EncodingError::of_operation)
+        });
+        async move {
+            let (watch, call) = registered?;
+            let (since, reply) = call.await?;
+            changes.start_after(since);
+            Ok(Values { first: first(reply), since, changes, watch: Ok(watch) })
+        }
+    }
+}
+
+/// A registered watch. Dropping it ends the watch.
+pub(crate) struct Watch {
+    /// Sends the command that ends the watch. Fields drop in order, so this precedes the end of the events.
+    _end: Subscription,
+    _events: Subscription,
+}
+
+impl Watch {
+    /// Immediately registers a watch with the command `watch`. `events` is the subscription that receives its
+    /// events. The command `U` ends the watch.
+    pub(crate) fn begin<R, W, U>(
+        handle: &Handle<R>,
+        watch: &W,
+        events: Subscription,
+    ) -> (Self, Call<W::Reply>)
+    where
+        R: Resource + Apply<W> + Apply<U>,
+        W: Operation,
+        U: Operation + From<Sequence> + 'static,
+    {
+        let mut number = None;
+        let call = handle.command_numbered(watch, |watch| number = Some(watch));
+        let handle = handle.clone();
+        let end = move || {
+            if let Some(watch) = number {
+                handle.command_detached(&U::from(watch));
+            }
+        };
+        (Watch { _end: Subscription::new(end), _events: events }, call)
+    }
+}
+
+impl<T: fmt::Debug> fmt::Debug for Following<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Following").field("first", &self.values.first).finish_non_exhaustive()
+    }
+}

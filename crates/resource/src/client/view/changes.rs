@@ -1,0 +1,118 @@
+//! The stream of the changes of a view.
+
+use std::fmt;
+use std::future::{poll_fn, ready};
+use std::pin::Pin;
+use std::sync::{Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::vec;
+
+use atomix_protocol::limits;
+use atomix_session::Task;
+use futures_core::Stream;
+
+use super::copy::Batch;
+use super::{Content, View, ViewChange};
+use crate::client::stream::{EventStream, Interruption, Resubscribing, StreamEnd, stream};
+
+type Change<R> = ViewChange<<R as Content>::Key, <R as Content>::Value>;
+
+/// The changes of a view, one after the other. What this returns is in the view already.
+///
+/// The stream outlasts a recovery, and then returns the differences. A clearing, or the differences after a
+/// recovery, count as one event in its queue. This is also a [`Stream`], whose last item is the error that
+/// ended it.
+pub struct ViewChanges<R: Content> {
+    view: View<R>,
+    /// Number of this stream in the view.
+    number: u64,
+    batches: EventStream<Batch<R>>,
+    /// The rest of the last batch.
+    batch: vec::IntoIter<ViewChange<R::Key, R::Value>>,
+    /// Work of the view that no background task does. The mutex is never locked. It makes the stream `Sync`.
+    stand_in: Mutex<Option<Task>>,
+    /// Whether the [`Stream`] has returned its last item.
+    is_over: bool,
+}
+
+impl<R: Content> ViewChanges<R> {
+    pub(super) fn new(view: View<R>) -> Self {
+        let (feed, batches) = stream(limits::STREAM_EVENTS);
+        let number = view.keeper.copy().add_feed(feed);
+        ViewChanges {
+            view,
+            number,
+            batches,
+            batch: vec::IntoIter::default(),
+            stand_in: Mutex::default(),
+            is_over: false,
+        }
+    }
+
+    /// Waits for the next change. If the future is dropped, no change is lost.
+    ///
+    /// # Errors
+    /// [`StreamEnd::Lagged`] if the program was too slow; [`StreamEnd::Ended`] if the view has
+    /// [ended](View::end).
+    pub async fn next(&mut self) -> Result<ViewChange<R::Key, R::Value>, StreamEnd> {
+        poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    /// Polls for the next change, like [`ViewChanges::next`].
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Change<R>, StreamEnd>> {
+        if self.view.keeper.has_no_task() {
+            let slot = self.stand_in.get_mut().unwrap_or_else(PoisonError::into_inner);
+            let work = slot.get_or_insert_with(|| Box::pin(self.view.keeper.clone().stand_in()));
+            if work.as_mut().poll(cx).is_ready() {
+                *slot = None;
+            }
+        }
+        loop {
+            if let Some(change) = self.batch.next() {
+                return Poll::Ready(Ok(change));
+            }
+            // Frees the last batch, which may be large, before the wait.
+            self.batch = vec::IntoIter::default();
+            self.batch = ready!(self.batches.poll_next(cx))?.into_iter();
+        }
+    }
+
+    /// Makes the stream go on after it has lagged. At a gap, the program reads the view again. A recovery
+    /// causes no gap.
+    pub fn resubscribing(self) -> Resubscribing<ViewChange<R::Key, R::Value>, StreamEnd> {
+        let view = self.view.clone();
+        let handle = self.view.keeper.handle.clone();
+        let interruption =
+            |end: &StreamEnd| if *end == StreamEnd::Lagged { Interruption::Gap } else { Interruption::End };
+        Resubscribing::new(&handle, self, interruption, move |_| ready(Ok(view.changes())))
+    }
+}
+
+// No change is ever pinned.
+impl<R: Content> Unpin for ViewChanges<R> {}
+
+impl<R: Content> Stream for ViewChanges<R> {
+    type Item = Result<ViewChange<R::Key, R::Value>, StreamEnd>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        if this.is_over {
+            return Poll::Ready(None);
+        }
+        let change = ready!(this.poll_next(cx));
+        this.is_over = change.is_err();
+        Poll::Ready(Some(change))
+    }
+}
+
+impl<R: Content> Drop for ViewChanges<R> {
+    fn drop(&mut self) {
+        self.view.keeper.copy().remove_feed(self.number);
+    }
+}
+
+impl<R: Content> fmt::Debug for ViewChanges<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ViewChanges").field("view", &self.view).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,146 @@
+//! The servers' side of fenced commands: the registry asks the lock, and applies the command in the same log
+//! entry.
+
+use atomix_protocol::envelope::{Envelope, Operation, OperationStatus};
+use atomix_protocol::{Index, ResourceId, SessionId};
+use atomix_session::Context as EntryContext;
+use bytes::Bytes;
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::{FenceRefusal, FencingToken, wire};
+use crate::registry::Registry;
+use crate::registry::state::State;
+use crate::registry::stopped::{guarded, is_guarded};
+use crate::state::operation::Reply;
+
+/// What the registry keeps to check tokens. It stays empty until the first announcement, at which an earlier
+/// server stops. Until then such a server has the same state, and can read the snapshots.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Tokens {
+    /// Whether a client has announced commands that ask locks.
+    is_announced: bool,
+    /// The latest token of each resource that has granted one. The lock itself forgets a token when its
+    /// holder gives it back.
+    #[serde(with = "crate::ordered")]
+    latest: OrdMap<ResourceId, Index>,
+}
+
+impl Tokens {
+    /// Forgets a resource that was removed.
+    pub(crate) fn forget(&mut self, resource: ResourceId) {
+        self.latest.remove(&resource);
+    }
+}
+
+/// The answer of a lock about the token of the command that is being applied.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Checked {
+    pub(super) token: FencingToken,
+    pub(super) answer: Result<(), FenceRefusal>,
+}
+
+impl State {
+    /// Records that a resource has granted the index of this entry as a token.
+    pub(crate) fn record_token(&mut self, cx: &EntryContext<'_>, resource: ResourceId) {
+        // The announcement can't ask such a resource for its tokens. No program of an earlier version has
+        // one, so none can differ.
+        let forgets_tokens = || {
+            let slot = self.resources.get(&resource).filter(|slot| is_guarded(slot.kind));
+            slot.is_some_and(|slot| guarded(|| slot.machine.held_tokens()).is_ok_and(|held| held.is_none()))
+        };
+        if self.tokens.is_announced || (forgets_tokens() && cx.level(wire::LEVEL) > 0) {
+            self.tokens.latest.insert(resource, cx.index());
+        }
+    }
+
+    /// Begins to record tokens, with those that are held now.
+    fn announce(&mut self) {
+        if std::mem::replace(&mut self.tokens.is_announced, true) {
+            return;
+        }
+        for (resource, slot) in &self.resources {
+            let held = guarded(|| slot.machine.held_tokens()).ok().flatten().unwrap_or_default();
+            self.tokens.latest.extend(held.into_iter().max().map(|latest| (*resource, latest)));
+        }
+    }
+
+    /// Asks a lock about a token. `None` if it is a program's own resource that does not tell what it has
+    /// granted.
+    fn ask_lock(&self, FencingToken { lock, token }: FencingToken) -> Option<Result<(), FenceRefusal>> {
+        let Some(slot) = self.resources.get(&lock) else { return Some(Err(FenceRefusal::NoSuchLock)) };
+        if let Some(answer) = slot.machine.judge_token(token) {
+            return Some(answer);
+        }
+        let recorded = self.tokens.latest.get(&lock).copied();
+        if recorded == Some(token) {
+            return Some(Ok(()));
+        }
+        // If the program's code panics here, no token counts as held.
+        let held = guarded(|| slot.machine.held_tokens()).unwrap_or(Some(Vec::new()));
+        if held.is_none() && recorded.is_none() && is_guarded(slot.kind) {
+            return None;
+        }
+        let held = held.unwrap_or_default();
+        if held.contains(&token) {
+            return Some(Ok(()));
+        }
+        // A token that was given back before the first announcement is not recorded.
+        Some(Err(match held.into_iter().chain(recorded).max() {
+            Some(greatest) if lock.0 < token.0 && token < greatest => {
+                FenceRefusal::OutOfDate { token, greatest }
+            }
+            _ => FenceRefusal::NotAToken,
+        }))
+    }
+}
+
+impl Registry {
+    /// Applies an announcement, or a command that asks a lock. `None` if it is another command, or if locks
+    /// are not asked yet.
+    pub(crate) fn apply_fenced(
+        &mut self,
+        cx: &mut EntryContext<'_>,
+        session: SessionId,
+        command: &Bytes,
+        envelope: &Envelope,
+    ) -> Option<Bytes> {
+        match envelope {
+            Envelope::Open(open)
+                if open.kind == wire::LEVEL && self.can_ask_locks() && cx.level(wire::LEVEL) > 0 =>
+            {
+                self.state.announce();
+                Some(wire::accepted())
+            }
+            _ if !self.state.tokens.is_announced => None,
+            Envelope::Operation(operation, body) if operation.number == wire::WRAPPER => {
+                Some(self.apply_wrapped(cx, session, *operation, body))
+            }
+            Envelope::Operation(operation, body) if wire::is_marked(command) => {
+                let resource = self.state.instance_of(session, operation.instance)?;
+                let token = wire::token_in(self.state.resources.get(&resource)?.machine.encoding(), body)?;
+                let checked = Checked { token, answer: self.state.ask_lock(token)? };
+                // The resource's `Fences` get the answer, because they must record the token for clients of
+                // earlier versions.
+                Some(self.command(cx, session, *operation, body, Some(checked)).into_bytes())
+            }
+            _ => None,
+        }
+    }
+
+    fn apply_wrapped(
+        &mut self,
+        cx: &mut EntryContext<'_>,
+        session: SessionId,
+        wrapper: Operation,
+        body: &Bytes,
+    ) -> Bytes {
+        let Some((token, number, body)) = wire::unwrap(body) else {
+            return Reply::refused(OperationStatus::Malformed).into_bytes();
+        };
+        match self.state.ask_lock(token).unwrap_or(Err(FenceRefusal::LockDoesNotTell)) {
+            Ok(()) => self.command(cx, session, Operation { number, ..wrapper }, &body, None).into_bytes(),
+            Err(refusal) => wire::refused(refusal),
+        }
+    }
+}

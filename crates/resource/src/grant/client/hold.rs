@@ -1,0 +1,295 @@
+//! A grant that this process holds.
+
+use std::fmt;
+use std::future::{pending, poll_fn};
+use std::panic::Location;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::task::Poll;
+use std::time::Duration;
+
+use atomix_protocol::{Index, Sequence};
+use atomix_session::{Guard, Session, SessionState};
+use thiserror::Error;
+use tokio::sync::watch;
+
+use super::requests::AnyRequests;
+use super::revocations::Revocable;
+use crate::client::joinable::Joinable;
+use crate::error::ResourceError;
+use crate::fencing::{Fencing, FencingToken};
+
+/// A grant that this process holds. Dropping it gives the grant back, also outside a runtime.
+///
+/// Guards such as that of a lock are built on it. A grant is lost for good: once [`Hold::valid_for`] has
+/// returned zero, or [`Hold::lost`] has resolved, both stay so, even if the session recovers.
+///
+/// A revoked grant is lost at once. The server grants nothing to others until the hold is dropped or the
+/// session has ended, so the program has the time to stop.
+#[must_use = "dropping it gives the grant back"]
+pub struct Hold {
+    grant: Arc<Grant>,
+    /// Whether the server may still count the grant.
+    held: bool,
+}
+
+/// The part of a [`Hold`] that a [`WeakHold`] can reach.
+struct Grant {
+    requests: Arc<dyn AnyRequests>,
+    request: Sequence,
+    index: Index,
+    /// All grants up to this index are revoked.
+    revoked: watch::Receiver<Index>,
+    /// Keeps `revoked` up to date, if the resource revokes single grants.
+    _revocable: Option<Revocable>,
+    /// The grant is lost, or was reported as lost.
+    over: AtomicBool,
+    /// Whether a [`WeakHold`] has given the grant back.
+    is_given_back: AtomicBool,
+    /// Keeps the client from opening its next session (S14). Otherwise the program could go on as if it still
+    /// held the grant.
+    guard: Mutex<Option<Guard>>,
+}
+
+/// A grant was lost. The work that relied on it has been dropped, so it is *unknown* how much of the work was
+/// done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("what was held is lost")]
+pub struct Lost;
+
+/// Gives `run` its `join()`. *Unknown* is true of every error.
+impl From<ResourceError> for Lost {
+    fn from(_: ResourceError) -> Self {
+        Lost
+    }
+}
+
+impl Hold {
+    pub(super) fn new(
+        requests: Arc<dyn AnyRequests>,
+        request: Sequence,
+        index: Index,
+        revocable: Option<Revocable>,
+        location: &'static Location<'static>,
+    ) -> Self {
+        let grant = Grant {
+            revoked: revocable.as_ref().map_or_else(|| requests.revoked(), |own| own.revoked.clone()),
+            _revocable: revocable,
+            guard: Mutex::new(requests.guard(location)),
+            requests,
+            request,
+            index,
+            over: AtomicBool::new(false),
+            is_given_back: AtomicBool::new(false),
+        };
+        Hold { grant: Arc::new(grant), held: true }
+    }
+
+    /// Index of the entry that granted it. Later grants have greater indices.
+    #[must_use]
+    pub fn index(&self) -> Index {
+        self.grant.index
+    }
+
+    /// The command that requested it. With the instance, it names the grant.
+    #[must_use]
+    pub fn request(&self) -> Sequence {
+        self.grant.request
+    }
+
+    /// Another command has ended the grant, so dropping this sends nothing.
+    pub fn ended(mut self) {
+        self.held = false;
+    }
+
+    /// The session that holds it.
+    #[must_use]
+    pub fn session(&self) -> &Arc<dyn Session> {
+        self.grant.requests.session()
+    }
+
+    /// Returns how much longer the grant is valid, on the session's clock, if the cluster sends nothing more
+    /// (L2). Returns zero after it is lost, revoked or given back.
+    #[must_use]
+    pub fn valid_for(&self) -> Duration {
+        self.grant.valid_for()
+    }
+
+    /// Returns a reference through which a later request can end this grant once it is lost.
+    #[must_use]
+    pub fn downgrade(&self) -> WeakHold {
+        WeakHold(Arc::downgrade(&self.grant))
+    }
+
+    /// Resolves when the grant is lost: its session has ended, it was revoked, or [`Hold::valid_for`] has
+    /// reached zero.
+    pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
+        Joinable::new(self.loss())
+    }
+
+    async fn loss(&self) {
+        let session = self.session();
+        let mut states = session.states();
+        let expired = async {
+            while !self.valid_for().is_zero() {
+                // A session that is being closed ends before its time is up.
+                let changed = async {
+                    if states.changed().await.is_err() {
+                        pending().await
+                    }
+                };
+                first(changed, session.sleep_until(session.valid_until())).await;
+            }
+        };
+        let mut revocations = self.grant.revoked.clone();
+        let revoked = async {
+            if revocations.wait_for(|revoked| *revoked >= self.grant.index).await.is_err() {
+                pending().await
+            }
+        };
+        first(expired, revoked).await;
+        self.grant.end();
+    }
+
+    /// Runs a future as long as the grant is valid. Drops it as soon as the grant is lost.
+    ///
+    /// # Errors
+    /// [`Lost`], also if the grant was lost before.
+    pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
+        let lost = async {
+            self.lost().await;
+            Err(Lost)
+        };
+        first(lost, async { Ok(work.await) }).await
+    }
+
+    /// Gives the grant back. Returns when the cluster has it. From this call on, the grant is no longer
+    /// valid.
+    ///
+    /// # Errors
+    /// *Not done* or *unknown*. The grant is given back as soon as the cluster takes it, or when the session
+    /// ends.
+    pub fn release(self) -> impl Future<Output = Result<(), ResourceError>> + Send + use<> {
+        self.grant.end();
+        let release = self.grant.requests.leave(self.grant.request);
+        async move {
+            let mut hold = self;
+            release.await.map_err(ResourceError::sent_again)?;
+            hold.held = false;
+            Ok(())
+        }
+    }
+}
+
+impl Grant {
+    fn valid_for(&self) -> Duration {
+        if self.over.load(Ordering::Acquire) {
+            return Duration::ZERO;
+        }
+        let session = self.requests.session();
+        let void = self.is_revoked() || session.state().is_final();
+        // The deadline is read before the clock: the time between the two counts against the grant.
+        let valid_until = session.valid_until();
+        let left = if void { Duration::ZERO } else { valid_until.since(session.now()) };
+        if left.is_zero() {
+            self.end();
+        }
+        left
+    }
+
+    fn is_revoked(&self) -> bool {
+        // The event sink changes `revoked` with the session's lock held. So the session is not called while
+        // it is borrowed.
+        *self.revoked.borrow() >= self.index
+    }
+
+    fn give_back(&self) {
+        if !self.is_given_back.swap(true, Ordering::AcqRel) {
+            self.requests.leave_detached(self.request);
+        }
+    }
+
+    fn end(&self) {
+        self.over.store(true, Ordering::Release);
+    }
+}
+
+/// A reference to a [`Hold`] that does not keep it. Its methods do nothing after the hold was dropped, or
+/// while the grant is valid.
+#[derive(Clone, Debug)]
+pub struct WeakHold(Weak<Grant>);
+
+impl WeakHold {
+    /// Returns whether the program still has the hold, and no [`WeakHold`] has given the grant back.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.0.upgrade().is_some_and(|grant| !grant.is_given_back.load(Ordering::Acquire))
+    }
+
+    /// Gives the grant back if its validity has run out, while its session may go on.
+    ///
+    /// A revoked grant stays, so that its holder has the time to stop. The hold still keeps the client from
+    /// opening its next session.
+    pub fn give_back_if_lapsed(&self) {
+        if let Some(grant) = self.lost().filter(|grant| !grant.is_revoked()) {
+            grant.give_back();
+        }
+    }
+
+    /// Acts as dropping the hold would, if the grant is lost for any reason.
+    pub fn give_up_if_lost(&self) {
+        let Some(grant) = self.lost() else { return };
+        grant.give_back();
+        // Nothing that can panic runs while the lock is held.
+        let guard = grant.guard.lock().unwrap_or_else(PoisonError::into_inner).take();
+        drop(guard);
+    }
+
+    fn lost(&self) -> Option<Arc<Grant>> {
+        self.0.upgrade().filter(|grant| grant.valid_for().is_zero())
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        // A second release changes nothing, so one that was refused or lost is sent again.
+        if self.held {
+            self.grant.requests.leave_detached(self.grant.request);
+        }
+    }
+}
+
+impl Fencing for Hold {
+    fn fencing_token(&self) -> FencingToken {
+        FencingToken { lock: self.grant.requests.resource(), token: self.grant.index }
+    }
+}
+
+impl fmt::Debug for Hold {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Hold")
+            .field("index", &self.grant.index)
+            .field("session", &self.session().id())
+            .finish_non_exhaustive()
+    }
+}
+
+/// Resolves when the session has ended.
+pub(super) async fn ended(session: &dyn Session) {
+    let mut states = session.states();
+    if states.wait_for(|state: &SessionState| state.is_final()).await.is_err() {
+        pending().await
+    }
+}
+
+/// Output of the future that is ready first: of `one`, if both are. The other is dropped.
+pub(super) async fn first<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
+    let mut one = pin!(one);
+    let mut other = pin!(other);
+    poll_fn(|cx| match one.as_mut().poll(cx) {
+        Poll::Ready(output) => Poll::Ready(output),
+        Poll::Pending => other.as_mut().poll(cx),
+    })
+    .await
+}

@@ -1,0 +1,87 @@
+//! Requests as their callers hold them: [`Pending`] until the grant, and [`Queued`] once the resource has the
+//! request.
+
+use std::fmt;
+use std::future::ready;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use atomix_protocol::Sequence;
+
+use super::hold::Hold;
+use super::request::Request;
+use super::requests::Denied;
+use super::waiters::Decided;
+
+/// A request until its grant. Dropping it ends the request, or gives the grant back.
+#[must_use = "the request was submitted, but only awaiting this returns the grant"]
+pub struct Pending<G>(pub(super) Pin<Box<dyn Future<Output = Granted<G>> + Send>>);
+
+/// The grant and its data.
+pub(super) type Granted<G> = Result<(Hold, G), Denied>;
+
+impl<G> Future for Pending<G> {
+    type Output = Granted<G>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.as_mut().poll(cx)
+    }
+}
+
+impl<G> fmt::Debug for Pending<G> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Pending")
+    }
+}
+
+/// The reply to a request. `None` if the request waits for an event.
+pub(super) type Reply<G> = Option<Decided<G>>;
+
+/// A request in the queue. Dropping it ends the request, or gives the grant back.
+pub struct Queued<G> {
+    pub(super) request: Request<G>,
+    pub(super) reply: Reply<G>,
+}
+
+impl<G: Send + 'static> Queued<G> {
+    /// Waits for the grant.
+    ///
+    /// # Errors
+    /// [`Denied`].
+    pub fn granted(self) -> Pending<G> {
+        Pending(Box::pin(self.request.grant(ready(self.reply), None)))
+    }
+
+    /// Waits for a grant that the resource does not keep: see [`Requests::pass`](crate::grant::Requests::pass).
+    ///
+    /// # Errors
+    /// [`Denied`].
+    pub fn passed(self) -> impl Future<Output = Decided<G>> + Send + use<G> {
+        self.request.pass(ready(self.reply), None)
+    }
+}
+
+impl<G> Queued<G> {
+    /// The command that made the request.
+    #[must_use]
+    pub fn request(&self) -> Option<Sequence> {
+        self.request.request
+    }
+
+    /// Returns the data of the grant, if the request got it immediately.
+    #[must_use]
+    pub fn decided(&self) -> Option<&G> {
+        self.reply.as_ref()?.as_ref().ok().map(|(_, grant)| grant)
+    }
+
+    /// Leaves the request in the queue, and ignores its outcome.
+    pub fn detach(mut self) {
+        self.request.decided();
+    }
+}
+
+impl<G> fmt::Debug for Queued<G> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Queued").field("request", &self.request.request).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,430 @@
+//! Requests for a grant, from the call until the grant is there or the call has ended (L4).
+
+use std::fmt;
+use std::panic::Location;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use atomix_protocol::{Index, LocalTime, ResourceId, Sequence};
+use atomix_session::{Guard, NotDone, Session, Subscription};
+use thiserror::Error;
+use tokio::sync::watch;
+
+use super::pending::{Pending, Queued, Reply};
+use super::request::{Request, before, sleep_until};
+use super::revocations::Revocations;
+use super::waiters::Waiting;
+use crate::client::handle::{Handle, is_between_sessions};
+use crate::client::per_session::Renewed;
+use crate::error::ResourceError;
+use crate::grant::wire::{GrantEvent, Refusal, Verdict};
+use crate::registry::stopped::is_guarded;
+use crate::state::operation::{Apply, Operation};
+use crate::state::resource::{Resource, encoding_of};
+
+/// A resource that grants something to the requests of clients.
+pub trait Granting: Resource + Apply<Self::Leave> {
+    /// Data that the resource returns with a grant, beside its index.
+    type Grant: Send + 'static;
+
+    /// The command that ends a grant, or the wait for one. It names the request.
+    type Leave: Operation<Reply: Send> + From<Sequence>;
+
+    /// Whether the resource revokes grants one by one, with the second verdict [`Refusal::Revoked`] on their
+    /// requests. It then does not use [`GrantEvent::Revoked`].
+    const REVOKES_SINGLE_GRANTS: bool = false;
+
+    /// Returns the command that ends a request whose grant the program has not seen.
+    fn cancel(request: Sequence) -> Self::Leave {
+        request.into()
+    }
+
+    /// Returns the part of an event that concerns requests and grants, if there is one.
+    fn told(event: Self::Event) -> Option<GrantEvent<Self::Grant>>;
+}
+
+/// Why a request has ended without a grant.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum Denied {
+    /// The resource refused it.
+    #[error("not done: {0}")]
+    Refused(Refusal),
+    /// Not done, or unknown. [`ResourceError`] distinguishes these. If the request did get a grant, the
+    /// client gives it back.
+    #[error(transparent)]
+    Resource(#[from] ResourceError),
+}
+
+impl Denied {
+    pub(super) fn is_unknown(&self) -> bool {
+        matches!(self, Denied::Resource(error) if !error.is_not_done())
+    }
+}
+
+/// An open resource that grants something. Its handles share it.
+pub struct Requests<S: Granting> {
+    handle: Handle<S>,
+    present: Renewed<InSession<S>>,
+}
+
+/// The requests and grants of one session. They end with it.
+struct InSession<S: Granting> {
+    _events: Subscription,
+    handle: Handle<S>,
+    waiting: Arc<Waiting<S::Grant>>,
+    revocations: Arc<Revocations>,
+}
+
+impl<S: Granting> InSession<S> {
+    /// Follows the events of the resource.
+    fn new(handle: Handle<S>) -> Self {
+        let waiting = Arc::new(Waiting::new());
+        let revocations = Arc::<Revocations>::default();
+        let told = waiting.clone();
+        let revocable = revocations.clone();
+        let events = handle.events(move |index, event| match event.map(S::told) {
+            Ok(Some(GrantEvent::Decided { request, verdict: Verdict::Refused(Refusal::Revoked) })) => {
+                revocable.revoke(request);
+            }
+            Ok(Some(GrantEvent::Decided { request, verdict })) => {
+                if let Some(decided) = decided(index, verdict) {
+                    told.decide(request, decided);
+                }
+            }
+            Ok(Some(GrantEvent::Revoked { through })) => told.revoke(through),
+            // A program's own verdict may have been too large for a frame. The requests would then wait for
+            // ever.
+            Err(ResourceError::Lagged) if is_guarded(S::KIND) => {
+                told.fail(
+                    &ResourceError::Unknown("an event is missing, which may have been a large grant".into())
+                        .into(),
+                );
+            }
+            // Otherwise a slow client misses only optional events. Verdicts are not optional.
+            Ok(None) | Err(ResourceError::Lagged) => {}
+            // The verdict of any request can be missing.
+            Err(error) => told.fail(&error.into()),
+        });
+        InSession { _events: events, handle, waiting, revocations }
+    }
+}
+
+impl<S: Granting> Requests<S> {
+    /// Requests to an open resource.
+    #[must_use]
+    pub fn new(handle: Handle<S>) -> Arc<Self> {
+        Arc::new(Requests { handle, present: Renewed::default() })
+    }
+
+    /// The open resource.
+    #[must_use]
+    pub fn handle(&self) -> &Handle<S> {
+        &self.handle
+    }
+
+    /// Returns whether a request that has ended without a grant can be made again, in a later session of the
+    /// client. Waits for that session. An unknown request was withdrawn. After a refusal that passes by
+    /// itself, such as a full disk, it only pauses.
+    pub async fn recover_from(&self, denied: &Denied) -> bool {
+        use NotDone::{Busy, Full, Recovering, SessionEnded, TimedOut, TooFast, TooManyBytes};
+        let Denied::Resource(error) = denied else { return false };
+        if matches!(error, ResourceError::NotDone(TooFast | TooManyBytes | Busy | Full | TimedOut)) {
+            let session = self.handle.session();
+            session.sleep_until(session.now() + std::time::Duration::from_millis(50)).await;
+            return true;
+        }
+        let is_over = matches!(error, ResourceError::NotDone(SessionEnded | Recovering));
+        let recovers = self.handle.session().client().is_some();
+        recovers && (is_over || denied.is_unknown()) && self.handle.recovered().await
+    }
+
+    /// Immediately submits a command that requests a grant. The request ends at `deadline`, even if the
+    /// cluster can't be reached. Dropping the future ends the request, or gives the grant back.
+    ///
+    /// # Errors
+    /// [`Denied`].
+    #[track_caller]
+    pub fn request<O>(self: &Arc<Self>, command: &O, deadline: Option<LocalTime>) -> Pending<S::Grant>
+    where
+        S: Apply<O>,
+        O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
+    {
+        self.request_from(Location::caller(), command, deadline)
+    }
+
+    /// As [`Requests::request`], for a request that the library makes later on behalf of the program's call
+    /// at `location`.
+    ///
+    /// # Errors
+    /// [`Denied`].
+    pub fn request_from<O>(
+        self: &Arc<Self>,
+        location: &'static Location<'static>,
+        command: &O,
+        deadline: Option<LocalTime>,
+    ) -> Pending<S::Grant>
+    where
+        S: Apply<O>,
+        O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
+    {
+        let attempt = move |requests: &Self, command: &O| {
+            let (request, reply) = requests.submit(command, location);
+            request.grant(reply, deadline)
+        };
+        Pending(Box::pin(self.across_sessions(command, deadline, Repeated::Always, attempt)))
+    }
+
+    /// Immediately makes an attempt. If calls wait for a recovery, makes it again in the next session, as far
+    /// as `repeated` allows.
+    fn across_sessions<O, T, F, A>(
+        self: &Arc<Self>,
+        command: &O,
+        deadline: Option<LocalTime>,
+        repeated: Repeated,
+        attempt: A,
+    ) -> impl Future<Output = Result<T, Denied>> + Send + use<S, O, T, F, A>
+    where
+        O: Operation,
+        T: Send,
+        F: Future<Output = Result<T, Denied>> + Send,
+        A: Fn(&Self, &O) -> F + Send,
+    {
+        // An operation need not be `Clone`, but it can be encoded.
+        let may_repeat = |_: &_| repeated == Repeated::Always || !self.handle.is_guarded();
+        let patient = self.handle.patient_client().filter(may_repeat).and_then(|client| {
+            let encoded = encoding_of::<S>().encode_request(&[], command, usize::MAX).ok()?;
+            Some((self.clone(), client.clone(), self.handle.present(), encoded))
+        });
+        let first = attempt(self, command);
+        async move {
+            let mut result = first.await;
+            let Some((requests, client, mut present, encoded)) = patient else { return result };
+            while let Err(denied) = &result {
+                let was_not_done = matches!(denied, Denied::Resource(error) if is_between_sessions(error));
+                let is_void = repeated == Repeated::Always
+                    && denied.is_unknown()
+                    && present.session().state().is_final();
+                if !was_not_done && !is_void {
+                    break;
+                }
+                match before(client.reopened(client.now()), sleep_until(client.clone(), deadline)).await {
+                    Some(true) => present = requests.handle.present(),
+                    Some(false) => break,
+                    None => return Err(Denied::Refused(Refusal::TimedOut)),
+                }
+                let Ok(next) =
+                    encoding_of::<S>().decode(&encoded).map(|command| attempt(&requests, &command))
+                else {
+                    break;
+                };
+                result = next.await;
+            }
+            result
+        }
+    }
+
+    /// Immediately submits a command that requests a grant which the resource does not keep, such as the
+    /// passage of a barrier. Returns its index and data. Dropping the future ends the request.
+    ///
+    /// # Errors
+    /// [`Denied`]. If the session ends meanwhile, it is unknown whether the request was granted.
+    pub fn pass<O>(
+        self: &Arc<Self>,
+        command: &O,
+        deadline: Option<LocalTime>,
+    ) -> impl Future<Output = Result<(Index, S::Grant), Denied>> + Send + use<S, O>
+    where
+        S: Apply<O>,
+        O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
+    {
+        self.passage(command, deadline, Repeated::AsWrite)
+    }
+
+    /// As [`Requests::pass`], for a command that only waits, such as for a latch. If calls wait for a
+    /// recovery, this wait goes on in the next session.
+    ///
+    /// # Errors
+    /// [`Denied`].
+    pub fn wait<O>(
+        self: &Arc<Self>,
+        command: &O,
+        deadline: Option<LocalTime>,
+    ) -> impl Future<Output = Result<(Index, S::Grant), Denied>> + Send + use<S, O>
+    where
+        S: Apply<O>,
+        O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
+    {
+        self.passage(command, deadline, Repeated::Always)
+    }
+
+    fn passage<O>(
+        self: &Arc<Self>,
+        command: &O,
+        deadline: Option<LocalTime>,
+        repeated: Repeated,
+    ) -> impl Future<Output = Result<(Index, S::Grant), Denied>> + Send + use<S, O>
+    where
+        S: Apply<O>,
+        O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
+    {
+        let attempt = move |requests: &Self, command: &O| {
+            let (request, reply) = requests.submit(command, Location::caller());
+            request.pass(reply, deadline)
+        };
+        // The future is large, and programs join several of them.
+        Box::pin(self.across_sessions(command, deadline, repeated, attempt))
+    }
+
+    /// Immediately submits a command that requests a grant. The future completes as soon as the request is in
+    /// the queue.
+    ///
+    /// # Errors
+    /// [`Denied`].
+    #[track_caller]
+    pub fn enqueue<O>(
+        self: &Arc<Self>,
+        command: &O,
+    ) -> impl Future<Output = Result<Queued<S::Grant>, Denied>> + Send + use<S, O>
+    where
+        S: Apply<O>,
+        O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
+    {
+        self.enqueue_from(Location::caller(), command)
+    }
+
+    /// As [`Requests::enqueue`], for a request that the library makes later on behalf of the program's call
+    /// at `location`.
+    ///
+    /// # Errors
+    /// [`Denied`].
+    pub fn enqueue_from<O>(
+        self: &Arc<Self>,
+        location: &'static Location<'static>,
+        command: &O,
+    ) -> impl Future<Output = Result<Queued<S::Grant>, Denied>> + Send + use<S, O>
+    where
+        S: Apply<O>,
+        O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
+    {
+        let (mut request, reply) = self.submit(command, location);
+        async move {
+            match reply.await {
+                Some(Err(error)) => {
+                    request.failed(&error);
+                    Err(error)
+                }
+                reply => Ok(Queued { request, reply }),
+            }
+        }
+    }
+
+    fn submit<O>(
+        &self,
+        command: &O,
+        location: &'static Location<'static>,
+    ) -> (Request<S::Grant>, impl Future<Output = Reply<S::Grant>> + Send + use<S, O>)
+    where
+        S: Apply<O>,
+        O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
+    {
+        let handle = self.handle.present();
+        let present = self.present.of(&handle, || InSession::new(handle.clone()));
+        let mut joined = None;
+        let mut revocable = None;
+        let call = handle.command_numbered(command, |request| {
+            joined = Some((request, present.waiting.join(request)));
+            revocable = S::REVOKES_SINGLE_GRANTS.then(|| present.revocations.add(request));
+        });
+        let (request, event) = joined.unzip();
+        let reply = async move {
+            match call.await {
+                Ok((index, reply)) => decided(index, reply.into()),
+                Err(error) => Some(Err(error.into())),
+            }
+        };
+        (Request { requests: present, request, event, revocable, location }, reply)
+    }
+}
+
+/// Which requests go on in the next session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repeated {
+    /// Each one that the end of its session has ended. Its grant would have ended too.
+    Always,
+    /// Only one that was certainly not done, and that no guard may have protected.
+    AsWrite,
+}
+
+/// `None` if the request waits.
+fn decided<G>(index: Index, verdict: Verdict<G>) -> Reply<G> {
+    match verdict {
+        Verdict::Granted(grant) => Some(Ok((index, grant))),
+        Verdict::Waiting => None,
+        Verdict::Refused(refusal) => Some(Err(Denied::Refused(refusal))),
+    }
+}
+
+/// Requests to any resource, in one session.
+pub(super) trait AnyRequests: Send + Sync {
+    fn session(&self) -> &Arc<dyn Session>;
+    /// Returns the error of an operation that was not done because the session has ended.
+    fn session_ended(&self) -> ResourceError;
+    /// See [`Handle::hold_back_recovery_from`].
+    fn guard(&self, location: &'static Location<'static>) -> Option<Guard>;
+    fn resource(&self) -> ResourceId;
+    /// All grants up to this index are revoked.
+    fn revoked(&self) -> watch::Receiver<Index>;
+    /// Ends a grant, or the wait for one.
+    fn leave(&self, request: Sequence) -> Pin<Box<dyn Future<Output = Result<(), ResourceError>> + Send>>;
+    /// The same from a `Drop`.
+    fn leave_detached(&self, request: Sequence);
+    /// Ends a request whose grant the program has not seen.
+    fn cancel(&self, request: Sequence);
+    /// Ignores the verdict on a request.
+    fn forget(&self, request: Sequence);
+}
+
+impl<S: Granting> AnyRequests for InSession<S> {
+    fn session(&self) -> &Arc<dyn Session> {
+        self.handle.session()
+    }
+
+    fn session_ended(&self) -> ResourceError {
+        self.handle.session_ended()
+    }
+
+    fn guard(&self, location: &'static Location<'static>) -> Option<Guard> {
+        self.handle.hold_back_recovery_from(location)
+    }
+
+    fn resource(&self) -> ResourceId {
+        self.handle.resource()
+    }
+
+    fn revoked(&self) -> watch::Receiver<Index> {
+        self.waiting.revoked()
+    }
+
+    fn leave(&self, request: Sequence) -> Pin<Box<dyn Future<Output = Result<(), ResourceError>> + Send>> {
+        let call = self.handle.reserved().command(&S::Leave::from(request));
+        Box::pin(async move { call.await.map(drop) })
+    }
+
+    fn leave_detached(&self, request: Sequence) {
+        self.handle.command_detached(&S::Leave::from(request));
+    }
+
+    fn cancel(&self, request: Sequence) {
+        self.handle.command_detached(&S::cancel(request));
+    }
+
+    fn forget(&self, request: Sequence) {
+        self.waiting.leave(request);
+    }
+}
+
+impl<S: Granting> fmt::Debug for Requests<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Requests").field("handle", &self.handle).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,284 @@
+//! The replicated state of what a resource has granted.
+
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use atomix_protocol::{Index, InstanceId, Sequence, SessionId, limits};
+use atomix_session::{Slice, TimerId};
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::capacity::Capacity;
+use crate::grant::wire::{GrantEvent, Refusal, Verdict, Wait};
+use crate::state::context::{Caller, Context};
+use crate::state::parts::WaitQueue;
+use crate::state::resource::Deletion;
+
+/// How many requests are granted, and grants of an ended session removed, with one entry of the log.
+const PER_ENTRY: usize = 1_024;
+
+/// Writes the methods of [`Resource`](crate::Resource) that a state with [`Grants`] must have. `$grants` is
+/// its field.
+#[macro_export]
+macro_rules! serve_grants {
+    ($grants:tt) => {
+        fn session_ended(
+            &mut self,
+            cx: &mut $crate::Context<'_>,
+            session: $crate::SessionId,
+        ) -> $crate::Slice {
+            self.$grants.end_session(cx, session)
+        }
+
+        fn timer_fired(&mut self, cx: &mut $crate::Context<'_>, timer: $crate::TimerId) {
+            self.$grants.timer_fired(cx, timer);
+        }
+
+        fn deletion_asked(&mut self, cx: &mut $crate::Context<'_>, force: bool) -> $crate::Deletion {
+            self.$grants.deletion_asked(cx, force)
+        }
+
+        fn held_tokens(&self) -> ::core::option::Option<::std::vec::Vec<$crate::Index>> {
+            ::core::option::Option::Some(self.$grants.tokens().collect())
+        }
+    };
+}
+
+/// What a resource has granted, and the requests that wait: first come, first served.
+///
+/// A request at the head of the queue that does not fit holds back smaller ones behind it, so that no request
+/// starves. `E` is the event of the resource.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(bound = "C: Capacity")]
+pub struct Grants<C: Capacity, E = GrantEvent<()>> {
+    capacity: C,
+    /// All grants by request, each with its index.
+    #[serde(with = "crate::ordered")]
+    held: OrdMap<Caller, (Index, C::Wants)>,
+    /// Grants up to this index are revoked, and not given back yet.
+    revoked: Index,
+    /// Invariant: the first request does not fit beside `held`, unless `rest` is set.
+    queue: WaitQueue<C::Wants>,
+    /// Set if more requests fit than one entry grants: fires at once, to go on.
+    rest: Option<TimerId>,
+    /// Set by a forced deletion: nothing is granted any more, and the resource goes with the last grant.
+    deleting: bool,
+    #[serde(skip)]
+    event: PhantomData<fn() -> E>,
+}
+
+impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
+    /// Nothing is granted yet.
+    #[must_use]
+    pub fn new(capacity: C) -> Self {
+        let held = OrdMap::new();
+        let queue = WaitQueue::default();
+        let revoked = Index::ZERO;
+        Grants { capacity, held, revoked, queue, rest: None, deleting: false, event: PhantomData }
+    }
+
+    /// Grants a request, lets it wait, or refuses it. The request is the command that is being applied.
+    pub fn request(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: Caller,
+        wants: C::Wants,
+        wait: Wait,
+    ) -> Verdict<()> {
+        if self.deleting {
+            return Verdict::Refused(Refusal::Deleted);
+        }
+        if !self.capacity.can_hold(&wants) {
+            return Verdict::Refused(Refusal::TooMany);
+        }
+        if self.queue.first(cx).is_none() && self.capacity.take(&wants) {
+            self.hold(cx, request, wants);
+            return Verdict::Granted(());
+        }
+        let limit = match wait {
+            Wait::No | Wait::Milliseconds(0) => return Verdict::Refused(Refusal::Held),
+            _ if self.queue.len() >= limits::LOCK_WAITERS => return Verdict::Refused(Refusal::QueueFull),
+            Wait::Milliseconds(limit) => Some(Duration::from_millis(limit)),
+            Wait::Forever => None,
+        };
+        self.queue.join(cx, request, wants, limit);
+        Verdict::Waiting
+    }
+
+    /// Ends a grant, or the wait for one. Returns whether there was one. The next requests get theirs in the
+    /// same entry. A second call changes nothing.
+    pub fn leave(&mut self, cx: &mut Context<'_>, request: Caller) -> bool {
+        let left = self.take_back(request) || self.queue.leave(cx, request).is_some();
+        if left {
+            self.serve(cx);
+        }
+        left
+    }
+
+    /// Call it from [`Resource::session_ended`](crate::Resource::session_ended).
+    pub fn end_session(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
+        let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
+        let grants = self.held.range(first..).map(|(request, _)| *request);
+        let ended: Vec<_> = grants.take_while(|request| request.session == session).take(PER_ENTRY).collect();
+        for request in &ended {
+            self.take_back(*request);
+        }
+        let waits = self.queue.end_session(cx, session);
+        let slice = if ended.len() < PER_ENTRY { waits } else { Slice::More };
+        // `serve` removes all requests of the session that are first in the queue. That is too much for one
+        // slice.
+        if !ended.is_empty() || slice == Slice::Done {
+            self.serve(cx);
+        }
+        slice
+    }
+
+    /// Call it from [`Resource::timer_fired`](crate::Resource::timer_fired).
+    pub fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
+        if self.rest == Some(timer) {
+            self.rest = None;
+        } else if let Some(request) = self.queue.timed_out(cx, timer) {
+            decide::<E>(cx, request, Verdict::Refused(Refusal::TimedOut));
+        }
+        self.serve(cx);
+    }
+
+    /// Call it from [`Resource::deletion_asked`](crate::Resource::deletion_asked). What is held can only be
+    /// deleted by force: then all grants are revoked, and the resource goes when its holders have given them
+    /// back.
+    pub fn deletion_asked(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion {
+        if self.held.is_empty() {
+            self.refuse_all(cx, Refusal::Deleted);
+            return Deletion::Now;
+        }
+        if !force {
+            return Deletion::InUse;
+        }
+        self.deleting = true;
+        self.refuse_all(cx, Refusal::Deleted);
+        self.revoke(cx);
+        Deletion::Later
+    }
+
+    /// Ends all requests that wait.
+    pub fn refuse_all(&mut self, cx: &mut Context<'_>, refusal: Refusal) {
+        while let Some((request, _)) = self.queue.first(cx) {
+            self.queue.leave(cx, request);
+            decide::<E>(cx, request, Verdict::Refused(refusal));
+        }
+    }
+
+    /// Changes the capacity, and grants what fits then.
+    pub fn change<T>(&mut self, cx: &mut Context<'_>, change: impl FnOnce(&mut C) -> T) -> T {
+        let changed = change(&mut self.capacity);
+        self.serve(cx);
+        changed
+    }
+
+    /// As [`Grants::change`], for a capacity that may shrink. First refuses the waiting requests that can
+    /// never fit any more, with [`Refusal::TooMany`], because they would hold back all later ones. Grants
+    /// stay.
+    ///
+    /// ```
+    /// use atomix_resource::Context;
+    /// use atomix_resource::grant::{Capacity, Grants};
+    ///
+    /// /// Replaces the capacity. `new` must count the present grants as taken.
+    /// fn replace<C: Capacity>(grants: &mut Grants<C>, cx: &mut Context<'_>, new: C) -> C {
+    ///     grants.resize(cx, |capacity| std::mem::replace(capacity, new))
+    /// }
+    /// ```
+    pub fn resize<T>(&mut self, cx: &mut Context<'_>, change: impl FnOnce(&mut C) -> T) -> T {
+        let changed = change(&mut self.capacity);
+        let too_large = self.queue.wants().filter(|(_, wants)| !self.capacity.can_hold(wants));
+        let too_large: Vec<Caller> = too_large.map(|(request, _)| request).collect();
+        for request in too_large {
+            self.queue.leave(cx, request);
+            if !cx.has_ended(request.session) {
+                decide::<E>(cx, request, Verdict::Refused(Refusal::TooMany));
+            }
+        }
+        self.serve(cx);
+        changed
+    }
+
+    /// The capacity, without what is taken.
+    #[must_use]
+    pub fn capacity(&self) -> &C {
+        &self.capacity
+    }
+
+    /// Ends all present grants. Others get what they hold only after their clients have given them back, or
+    /// have lost their sessions.
+    pub fn revoke(&mut self, cx: &mut Context<'_>) {
+        self.revoked = cx.index();
+        cx.publish(self.held.keys().copied(), &E::from(GrantEvent::Revoked { through: self.revoked }));
+    }
+
+    /// All grants that are not revoked: the request, its index, and what it has.
+    pub fn held(&self) -> impl Iterator<Item = (Caller, Index, &C::Wants)> + '_ {
+        let held = self.held.iter().map(|(request, (index, wants))| (*request, *index, wants));
+        held.filter(|(_, index, _)| *index > self.revoked)
+    }
+
+    /// The fencing tokens of all grants. A revoked grant counts until it is given back, because no later
+    /// holder exists before.
+    pub fn tokens(&self) -> impl Iterator<Item = Index> + '_ {
+        self.held.values().map(|(token, _)| *token)
+    }
+
+    /// The requests that wait.
+    #[must_use]
+    pub fn queue(&self) -> &WaitQueue<C::Wants> {
+        &self.queue
+    }
+
+    /// Moves a request to the head of the queue. Returns whether it waits.
+    pub fn promote(&mut self, cx: &mut Context<'_>, request: Caller) -> bool {
+        let waits = self.queue.promote(request);
+        self.serve(cx);
+        waits
+    }
+
+    /// Whether nothing is granted and no request waits.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.held.is_empty() && self.queue.is_empty()
+    }
+
+    fn hold(&mut self, cx: &mut Context<'_>, request: Caller, wants: C::Wants) {
+        if C::IS_HELD {
+            self.held.insert(request, (cx.grant_token(), wants));
+        }
+    }
+
+    fn take_back(&mut self, request: Caller) -> bool {
+        let Some((_, wants)) = self.held.remove(&request) else { return false };
+        self.capacity.give_back(&wants);
+        true
+    }
+
+    /// Grants to the waiting requests, in their order, as long as the next one fits.
+    fn serve(&mut self, cx: &mut Context<'_>) {
+        if self.deleting && self.held.is_empty() {
+            cx.finish_deletion();
+        }
+        for _ in 0..PER_ENTRY {
+            let Some((request, wants)) = self.queue.first(cx) else { return };
+            if !self.capacity.take(wants) {
+                return;
+            }
+            if let Some(wants) = self.queue.leave(cx, request) {
+                self.hold(cx, request, wants);
+            }
+            decide::<E>(cx, request, Verdict::Granted(()));
+        }
+        if self.rest.is_none() {
+            self.rest = Some(cx.set_timer(cx.time()));
+        }
+    }
+}
+
+fn decide<E: From<GrantEvent<()>> + Serialize>(cx: &mut Context<'_>, request: Caller, verdict: Verdict<()>) {
+    cx.publish([request], &E::from(GrantEvent::Decided { request: request.sequence, verdict }));
+}

@@ -1,0 +1,210 @@
+//! Which right each command and query needs, and at which path.
+
+use std::any::Any;
+
+use atomix_protocol::access::{AccessToken, Right};
+use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
+use atomix_protocol::question::{Delivered, List};
+use atomix_protocol::stop::Resume;
+use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
+use atomix_session::{Access, Action, Scope, Usage};
+use bytes::Bytes;
+
+use super::machine::Kind;
+use super::state::Slot;
+use super::stopped::guarded;
+use crate::path::counted_prefixes;
+use crate::permissions::{PATH, Permissions};
+use crate::registry::Registry;
+use crate::state::resource::Resource;
+
+/// A configuration that does not decode. An opening with it finds a resource that exists, and creates none.
+/// Servers of all releases apply it alike, because they read a configuration only to create a resource.
+const NO_CONFIGURATION: Bytes = Bytes::from_static(&[0xff; 61]);
+
+impl Registry {
+    pub(crate) fn permissions(&self) -> Option<&Permissions> {
+        let machine: &dyn Any = &*self.state.resources.get(&self.state.permissions?)?.machine;
+        machine.downcast_ref()
+    }
+
+    /// Returns the resource that a command will find. One of another kind does not count if it can go before
+    /// the command is applied.
+    fn existing(&self, open: &OpenResource) -> Option<ResourceId> {
+        let resource = *self.state.paths.get(open.path.as_str())?;
+        let kind = self.kinds.get(self.state.resources.get(&resource)?.kind)?;
+        let may_go = kind.is_removed_unused || self.state.unwritten.contains(resource);
+        (kind.name == open.kind || !may_go).then_some(resource)
+    }
+
+    /// Returns the right that creates a resource.
+    fn right_to_create(&self, open: &OpenResource) -> Right {
+        match self.kinds.get(open.kind.as_str()) {
+            // A subscriber may come before the first publisher. It chooses no settings, and the resource goes
+            // with it.
+            Some(kind) if kind.is_removed_unused && !kind.has_settings && open.configuration.is_empty() => {
+                Right::Read
+            }
+            Some(kind) => kind.right,
+            None => Right::Write,
+        }
+    }
+
+    /// Returns whether the resource exists, and an opening with [`NO_CONFIGURATION`] can't create it again if
+    /// it goes meanwhile.
+    fn can_only_find(&self, open: &OpenResource) -> bool {
+        let creates = |kind: &Kind| matches!(guarded(|| (kind.create)(&NO_CONFIGURATION)), Ok(Ok(_)));
+        self.existing(open).is_some() && !self.kinds.get(open.kind.as_str()).is_some_and(creates)
+    }
+
+    /// Returns whether a client has a right at a path.
+    fn may(&self, client: &str, right: Right, path: &str) -> bool {
+        let (right, path) = if path == PATH { (Right::Manage, "/") } else { (right, path) };
+        self.permissions().is_some_and(|permissions| permissions.prefix_for(client, right, path).is_some())
+    }
+
+    /// Returns the resources that a session has open.
+    fn opened_by(&self, session: SessionId) -> impl Iterator<Item = &Slot> {
+        let opened = self.state.opened.range((session, ResourceId(0), InstanceId(0))..);
+        let opened = opened.take_while(move |(owner, ..)| *owner == session);
+        opened.filter_map(|(_, resource, _)| self.state.resources.get(resource))
+    }
+
+    /// Returns whether the writers of a resource may wait for a client that can't change it.
+    fn is_awaited_reader(&self, client: &str, kind: &str, path: &str) -> bool {
+        self.kinds.get(kind).is_some_and(|kind| kind.confirms_delivery && !self.may(client, kind.right, path))
+    }
+
+    /// Decides about the body of a command or query. `may` returns whether the client has a right at a path.
+    fn allows_body(
+        &self,
+        may: impl Fn(Right, &str) -> bool,
+        session: SessionId,
+        body: &Bytes,
+        is_query: bool,
+    ) -> bool {
+        match Envelope::decode(body) {
+            Ok(Envelope::Open(open)) if open.kind == Permissions::KIND => may(Right::Manage, PATH),
+            Ok(Envelope::Open(open)) => {
+                may(self.right_to_create(&open), &open.path)
+                    || (may(Right::Read, &open.path) && self.can_only_find(&open))
+            }
+            Ok(Envelope::Delete(delete)) => may(Right::Manage, &delete.path),
+            Ok(Envelope::Exists(path)) => may(Right::Read, &path),
+            Ok(Envelope::Operation(operation, _)) => {
+                // A client can guess the id of an instance whose opening is not applied yet. Its path is
+                // still unknown.
+                let Some(resource) = self.state.instance_of(session, operation.instance) else {
+                    return false;
+                };
+                // The reply only reports the deletion.
+                let Some(slot) = self.state.resources.get(&resource) else { return true };
+                let Some(kind) = self.kinds.get(slot.kind) else { return false };
+                let reads = is_query || kind.is_for_readers(operation.number);
+                may(if reads { Right::Read } else { kind.right }, &slot.path)
+            }
+            Err(_) => {
+                Delivered::decode(body).is_some_and(|_| is_query)
+                    || List::decode(body).is_some_and(|list| may(Right::Read, &list.under))
+                    || Resume::decode(body).is_some_and(|resume| may(Right::Manage, &resume.path))
+            }
+        }
+    }
+}
+
+impl Access for Registry {
+    fn version(&self) -> Index {
+        self.permissions().map_or(Index::ZERO, |permissions| permissions.changed)
+    }
+
+    fn has_rules(&self) -> bool {
+        self.permissions().is_some_and(Permissions::has_rules)
+    }
+
+    fn client_of(&self, token: &AccessToken) -> Option<&str> {
+        self.permissions()?.client_of(token)
+    }
+
+    fn allows(&self, client: &str, action: Action<'_>) -> bool {
+        let Some(permissions) = self.permissions() else { return false };
+        let may = |right, path: &str| self.may(client, right, path);
+        if permissions.rules_of(client).is_empty() {
+            return false;
+        }
+        match action {
+            Action::Connect => true,
+            Action::Command(session, body) => self.allows_body(may, session, body, false),
+            Action::Query(session, body) => self.allows_body(may, session, body, true),
+            Action::Events(session) => self.opened_by(session).all(|slot| may(Right::Read, &slot.path)),
+            // `Manage`, and each action of a later version.
+            _ => may(Right::Manage, "/"),
+        }
+    }
+
+    fn is_for_readers(&self, session: SessionId, command: &Bytes) -> bool {
+        let Ok(Envelope::Operation(operation, _)) = Envelope::decode(command) else { return false };
+        let resource = self.state.instance_of(session, operation.instance);
+        let kind = resource.and_then(|resource| self.kinds.get(self.state.resources.get(&resource)?.kind));
+        kind.is_some_and(|kind| kind.is_for_readers(operation.number))
+    }
+
+    fn usage(&self, client: &str, session: SessionId, command: &Bytes) -> Option<Usage> {
+        let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return None };
+        let state = &self.state;
+        let found = self.existing(&open);
+        let is_open = found.is_some_and(|found| {
+            open.sharing == Sharing::Shared && state.shared.contains_key(&(session, found))
+        });
+        let handles = (!is_open).then(|| state.handles.get(&session).copied().unwrap_or(0));
+        // An operator must be able to add rules to a cluster that a client has filled.
+        let resources = (found.is_none() && open.path != PATH).then(|| {
+            let rights =
+                [self.kinds.get(open.kind.as_str()).map_or(Right::Write, |kind| kind.right), Right::Read];
+            let prefix = rights
+                .into_iter()
+                .find_map(|right| self.permissions()?.prefix_for(client, right, &open.path));
+            let Some(prefix) = prefix.filter(|prefix| *prefix != "/") else {
+                return state.resources.len() as u64;
+            };
+            let below = format!("{prefix}/");
+            counted_prefixes(&below).last().and_then(|prefix| state.below.get(prefix)).copied().unwrap_or(0)
+        });
+        Some(Usage { handles, resources })
+    }
+
+    fn confine(&self, client: &str, command: &Bytes) -> Option<Bytes> {
+        let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return None };
+        if self.may(client, self.right_to_create(&open), &open.path) {
+            return None;
+        }
+        Some(Envelope::Open(OpenResource { configuration: NO_CONFIGURATION, ..open }).encode())
+    }
+
+    fn is_refusal(&self, reply: &Bytes) -> bool {
+        codec::from_bytes(reply) == Ok(OpenReply::BadConfiguration)
+    }
+
+    fn only_reads(&self, client: &str, scope: Scope<'_>) -> bool {
+        match scope {
+            Scope::Cluster => self.permissions().is_some_and(|permissions| {
+                permissions.rules_of(client).iter().all(|rule| rule.right == Right::Read)
+            }),
+            Scope::Opening(command) => {
+                let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return false };
+                self.may(client, Right::Read, &open.path)
+                    && self.is_awaited_reader(client, &open.kind, &open.path)
+            }
+            Scope::Session(session) => {
+                self.opened_by(session).any(|slot| self.is_awaited_reader(client, slot.kind, &slot.path))
+            }
+            Scope::Instance(instance) => {
+                let resource = self.state.instances.get(&instance).map(|instance| instance.resource);
+                let slot = resource.and_then(|resource| self.state.resources.get(&resource));
+                let needed = slot.and_then(|slot| Some((self.kinds.get(slot.kind)?.right, &*slot.path)));
+                let (right, path) = needed.unwrap_or((Right::Manage, "/"));
+                !self.may(client, right, path)
+            }
+            _ => false,
+        }
+    }
+}

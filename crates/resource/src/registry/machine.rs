@@ -1,0 +1,243 @@
+//! A resource with its type erased, as the registry stores it.
+
+use std::any::Any;
+use std::io::{self, Write};
+use std::ops::Deref;
+use std::sync::Arc;
+
+use atomix_protocol::SessionId;
+use atomix_protocol::access::Right;
+use atomix_session::{RestoreError, Slice};
+use bytes::Bytes;
+
+use super::stopped::{Notification, guarded, is_guarded};
+use crate::encoding::compact::Bounds;
+use crate::encoding::stack::on_large_stack;
+use crate::encoding::{Encoding, exceeds_limits};
+use crate::fencing::FenceRefusal;
+use crate::state::context::{CommandContext, Context, QueryContext};
+use crate::state::operation::{Operations, Reply};
+use crate::state::resource::{BadConfiguration, Deletion, Resource, encoding_of};
+use crate::state::snapshot;
+
+/// A resource of any kind. Snapshots that are still being written share it.
+#[derive(Clone)]
+pub(crate) struct AnyMachine(
+    /// `None` only during the drop.
+    Option<Arc<dyn Machine>>,
+);
+
+impl AnyMachine {
+    fn new(machine: impl Machine) -> Self {
+        AnyMachine(Some(Arc::new(machine)))
+    }
+}
+
+impl Deref for AnyMachine {
+    type Target = dyn Machine;
+
+    fn deref(&self) -> &dyn Machine {
+        self.0.as_deref().expect("only the drop takes the resource")
+    }
+}
+
+impl Drop for AnyMachine {
+    fn drop(&mut self) {
+        if let Some(machine) = self.0.take().filter(|machine| machine.may_be_deep()) {
+            on_large_stack(|| drop(machine));
+        }
+    }
+}
+
+/// Runs code of a kind. The state and the arguments of a program's own kind can be of any depth, so its code
+/// gets a large stack.
+fn run<R: Resource, T>(code: impl FnOnce() -> T) -> T {
+    if is_guarded(R::KIND) { on_large_stack(code) } else { code() }
+}
+
+/// The methods of [`Resource`] that the registry calls, without type parameters.
+pub(crate) trait Machine: Any + Send + Sync {
+    fn command(&mut self, cx: &mut CommandContext<'_>, number: u16, body: &Bytes) -> Reply;
+    fn query(&self, cx: &QueryContext, number: u16, body: &Bytes) -> Reply;
+    fn notify(&mut self, cx: &mut Context<'_>, notification: Notification) -> Slice;
+    fn delete(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion;
+    fn is_idle(&self) -> bool;
+    fn has_written(&self, command: u16) -> bool;
+    fn held_tokens(&self) -> Option<Vec<crate::Index>>;
+    fn judge_token(&self, token: crate::Index) -> Option<Result<(), FenceRefusal>>;
+    /// Ignores a configuration that does not decode.
+    fn opened_unused(&mut self, configuration: &Bytes);
+    fn session_closes(&mut self, session: SessionId);
+    fn version(&self) -> u16;
+    fn encoding(&self) -> Encoding;
+    fn write(&self, out: &mut dyn Write) -> io::Result<()>;
+    fn copied(&self) -> AnyMachine;
+    fn may_be_deep(&self) -> bool;
+}
+
+impl<R: Resource> Machine for R {
+    fn command(&mut self, cx: &mut CommandContext<'_>, number: u16, body: &Bytes) -> Reply {
+        run::<R, _>(|| R::Operations::apply(self, cx, number, body))
+    }
+
+    fn query(&self, cx: &QueryContext, number: u16, body: &Bytes) -> Reply {
+        run::<R, _>(|| R::Operations::answer(self, cx, number, body))
+    }
+
+    fn notify(&mut self, cx: &mut Context<'_>, notification: Notification) -> Slice {
+        run::<R, _>(|| match notification {
+            Notification::Timer(timer) => {
+                self.timer_fired(cx, timer);
+                Slice::Done
+            }
+            Notification::End(session) => self.session_ended(cx, session),
+        })
+    }
+
+    fn delete(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion {
+        run::<R, _>(|| self.deletion_asked(cx, force))
+    }
+
+    fn is_idle(&self) -> bool {
+        run::<R, _>(|| Resource::is_idle(self))
+    }
+
+    fn has_written(&self, command: u16) -> bool {
+        Resource::has_written(self, command)
+    }
+
+    fn held_tokens(&self) -> Option<Vec<crate::Index>> {
+        Resource::held_tokens(self)
+    }
+
+    fn judge_token(&self, token: crate::Index) -> Option<Result<(), FenceRefusal>> {
+        Resource::judge_token(self, token)
+    }
+
+    fn opened_unused(&mut self, configuration: &Bytes) {
+        if let Ok(configuration) = read_configuration::<R>(configuration) {
+            Resource::opened_unused(self, configuration);
+        }
+    }
+
+    fn session_closes(&mut self, session: SessionId) {
+        Resource::session_closes(self, session);
+    }
+
+    fn version(&self) -> u16 {
+        R::VERSION
+    }
+
+    fn encoding(&self) -> Encoding {
+        encoding_of::<R>()
+    }
+
+    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        run::<R, _>(|| snapshot::write_state(encoding_of::<R>(), self, out))
+    }
+
+    fn copied(&self) -> AnyMachine {
+        run::<R, _>(|| AnyMachine::new(self.clone()))
+    }
+
+    fn may_be_deep(&self) -> bool {
+        is_guarded(R::KIND)
+    }
+}
+
+/// Returns the resource for a change. If a snapshot still shares the resource, this makes a copy first.
+pub(crate) fn unshared(machine: &mut AnyMachine) -> &mut dyn Machine {
+    if machine.0.as_mut().and_then(Arc::get_mut).is_none() {
+        *machine = machine.copied();
+    }
+    machine.0.as_mut().and_then(Arc::get_mut).expect("a copy that was just made is not shared")
+}
+
+/// A registered kind of resource.
+#[derive(Clone, Copy)]
+pub(crate) struct Kind {
+    pub(crate) name: &'static str,
+    pub(crate) level: u16,
+    /// Revision of the kind's code, if a panic stops only the resource.
+    pub(crate) revision: Option<u16>,
+    /// Number of the operation that closes an instance.
+    pub(crate) close: Option<u16>,
+    pub(crate) right: Right,
+    for_readers: &'static [u16],
+    pub(crate) is_removed_unused: bool,
+    pub(crate) is_removed_unwritten: bool,
+    pub(crate) keeps_configuration: bool,
+    pub(crate) notes_closing: bool,
+    /// Whether the client that creates a resource has a configuration to choose.
+    pub(crate) has_settings: bool,
+    pub(crate) confirms_delivery: bool,
+    /// Returns whether a leader may log a command with this number, or without one a configuration.
+    pub(crate) admits: fn(Option<u16>, &Bytes) -> bool,
+    pub(crate) create: fn(&Bytes) -> Result<AnyMachine, BadConfiguration>,
+    pub(crate) restore: fn(u16, &Bytes) -> Result<AnyMachine, RestoreError>,
+}
+
+impl Kind {
+    /// Returns whether a command needs only the right to read.
+    pub(crate) fn is_for_readers(&self, number: u16) -> bool {
+        self.close == Some(number) || self.for_readers.contains(&number)
+    }
+
+    pub(crate) fn of<R: Resource>() -> Self {
+        // A kind without operations has level 1, because kinds of level 0 can't be opened.
+        let level = R::Operations::LEVEL.max(1);
+        let revision = is_guarded(R::KIND).then_some(R::REVISION);
+        let close = R::Operations::CLOSE;
+        let create = create::<R>;
+        let restore = restore::<R>;
+        let right = R::RIGHT;
+        let for_readers = R::COMMANDS_OF_READERS;
+        let is_removed_unused = R::IS_REMOVED_UNUSED;
+        Kind {
+            name: R::KIND,
+            level,
+            revision,
+            close,
+            right,
+            for_readers,
+            is_removed_unused,
+            is_removed_unwritten: R::IS_REMOVED_UNWRITTEN,
+            keeps_configuration: R::KEEPS_CONFIGURATION,
+            notes_closing: R::NOTES_CLOSING,
+            has_settings: size_of::<R::Configuration>() > 0,
+            confirms_delivery: R::CONFIRMS_DELIVERY,
+            admits: admits::<R>,
+            create,
+            restore,
+        }
+    }
+}
+
+fn admits<R: Resource>(number: Option<u16>, body: &Bytes) -> bool {
+    // Atomix's own kinds have flat operations, and the self-describing form has limits that hold for logged
+    // entries too.
+    if !is_guarded(R::KIND) || encoding_of::<R>() != Encoding::Postcard {
+        return true;
+    }
+    let exceeds = || match number {
+        Some(number) => R::Operations::exceeds_limits(number, body),
+        None => exceeds_limits::<R::Configuration>(body),
+    };
+    // Code that panics does so again when the entry is applied. All servers handle that alike.
+    guarded(|| on_large_stack(exceeds)) != Ok(true)
+}
+
+fn create<R: Resource>(configuration: &Bytes) -> Result<AnyMachine, BadConfiguration> {
+    run::<R, _>(|| R::create(read_configuration::<R>(configuration)?).map(AnyMachine::new))
+}
+
+fn read_configuration<R: Resource>(configuration: &Bytes) -> Result<R::Configuration, BadConfiguration> {
+    if configuration.is_empty() {
+        return Ok(R::Configuration::default());
+    }
+    encoding_of::<R>().decode_request(configuration, Bounds::STORED).map_err(|_| BadConfiguration)
+}
+
+fn restore<R: Resource>(version: u16, state: &Bytes) -> Result<AnyMachine, RestoreError> {
+    run::<R, _>(|| R::restore(version, state).map(AnyMachine::new))
+}

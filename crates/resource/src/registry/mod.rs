@@ -1,0 +1,466 @@
+//! The state machine that hosts many resources (M1). Each resource has a path. When a session opens a
+//! resource, it gets an instance, which its operations name.
+
+mod access;
+mod digest;
+mod machine;
+pub(crate) mod reconfiguration;
+pub(crate) mod state;
+pub(crate) mod stopped;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use atomix_protocol::envelope::{
+    self, DeleteReply, DeleteResource, Envelope, OpenReply, OpenResource, OperationStatus, Sharing,
+};
+use atomix_protocol::oversize::OVERSIZE;
+use atomix_protocol::question::List;
+use atomix_protocol::stop::{Resume, ResumeReply, revision_of};
+use atomix_protocol::trace::AGREEMENT;
+use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
+use atomix_session::{
+    Access, Context as EntryContext, EVENT_ROOM, KindLevel, QueryContext as EntryQueryContext, RestoreError,
+    Slice, SnapshotSource, StateMachine, TimerId, Traced,
+};
+use bytes::Bytes;
+
+use self::digest::is_traced;
+use self::machine::{Kind, unshared};
+use self::state::{Instance, Slot, State};
+use self::stopped::{Changed, Notification, guarded, is_guarded};
+use crate::fencing::{Checked, wire};
+use crate::path::is_valid_path;
+use crate::state::context::{Caller, CommandContext, QueryContext};
+use crate::state::operation::Reply;
+use crate::state::resource::{Deletion, Resource, kind_name};
+use crate::unwritten;
+
+/// Most steps in one slice of the clean-up after a session. A step calls one resource, or removes one
+/// instance.
+const STEPS_PER_SLICE: usize = 128;
+
+/// The kinds of resources that a program knows, and all resources that exist.
+///
+/// Servers may run different binaries. So the cluster commits a level for each kind: the highest operation
+/// that all servers know. The registry refuses operations above the level, and kinds without a level.
+///
+/// If this binary lacks an operation at or below the level, the registry panics. This stops the replica
+/// before its state can differ from the others (M2).
+///
+/// Add each kind once, with [`Registry::with`]. A crate of resources has a function that adds all its kinds.
+/// Adding a kind creates no resource: clients create resources when they open them. A clone is cheap, and has
+/// the same resources.
+#[derive(Clone, Default)]
+pub struct Registry {
+    pub(crate) kinds: BTreeMap<&'static str, Kind>,
+    pub(crate) state: State,
+    /// Set by [`Registry::as_of`]: the registry is that of a binary whose fenced commands do not ask locks.
+    is_before_fencing: bool,
+    /// Set by [`Registry::as_of`]: the registry is that of a binary that keeps unwritten resources.
+    keeps_unwritten: bool,
+    /// Whether this registry stands for a version without the level [`EVENT_ROOM`].
+    is_before_event_room: bool,
+}
+
+impl Registry {
+    /// Creates a registry without any kinds.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Adds a kind. All servers of a cluster should have the same kinds.
+    ///
+    /// # Panics
+    /// If the name of the kind is empty, or was already added.
+    #[must_use]
+    pub fn with<R: Resource>(mut self) -> Self {
+        assert!(!R::KIND.is_empty(), "a kind of resource needs a name");
+        let earlier = self.kinds.insert(R::KIND, Kind::of::<R>());
+        assert!(earlier.is_none(), "two kinds of resources are named {:?}", R::KIND);
+        self
+    }
+
+    /// Makes the registry behave like that of an older binary, which knows a kind's operations only up to
+    /// `level`. Level zero removes the kind.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn as_of(mut self, kind: &str, level: u16) -> Self {
+        if level == 0 {
+            self.kinds.remove(kind);
+            self.is_before_fencing |= kind == wire::LEVEL;
+            self.keeps_unwritten |= kind == unwritten::LEVEL;
+            self.is_before_event_room |= kind == EVENT_ROOM;
+        }
+        if let Some(kind) = self.kinds.get_mut(kind) {
+            kind.level = level.min(kind.level);
+        }
+        self
+    }
+
+    /// Returns whether this registry offers the level at which fenced commands ask locks.
+    pub(crate) fn can_ask_locks(&self) -> bool {
+        !self.is_before_fencing && !self.kinds.is_empty()
+    }
+
+    /// Returns whether this registry offers the level at which unwritten resources are removed.
+    pub(crate) fn can_remove_unwritten(&self) -> bool {
+        !self.keeps_unwritten && self.kinds.values().any(|kind| kind.is_removed_unwritten)
+    }
+
+    pub(crate) fn open(
+        &mut self,
+        cx: &EntryContext<'_>,
+        session: SessionId,
+        open: &OpenResource,
+    ) -> OpenReply {
+        if !is_valid_path(&open.path) {
+            return OpenReply::BadPath;
+        }
+        let level = cx.level(&open.kind);
+        if level == 0 {
+            return OpenReply::UnknownKind;
+        }
+        let Some(kind) = self.kinds.get(open.kind.as_str()) else {
+            panic!(
+                "index {}: a client opens a {} of level {level}, but this binary lacks the kind",
+                cx.index(),
+                open.kind
+            );
+        };
+        let resource = match self.state.paths.get(open.path.as_str()) {
+            Some(found) => *found,
+            None => {
+                let Ok(Ok(machine)) = guarded(|| (kind.create)(&open.configuration)) else {
+                    return OpenReply::BadConfiguration;
+                };
+                let id = ResourceId(cx.index().0);
+                let path = Arc::from(open.path.as_str());
+                if is_traced(cx, kind.name) {
+                    self.state.tracer.begin(cx.index(), cx.time(), id, &*machine);
+                }
+                self.state.add_resource(id, Slot { path, kind: kind.name, machine })
+            }
+        };
+        if let Some(found) = self.state.resources.get(&resource).filter(|found| found.kind != kind.name) {
+            return OpenReply::WrongKind(found.kind.into());
+        }
+        if open.sharing == Sharing::Shared
+            && let Some(instance) = self.state.shared.get(&(session, resource)).copied()
+        {
+            if kind.close.is_some() {
+                *self.state.openings.entry(instance).or_default() += 1;
+            }
+            return OpenReply::Opened { instance, resource };
+        }
+        let instance = InstanceId(cx.index().0);
+        self.state.add_instance(instance, Instance { session, resource, sharing: open.sharing });
+        OpenReply::Opened { instance, resource }
+    }
+
+    fn closes(&self, kind: &str, number: u16) -> bool {
+        self.kinds.get(kind).is_some_and(|kind| kind.close == Some(number))
+    }
+
+    pub(crate) fn command(
+        &mut self,
+        cx: &mut EntryContext<'_>,
+        session: SessionId,
+        operation: envelope::Operation,
+        body: &Bytes,
+        checked: Option<Checked>,
+    ) -> Reply {
+        let envelope::Operation { instance, number } = operation;
+        let Some(resource) = self.state.instance_of(session, instance) else {
+            return Reply::refused(OperationStatus::UnknownInstance);
+        };
+        if let Some(slot) = self.state.resources.get(&resource) {
+            let level = cx.level(slot.kind);
+            if number > level {
+                return Reply::refused(OperationStatus::UnknownOperation);
+            }
+            self.expect_known(cx.index(), slot.kind, level, number);
+            if self.closes(slot.kind, number) {
+                self.state.close(instance);
+                return Reply::ok(&());
+            }
+        } else if let Some(kind) = self.state.deleted_kinds.get(&resource)
+            && number <= cx.level(kind)
+        {
+            self.expect_known(cx.index(), kind, cx.level(kind), number);
+            if self.closes(kind, number) {
+                self.state.close(instance);
+                return Reply::ok(&());
+            }
+        }
+        let caller = Caller { session, instance, sequence: cx.sequence() };
+        let reply = self.state.change(cx, resource, |machine, mut context| {
+            context.checked = checked;
+            machine.command(&mut CommandContext { context, caller }, number, body)
+        });
+        let reply = match reply {
+            Changed::Done(reply) => reply,
+            Changed::Stopped(reason) => Reply::stopped(&reason),
+            Changed::Missing => return Reply::refused(OperationStatus::Deleted),
+        };
+        let slot = self.state.resources.get(&resource);
+        if self.state.unwritten.contains(resource)
+            && slot.is_some_and(|slot| slot.machine.has_written(number))
+        {
+            self.state.unwritten.forget(resource);
+        }
+        if slot.is_some_and(|slot| is_traced(cx, slot.kind)) {
+            self.state.tracer.note_effects(cx.index(), resource, reply.as_bytes());
+        }
+        reply
+    }
+
+    fn answer(&self, cx: &EntryQueryContext<'_>, operation: envelope::Operation, body: &Bytes) -> Reply {
+        let envelope::Operation { instance, number } = operation;
+        let EntryQueryContext { index, time, session, .. } = *cx;
+        let Some(resource) = self.state.instance_of(session, instance) else {
+            return Reply::refused(OperationStatus::UnknownInstance);
+        };
+        let Some(slot) = self.state.resources.get(&resource) else {
+            return Reply::refused(OperationStatus::Deleted);
+        };
+        let level = cx.level(slot.kind);
+        if number > level {
+            return Reply::refused(OperationStatus::UnknownOperation);
+        }
+        self.expect_known(index, slot.kind, level, number);
+        if let Some(stopped) = self.state.stopped.get(&resource) {
+            return Reply::stopped(&stopped.reason);
+        }
+        let cx = QueryContext { index, time, session, instance };
+        let answer = || slot.machine.query(&cx, number, body);
+        if !is_guarded(slot.kind) {
+            return answer();
+        }
+        // A query changes nothing, so the resource goes on.
+        guarded(answer).unwrap_or_else(|message| {
+            Reply::stopped(&format!(
+                "the resource can't answer this, but goes on: its code panicked: {message}"
+            ))
+        })
+    }
+
+    /// Panics if this binary lacks an operation that the kind's level allows, which stops the replica (M2).
+    /// Commands and queries share one range of numbers and one level.
+    fn expect_known(&self, index: Index, kind: &str, level: u16, number: u16) {
+        let known = self.kinds.get(kind).map_or(0, |kind| kind.level);
+        assert!(
+            number <= known,
+            "index {index}: operation {number} of a {kind} of level {level}, but this binary knows level {known}"
+        );
+    }
+
+    /// Deletes the resource at a path, if the resource allows it.
+    fn delete(&mut self, cx: &mut EntryContext<'_>, delete: &DeleteResource) -> DeleteReply {
+        let Some(resource) = self.state.paths.get(delete.path.as_str()).copied() else {
+            return DeleteReply::NotThere;
+        };
+        let deletion = self
+            .state
+            .change(cx, resource, |machine, mut context| machine.delete(&mut context, delete.force));
+        match deletion {
+            Changed::Done(Deletion::InUse) => DeleteReply::InUse,
+            Changed::Done(Deletion::Later) if self.state.alive.contains(&resource) => DeleteReply::Revoking,
+            _ => {
+                if self
+                    .state
+                    .resources
+                    .get(&resource)
+                    .is_some_and(|slot| self.is_removed_unwritten(slot.kind))
+                {
+                    self.state.unwritten.note_deletion(resource);
+                }
+                self.state.remove(resource);
+                DeleteReply::Deleted
+            }
+        }
+    }
+
+    /// Tells the resources of a session that its client has closed it. Later entries of the clean-up don't
+    /// know why a session has ended.
+    fn note_closing(&mut self, session: SessionId) {
+        let opened = self.state.opened.range((session, ResourceId(0), InstanceId(0))..);
+        for (_, resource, _) in opened.take_while(|(owner, ..)| *owner == session) {
+            let kind = self.state.resources.get(resource).and_then(|slot| self.kinds.get(slot.kind));
+            if kind.is_some_and(|kind| kind.notes_closing)
+                && let Some(slot) = self.state.resources.get_mut(resource)
+            {
+                unshared(&mut slot.machine).session_closes(session);
+            }
+        }
+    }
+
+    /// Resumes a stopped resource, if all servers have later code. `None` if none has stopped at the path.
+    fn resume(&mut self, cx: &mut EntryContext<'_>, resume: &Resume) -> Option<ResumeReply> {
+        let resource = *self.state.paths.get(resume.path.as_str())?;
+        let stopped = self.state.stopped.get(&resource)?;
+        let slot = self.state.resources.get(&resource)?;
+        if cx.level(&revision_of(slot.kind)) <= stopped.revision {
+            return Some(ResumeReply::SameCode);
+        }
+        Some(self.state.resume(cx, resource))
+    }
+}
+
+impl StateMachine for Registry {
+    fn apply(&mut self, cx: &mut EntryContext<'_>, command: &Bytes) -> Bytes {
+        let Some(session) = cx.session() else {
+            return Reply::refused(OperationStatus::UnknownInstance).into_bytes();
+        };
+        match Envelope::decode(command) {
+            Ok(envelope) if let Some(reply) = self.apply_fenced(cx, session, command, &envelope) => reply,
+            Ok(Envelope::Open(open)) => self.apply_open(cx, session, command, open),
+            Ok(Envelope::Operation(operation, body)) => {
+                self.command(cx, session, operation, &body, None).into_bytes()
+            }
+            Ok(Envelope::Delete(delete)) => codec::to_bytes(&self.delete(cx, &delete)),
+            // `Exists` is a query, not a command.
+            Ok(Envelope::Exists(_)) => Reply::refused(OperationStatus::Malformed).into_bytes(),
+            Err(_) => match Resume::decode(command).and_then(|resume| self.resume(cx, &resume)) {
+                Some(reply) => codec::to_bytes(&reply),
+                None => Reply::refused(OperationStatus::Malformed).into_bytes(),
+            },
+        }
+    }
+
+    fn query(&self, cx: &EntryQueryContext<'_>, query: &Bytes) -> Bytes {
+        match Envelope::decode(query) {
+            Ok(Envelope::Operation(operation, body)) => self.answer(cx, operation, &body).into_bytes(),
+            Ok(Envelope::Exists(path)) => {
+                let found = self.state.paths.get(path.as_str());
+                let slot = found.and_then(|resource| self.state.resources.get(resource));
+                codec::to_bytes(&slot.map(|slot| kind_name(slot.kind)))
+            }
+            // `Open` and `Delete` are commands, not queries.
+            Err(_) if let Some(list) = List::decode(query) => List::answer(&self.state.list(&list)),
+            _ => Reply::refused(OperationStatus::Malformed).into_bytes(),
+        }
+    }
+
+    fn admits(&self, session: SessionId, command: &Bytes) -> bool {
+        let (kind, number, body) = match Envelope::decode(command) {
+            Ok(Envelope::Open(open)) => (self.kinds.get(open.kind.as_str()), None, open.configuration),
+            Ok(Envelope::Operation(operation, body)) => {
+                let resource = self.state.instance_of(session, operation.instance);
+                let slot = resource.and_then(|resource| self.state.resources.get(&resource));
+                let (number, body) = wire::innermost(operation.number, body);
+                (slot.and_then(|slot| self.kinds.get(slot.kind)), Some(number), body)
+            }
+            _ => return true,
+        };
+        kind.is_none_or(|kind| (kind.admits)(number, &body))
+    }
+
+    fn serves_readers(&self, command: &Bytes) -> bool {
+        match Envelope::decode(command) {
+            Ok(Envelope::Open(_)) => true,
+            Ok(Envelope::Operation(envelope::Operation { instance, number }, _)) => {
+                let resource = self.state.instances.get(&instance).map(|instance| instance.resource);
+                let slot = resource.and_then(|resource| self.state.resources.get(&resource));
+                slot.is_some_and(|slot| self.closes(slot.kind, number))
+            }
+            _ => false,
+        }
+    }
+
+    fn session_ended(&mut self, cx: &mut EntryContext<'_>, session: SessionId) -> Slice {
+        if cx.is_closing() {
+            self.note_closing(session);
+        }
+        // From now on, `Context::has_ended` returns `true` for this session in every resource.
+        let mut cleaned = self.state.ending.get(&session).copied().flatten();
+        self.state.ending.insert(session, cleaned);
+        for _ in 0..STEPS_PER_SLICE {
+            let Some((resource, instance)) = self.state.first_opened(session) else {
+                self.state.ending.remove(&session);
+                return Slice::Done;
+            };
+            if cleaned == Some(resource) {
+                self.state.remove_instance(instance);
+                continue;
+            }
+            if self.state.notify(cx, resource, Notification::End(session)) == Slice::More {
+                return Slice::More;
+            }
+            cleaned = Some(resource);
+            self.state.ending.insert(session, cleaned);
+        }
+        Slice::More
+    }
+
+    fn timer_fired(&mut self, cx: &mut EntryContext<'_>, timer: TimerId) {
+        // The timer may have no resource, or a deleted one. This is the same on every replica, so the timer
+        // is ignored.
+        if let Some(resource) = self.state.timers.remove(&timer) {
+            self.state.notify(cx, resource, Notification::Timer(timer));
+        }
+    }
+
+    fn kinds(&self) -> Vec<KindLevel> {
+        self.kinds.values().map(|kind| KindLevel { kind: kind.name.into(), level: kind.level }).collect()
+    }
+
+    fn further_levels(&self) -> Vec<KindLevel> {
+        let revision = |kind: &Kind| Some(KindLevel { kind: revision_of(kind.name), level: kind.revision? });
+        let revisions: Vec<_> = self.kinds.values().filter_map(revision).collect();
+        let agreement = (!revisions.is_empty()).then(|| KindLevel { kind: AGREEMENT.into(), level: 1 });
+        let fencing = self.can_ask_locks().then(|| KindLevel { kind: wire::LEVEL.into(), level: 1 });
+        let oversize = (!revisions.is_empty()).then(|| KindLevel { kind: OVERSIZE.into(), level: 1 });
+        let unwritten =
+            self.can_remove_unwritten().then(|| KindLevel { kind: unwritten::LEVEL.into(), level: 1 });
+        let has_room = !self.is_before_event_room && !self.kinds.is_empty();
+        let room = has_room.then(|| KindLevel { kind: EVENT_ROOM.into(), level: 1 });
+        revisions
+            .into_iter()
+            .chain(room)
+            .chain(agreement)
+            .chain(oversize)
+            .chain(fencing)
+            .chain(unwritten)
+            .collect()
+    }
+
+    fn access(&self) -> Option<&dyn Access> {
+        Some(self)
+    }
+
+    fn traced(&mut self) -> Option<&mut dyn Traced> {
+        Some(self)
+    }
+
+    fn snapshot(&self) -> Box<dyn SnapshotSource> {
+        Box::new(self.state.clone())
+    }
+
+    fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {
+        self.state = State::read(&self.kinds, snapshot)?;
+        Ok(())
+    }
+
+    fn fresh(&self) -> Option<Box<dyn StateMachine>> {
+        Some(Box::new(Registry { kinds: self.kinds.clone(), state: State::default(), ..*self }))
+    }
+}
+
+impl From<Registry> for Box<dyn StateMachine> {
+    fn from(registry: Registry) -> Self {
+        Box::new(registry)
+    }
+}
+
+impl fmt::Debug for Registry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Registry")
+            .field("kinds", &self.kinds.keys())
+            .field("resources", &self.state.resources.len())
+            .field("instances", &self.state.instances.len())
+            .finish_non_exhaustive()
+    }
+}

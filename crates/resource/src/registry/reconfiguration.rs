@@ -1,0 +1,40 @@
+//! Resources whose configuration an opening replaces while they are unused: see
+//! [`Resource::KEEPS_CONFIGURATION`].
+//!
+//! Released servers removed such a resource when it was unused, so that the next opening chose its
+//! configuration. Programs rely on that. A client that recovers must not undo a later change of the
+//! configuration, so it [marks](crate::unwritten) its opening.
+
+use atomix_protocol::envelope::{Envelope, OpenResource};
+use bytes::Bytes;
+
+use super::machine::unshared;
+use crate::registry::Registry;
+#[cfg(doc)]
+use crate::state::resource::Resource;
+use crate::unwritten::{is_marked, marked};
+
+impl Registry {
+    /// Passes the configuration of an opening to its resource, if no session has the resource open. `command`
+    /// is the encoded opening.
+    pub(crate) fn reconfigure_unused(&mut self, command: &[u8], open: &OpenResource) {
+        if !self.kinds.get(open.kind.as_str()).is_some_and(|kind| kind.keeps_configuration) {
+            return;
+        }
+        let Some(resource) = self.state.paths.get(open.path.as_str()) else { return };
+        if self.state.users.contains_key(resource) || is_marked(command, open) {
+            return;
+        }
+        if let Some(slot) = self.state.resources.get_mut(resource).filter(|slot| slot.kind == open.kind) {
+            unshared(&mut slot.machine).opened_unused(&open.configuration);
+        }
+    }
+}
+
+/// Returns the opening that continues `open` in a later session.
+pub(crate) fn reopening(open: &Bytes) -> Bytes {
+    let Ok(Envelope::Open(open)) = Envelope::decode(open) else {
+        unreachable!("a handle keeps the opening that it has encoded")
+    };
+    marked(open)
+}

@@ -1,0 +1,12 @@
+//! Runs on servers: what the replicated state of one resource is written with.
+//!
+//! A state implements [`Resource`](crate::Resource) and its [operations](operation). It sees the cluster only
+//! through a [`Context`](crate::Context). `registry` hosts such states.
+
+pub(crate) mod context;
+pub mod operation;
+pub mod ordered;
+pub mod parts;
+pub(crate) mod required;
+pub(crate) mod resource;
+pub(crate) mod snapshot;

@@ -1,0 +1,168 @@
+//! Keys with a deadline.
+
+use std::time::Duration;
+
+use atomix_protocol::ClusterTime;
+use atomix_session::TimerId;
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+use crate::state::context::Context;
+
+/// Most deadlines that one entry of the log handles.
+const PER_ENTRY: usize = 8;
+/// Size of the events after which an entry handles no further deadline.
+const EVENT_BYTES_PER_ENTRY: usize = 256 << 10;
+
+/// Keys with a deadline, and one timer for all of them.
+///
+/// When the timer fires, take the keys that are due:
+///
+/// ```
+/// use std::collections::BTreeMap;
+/// use std::time::Duration;
+///
+/// use atomix_resource::parts::Deadlines;
+/// use atomix_resource::{Context, TimerId};
+///
+/// struct Table {
+///     reserved: BTreeMap<u32, String>,
+///     until: Deadlines<u32>,
+/// }
+///
+/// impl Table {
+///     fn reserve(&mut self, cx: &mut Context<'_>, seat: u32, guest: String) {
+///         self.reserved.insert(seat, guest);
+///         self.until.set(cx, seat, Duration::from_secs(600));
+///     }
+///
+///     fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
+///         while let Some(seat) = self.until.next_due(cx, timer) {
+///             self.reserved.remove(&seat);
+///         }
+///     }
+/// }
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Written<K>", into = "Written<K>")]
+pub struct Deadlines<K: Ord + Clone> {
+    deadlines: OrdMap<K, ClusterTime>,
+    /// Invariant: derived from `deadlines`.
+    by_time: OrdSet<(ClusterTime, K)>,
+    /// The pending timer. Invariant: its time is the earliest deadline.
+    timer: Option<(TimerId, ClusterTime)>,
+    /// The timer whose keys are being taken.
+    fired: Option<TimerId>,
+}
+
+/// [`Deadlines`] in a snapshot.
+#[derive(Serialize, Deserialize)]
+#[serde(bound(serialize = "K: Ord + Clone + Serialize", deserialize = "K: Ord + Clone + Deserialize<'de>"))]
+struct Written<K: Ord + Clone> {
+    #[serde(with = "crate::ordered")]
+    deadlines: OrdMap<K, ClusterTime>,
+    timer: Option<(TimerId, ClusterTime)>,
+    fired: Option<TimerId>,
+}
+
+impl<K: Ord + Clone> From<Written<K>> for Deadlines<K> {
+    fn from(Written { deadlines, timer, fired }: Written<K>) -> Self {
+        let by_time = deadlines.iter().map(|(key, deadline)| (*deadline, key.clone())).collect();
+        Deadlines { deadlines, by_time, timer, fired }
+    }
+}
+
+impl<K: Ord + Clone> From<Deadlines<K>> for Written<K> {
+    fn from(Deadlines { deadlines, timer, fired, .. }: Deadlines<K>) -> Self {
+        Written { deadlines, timer, fired }
+    }
+}
+
+impl<K: Ord + Clone> Default for Deadlines<K> {
+    fn default() -> Self {
+        Deadlines { deadlines: OrdMap::new(), by_time: OrdSet::new(), timer: None, fired: None }
+    }
+}
+
+impl<K: Ord + Clone> Deadlines<K> {
+    /// Sets the deadline of a key. It replaces an earlier deadline of this key.
+    pub fn set(&mut self, cx: &mut Context<'_>, key: K, after: Duration) {
+        let deadline = cx.time().plus(after);
+        if let Some(earlier) = self.deadlines.insert(key.clone(), deadline) {
+            self.by_time.remove(&(earlier, key.clone()));
+        }
+        self.by_time.insert((deadline, key));
+        self.set_timer(cx);
+    }
+
+    /// Removes the deadline of a key. Returns whether it had one.
+    pub fn clear(&mut self, cx: &mut Context<'_>, key: &K) -> bool {
+        let Some(deadline) = self.deadlines.remove(key) else { return false };
+        self.by_time.remove(&(deadline, key.clone()));
+        self.set_timer(cx);
+        true
+    }
+
+    /// Removes all deadlines.
+    pub fn clear_all(&mut self, cx: &mut Context<'_>) {
+        self.deadlines.clear();
+        self.by_time.clear();
+        self.set_timer(cx);
+    }
+
+    /// Removes and returns the next key whose deadline has passed, if the timer belongs to these deadlines.
+    ///
+    /// One entry of the log handles 8 keys, or 256 KiB of events, so that commands do not wait for long. The
+    /// timer then fires again at once, and the next entry continues.
+    pub fn next_due(&mut self, cx: &mut Context<'_>, timer: TimerId) -> Option<K> {
+        if self.timer.is_some_and(|(pending, _)| pending == timer) {
+            self.timer = None;
+            self.fired = Some(timer);
+        }
+        if self.fired != Some(timer) {
+            return None;
+        }
+        let is_full = cx.spent.deadlines >= PER_ENTRY || cx.event_bytes() >= EVENT_BYTES_PER_ENTRY;
+        let due = self.by_time.get_min().filter(|(deadline, _)| !is_full && *deadline <= cx.time()).cloned();
+        if let Some((_, key)) = &due {
+            cx.spent.deadlines += 1;
+            self.by_time.remove_min();
+            self.deadlines.remove(key);
+        } else {
+            self.fired = None;
+        }
+        self.set_timer(cx);
+        due.map(|(_, key)| key)
+    }
+
+    /// Returns the time from `now` until the deadline of a key: zero if it has passed, and `None` if the key
+    /// has none.
+    #[must_use]
+    pub fn remaining(&self, key: &K, now: ClusterTime) -> Option<Duration> {
+        self.deadlines.get(key).map(|deadline| Duration::from_millis(deadline.0.saturating_sub(now.0)))
+    }
+
+    /// Returns the number of keys with a deadline.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.deadlines.len()
+    }
+
+    /// Returns whether no key has a deadline.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.deadlines.is_empty()
+    }
+
+    /// Makes the timer fire at the earliest deadline.
+    fn set_timer(&mut self, cx: &mut Context<'_>) {
+        let earliest = self.by_time.get_min().map(|(deadline, _)| *deadline);
+        if self.timer.map(|(_, time)| time) == earliest {
+            return;
+        }
+        if let Some((timer, _)) = self.timer {
+            cx.cancel_timer(timer);
+        }
+        self.timer = earliest.map(|time| (cx.set_timer(time), time));
+    }
+}

@@ -1,0 +1,139 @@
+//! Commands that wait for a grant.
+
+use std::time::Duration;
+
+use atomix_protocol::{Index, InstanceId, Sequence, SessionId};
+use atomix_session::{Slice, TimerId};
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::state::context::{Caller, Context};
+
+/// How many waiting commands of an ended session are removed with one entry of the log.
+const PER_SLICE: usize = 128;
+
+/// Commands that wait for a grant: first come, first served, each with an optional time limit.
+///
+/// `T` is what a command wants, such as a number of permits. Use `()` if all want the same.
+///
+/// ```
+/// use atomix_resource::parts::WaitQueue;
+/// use atomix_resource::Context;
+///
+/// /// A table is free: returns the guest who gets it. Each guest waits for a table with `T` seats.
+/// fn seat(waiting: &mut WaitQueue<u8>, cx: &mut Context<'_>, seats: u8) -> Option<atomix_resource::Caller> {
+///     let (guest, wanted) = waiting.first(cx)?;
+///     let fits = *wanted <= seats;
+///     fits.then(|| waiting.leave(cx, guest).map(|_| guest)).flatten()
+/// }
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(bound(serialize = "T: Clone + Serialize", deserialize = "T: Clone + Deserialize<'de>"))]
+pub struct WaitQueue<T: Clone> {
+    /// Waiting commands in the order in which they are served.
+    #[serde(with = "crate::ordered")]
+    queue: OrdMap<Index, (Caller, T)>,
+    /// Place in the queue of each command, and the timer of its time limit. Invariant: one to one with
+    /// `queue`.
+    #[serde(with = "crate::ordered")]
+    places: OrdMap<Caller, (Index, Option<TimerId>)>,
+    /// Commands with a time limit. Invariant: one to one with the timers in `places`.
+    #[serde(with = "crate::ordered")]
+    limited: OrdMap<TimerId, Caller>,
+}
+
+impl<T: Clone> Default for WaitQueue<T> {
+    fn default() -> Self {
+        WaitQueue { queue: OrdMap::new(), places: OrdMap::new(), limited: OrdMap::new() }
+    }
+}
+
+impl<T: Clone> WaitQueue<T> {
+    /// Adds the command that is being applied, at the end. When `limit` has passed, its timer fires: see
+    /// [`WaitQueue::timed_out`].
+    pub fn join(&mut self, cx: &mut Context<'_>, command: Caller, wants: T, limit: Option<Duration>) {
+        let timer = limit.map(|limit| cx.set_timer_after(limit));
+        self.queue.insert(cx.index(), (command, wants));
+        self.places.insert(command, (cx.index(), timer));
+        self.limited.extend(timer.map(|timer| (timer, command)));
+    }
+
+    /// Removes a command. Returns what it wanted, if it was waiting.
+    pub fn leave(&mut self, cx: &mut Context<'_>, command: Caller) -> Option<T> {
+        let (place, timer) = self.places.remove(&command)?;
+        if let Some(timer) = timer {
+            self.limited.remove(&timer);
+            cx.cancel_timer(timer);
+        }
+        self.queue.remove(&place).map(|(_, wants)| wants)
+    }
+
+    /// Moves a command to the head of the queue. Returns whether it waits.
+    pub fn promote(&mut self, command: Caller) -> bool {
+        let Some((place, _)) = self.places.get(&command).copied() else { return false };
+        let places: Vec<Index> = self.queue.range(..=place).map(|(place, _)| *place).collect();
+        let mut moving = self.queue.get(&place).cloned();
+        // Each command up to there takes the place of the next one.
+        for place in places {
+            if let Some((command, wants)) = moving {
+                if let Some((before, _)) = self.places.get_mut(&command) {
+                    *before = place;
+                }
+                moving = self.queue.insert(place, (command, wants));
+            }
+        }
+        true
+    }
+
+    /// First command, and what it wants. Commands of sessions that have ended are removed, because nothing
+    /// may be granted to them any more.
+    pub fn first(&mut self, cx: &mut Context<'_>) -> Option<(Caller, &T)> {
+        while let Some(command) = self.queue.get_min().map(|(_, (command, _))| *command) {
+            if !cx.has_ended(command.session) {
+                break;
+            }
+            self.leave(cx, command);
+        }
+        self.queue.get_min().map(|(_, (command, wants))| (*command, wants))
+    }
+
+    /// Removes the command whose time limit this timer was.
+    pub fn timed_out(&mut self, cx: &mut Context<'_>, timer: TimerId) -> Option<Caller> {
+        let command = self.limited.get(&timer).copied()?;
+        self.leave(cx, command);
+        Some(command)
+    }
+
+    /// Removes the commands of an ended session, a slice of them at a time.
+    pub fn end_session(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
+        let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
+        for _ in 0..PER_SLICE {
+            let next = self.places.range(first..).next().map(|(command, _)| *command);
+            let Some(command) = next.filter(|command| command.session == session) else { return Slice::Done };
+            self.leave(cx, command);
+        }
+        Slice::More
+    }
+
+    /// Number of waiting commands.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Whether no command waits.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    /// All waiting commands, in their order.
+    pub fn commands(&self) -> impl Iterator<Item = Caller> + '_ {
+        self.queue.values().map(|(command, _)| *command)
+    }
+
+    /// All waiting commands in their order, each with what it wants.
+    pub(crate) fn wants(&self) -> impl Iterator<Item = (Caller, &T)> {
+        self.queue.values().map(|(command, wants)| (*command, wants))
+    }
+}

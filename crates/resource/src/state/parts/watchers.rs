@@ -1,0 +1,163 @@
+//! Clients that watch a resource for changes.
+
+use atomix_protocol::{InstanceId, Sequence, SessionId};
+use atomix_session::Slice;
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+use crate::state::context::{Caller, Context};
+use crate::state::ordered::Ordered;
+
+/// Most watches of an ended session that one log entry removes.
+const PER_SLICE: usize = 128;
+
+/// The smallest caller.
+const FIRST: Caller = Caller { session: SessionId(0), instance: InstanceId(0), sequence: Sequence::ZERO };
+
+/// The instances that watch a resource, each in a scope such as one key.
+///
+/// If a client is too slow, it loses its watches in this resource, and their streams end as lagged. The
+/// client keeps its session, and everything else that the session holds.
+///
+/// ```
+/// use atomix_resource::parts::Watchers;
+/// use atomix_resource::{Caller, Context};
+///
+/// /// Publishes an event to the watchers of a room, and to those of the whole house.
+/// fn tell(watchers: &mut Watchers<Option<u32>>, cx: &mut Context<'_>, room: u32, event: &String) {
+///     watchers.tell(cx, [None, Some(room)], event);
+/// }
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Ordered<Caller, S>", into = "Ordered<Caller, S>")]
+pub struct Watchers<S: Ord + Clone> {
+    /// The scope of each watch, by the command that registered it.
+    scopes: OrdMap<Caller, S>,
+    /// The watches of each scope. Invariant: derived from `scopes`.
+    by_scope: OrdSet<(S, Caller)>,
+}
+
+impl<S: Ord + Clone> From<Ordered<Caller, S>> for Watchers<S> {
+    fn from(Ordered(scopes): Ordered<Caller, S>) -> Self {
+        let by_scope = scopes.iter().map(|(watcher, scope)| (scope.clone(), *watcher)).collect();
+        Watchers { scopes, by_scope }
+    }
+}
+
+impl<S: Ord + Clone> From<Watchers<S>> for Ordered<Caller, S> {
+    fn from(watchers: Watchers<S>) -> Self {
+        Ordered(watchers.scopes)
+    }
+}
+
+impl<S: Ord + Clone> Default for Watchers<S> {
+    fn default() -> Self {
+        Watchers { scopes: OrdMap::new(), by_scope: OrdSet::new() }
+    }
+}
+
+impl<S: Ord + Clone> Watchers<S> {
+    /// Adds a watch. The command that registers the watch identifies it.
+    pub fn add(&mut self, watcher: Caller, scope: S) {
+        self.remove(watcher);
+        self.by_scope.insert((scope.clone(), watcher));
+        self.scopes.insert(watcher, scope);
+    }
+
+    /// Removes a watch, if it is there.
+    pub fn remove(&mut self, watcher: Caller) {
+        self.take(watcher);
+    }
+
+    /// Removes a watch, and returns its scope.
+    #[doc(hidden)]
+    pub fn take(&mut self, watcher: Caller) -> Option<S> {
+        let scope = self.scopes.remove(&watcher)?;
+        self.by_scope.remove(&(scope.clone(), watcher));
+        Some(scope)
+    }
+
+    /// Returns the number of watches.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.scopes.len()
+    }
+
+    /// Returns whether there are no watches.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.scopes.is_empty()
+    }
+
+    /// Returns all watches. With [`Context::publish`], an event reaches every one of them.
+    pub fn all(&self) -> impl Iterator<Item = Caller> + '_ {
+        self.scopes.keys().copied()
+    }
+
+    /// Returns the watched scopes, each once.
+    pub fn scopes(&self) -> impl Iterator<Item = &S> + '_ {
+        let mut last = None;
+        self.by_scope.iter().map(|(scope, _)| scope).filter(move |scope| last.replace(*scope) != Some(*scope))
+    }
+
+    /// Returns the watched scopes from `first` on, each once.
+    pub fn scopes_from(&self, first: S) -> impl Iterator<Item = &S> + '_ {
+        let mut last = None;
+        let scopes = self.by_scope.range((first, FIRST)..).map(|(scope, _)| scope);
+        scopes.filter(move |scope| last.replace(*scope) != Some(*scope))
+    }
+
+    /// Publishes an event to the watchers of these scopes, once to each instance.
+    ///
+    /// If the session of an instance has no room for the event, the instance loses its watches. Its streams
+    /// then end as lagged.
+    pub fn tell<E: Serialize>(
+        &mut self,
+        cx: &mut Context<'_>,
+        scopes: impl IntoIterator<Item = S>,
+        event: &E,
+    ) {
+        self.tell_and_take(cx, scopes, event);
+    }
+
+    /// As [`Watchers::tell`]. Returns the scopes of the watches that were lost.
+    #[doc(hidden)]
+    pub fn tell_and_take<E: Serialize>(
+        &mut self,
+        cx: &mut Context<'_>,
+        scopes: impl IntoIterator<Item = S>,
+        event: &E,
+    ) -> Vec<S> {
+        let watchers = scopes.into_iter().flat_map(|scope| self.of_scope(scope)).collect::<Vec<_>>();
+        let mut lost = Vec::new();
+        for (session, instance) in cx.publish_optional(watchers, event) {
+            let first = Caller { session, instance, sequence: Sequence::ZERO };
+            let last = Caller { sequence: Sequence(u64::MAX), ..first };
+            lost.extend(self.scopes.range(first..=last).map(|(watcher, _)| *watcher));
+        }
+        lost.into_iter().filter_map(|watcher| self.take(watcher)).collect()
+    }
+
+    /// Removes the watches of an ended session, a limited number per call.
+    pub fn end_session(&mut self, session: SessionId) -> Slice {
+        self.take_session(session).0
+    }
+
+    /// As [`Watchers::end_session`]. Also returns the scopes of the removed watches.
+    #[doc(hidden)]
+    pub fn take_session(&mut self, session: SessionId) -> (Slice, Vec<S>) {
+        let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
+        let watchers = self.scopes.range(first..).map(|(watcher, _)| *watcher);
+        let of_session = watchers.take_while(|watcher| watcher.session == session);
+        let ended: Vec<_> = of_session.take(PER_SLICE + 1).collect();
+        let scopes = ended.iter().take(PER_SLICE).filter_map(|watcher| self.take(*watcher)).collect();
+        (if ended.len() <= PER_SLICE { Slice::Done } else { Slice::More }, scopes)
+    }
+
+    /// Returns the watches of one scope.
+    #[doc(hidden)]
+    pub fn of_scope(&self, scope: S) -> impl Iterator<Item = Caller> + '_ {
+        let found = self.by_scope.range((scope.clone(), FIRST)..);
+        found.take_while(move |(found, _)| *found == scope).map(|(_, watcher)| *watcher)
+    }
+}

@@ -1,0 +1,194 @@
+//! Encoding of states in snapshots (M4): a stream of parts, each with its length, name and version.
+//!
+//! The length comes first, so each part is encoded twice: once to count its bytes, and once to write them.
+//! This needs no second copy of a large state in memory.
+
+use std::io::{self, BufWriter, Write};
+
+use atomix_protocol::codec::{self, take_part};
+use atomix_session::RestoreError;
+use bytes::Bytes;
+use postcard::ser_flavors::Flavor;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::encoding::compact::{self, Bounds};
+use crate::encoding::stack;
+use crate::encoding::{self, Encoding, EncodingError};
+
+/// Writes a part: its length, its name and version, and its body. `body` is called twice, and must write the
+/// same bytes both times.
+pub(crate) fn write_part(
+    out: &mut dyn Write,
+    name: &str,
+    version: u16,
+    body: &dyn Fn(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<()> {
+    let header = codec::to_bytes(&(name, version));
+    let mut length = Counter(header.len() as u64);
+    body(&mut length)?;
+    out.write_all(&length.0.to_le_bytes())?;
+    out.write_all(&header)?;
+    body(out)
+}
+
+/// Takes the next part, which must have this name. Returns its version and its body.
+pub(crate) fn read_part(name: &str, bytes: &mut Bytes) -> Result<(u16, Bytes), RestoreError> {
+    let part = take_part(bytes).map_err(|error| RestoreError(format!("part: {error}")))?;
+    let ((found, version), body) = codec::take_from_bytes::<(String, u16)>(&part)
+        .map_err(|error| RestoreError(format!("header of a part: {error}")))?;
+    if found != name {
+        return Err(RestoreError(format!("found part {found:?} instead of {name:?}")));
+    }
+    Ok((version, body))
+}
+
+/// Writes a value in its postcard form.
+pub(crate) fn write_value<T: Serialize + ?Sized>(value: &T, out: &mut dyn Write) -> io::Result<()> {
+    let mut sink = Sink { out: BufWriter::new(out), failed: None };
+    match postcard::serialize_with_flavor(value, &mut sink) {
+        Ok(()) => sink.out.flush(),
+        Err(error) => Err(sink.failed.unwrap_or_else(|| io::Error::other(error.to_string()))),
+    }
+}
+
+/// Reads a value that takes up all of `bytes`. The value must encode to exactly these bytes again, so bytes
+/// that no replica writes are refused.
+pub(crate) fn read_exact<T: Serialize + DeserializeOwned>(bytes: &Bytes) -> Result<T, &'static str> {
+    let value: T = compact::decode(bytes, Bounds::STORED).map_err(|_| "does not decode")?;
+    let mut rest = Expected(bytes);
+    match write_value(&value, &mut rest) {
+        Ok(()) if rest.0.is_empty() => Ok(value),
+        _ => Err("does not have the form in which it is written"),
+    }
+}
+
+/// Writes the state of a resource.
+pub(crate) fn write_state<T: Serialize>(
+    encoding: Encoding,
+    state: &T,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    match encoding {
+        Encoding::Postcard => write_value(state, out),
+        Encoding::SelfDescribing => out.write_all(&encoding::encode_state(state).map_err(io::Error::other)?),
+    }
+}
+
+/// Reads the state of a resource. In the self-describing form, fields that have a default may be missing.
+/// Nothing that the bytes hold may be missing in the state.
+pub(crate) fn read_state<T: Serialize + DeserializeOwned>(
+    encoding: Encoding,
+    bytes: &Bytes,
+) -> Result<T, EncodingError> {
+    match encoding {
+        Encoding::Postcard => read_exact(bytes).map_err(EncodingError::new),
+        Encoding::SelfDescribing => encoding::decode_all(bytes),
+    }
+}
+
+/// Counts the bytes that are written.
+struct Counter(u64);
+
+impl Write for Counter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Compares the written bytes with the expected ones, and fails at the first difference.
+struct Expected<'a>(&'a [u8]);
+
+impl Write for Expected<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 = self.0.strip_prefix(bytes).ok_or(io::ErrorKind::InvalidData)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Passes bytes from postcard to a writer. Postcard's error type can't hold an I/O error, so the error is
+/// stored here.
+struct Sink<'a> {
+    out: BufWriter<&'a mut dyn Write>,
+    failed: Option<io::Error>,
+}
+
+impl Flavor for &mut Sink<'_> {
+    type Output = ();
+
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.try_extend(&[byte])
+    }
+
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        // Each level of a value writes a byte.
+        let written = if stack::is_nearly_full() {
+            Err(io::Error::other("it is nested too deep for the stack"))
+        } else {
+            self.out.write_all(bytes)
+        };
+        written.map_err(|error| {
+            self.failed = Some(error);
+            postcard::Error::SerializeBufferFull
+        })
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn part(name: &str, version: u16, body: &[u8]) -> Bytes {
+        let mut out = Vec::new();
+        write_part(&mut out, name, version, &|out| out.write_all(body)).unwrap();
+        Bytes::from(out)
+    }
+
+    #[test]
+    fn golden_bytes_of_a_part() {
+        let bytes = part("ab", 3, &[7, 8, 9]);
+        assert_eq!(bytes[..], [7, 0, 0, 0, 0, 0, 0, 0, 2, b'a', b'b', 3, 7, 8, 9]);
+        let mut rest = bytes;
+        let (version, body) = read_part("ab", &mut rest).unwrap();
+        assert_eq!((version, &body[..], rest.len()), (3, &[7, 8, 9][..], 0));
+    }
+
+    #[test]
+    fn a_truncated_or_misnamed_part_is_refused() {
+        let whole = part("ab", 3, &[]);
+        for end in 0..whole.len() {
+            assert!(read_part("ab", &mut whole.slice(..end)).is_err(), "cut at {end}");
+        }
+        assert!(read_part("b", &mut whole.clone()).is_err());
+    }
+
+    #[test]
+    fn a_value_is_read_only_in_the_form_in_which_it_is_written() {
+        assert_eq!(read_exact::<u64>(&Bytes::from_static(&[5])), Ok(5));
+        assert!(
+            read_exact::<u64>(&Bytes::from_static(&[0x85, 0x00])).is_err(),
+            "a longer form of the same number"
+        );
+        assert!(read_exact::<u64>(&Bytes::from_static(&[5, 0])).is_err(), "left-over bytes");
+        assert!(read_exact::<u64>(&Bytes::new()).is_err());
+    }
+
+    #[test]
+    fn a_failing_writer_is_reported() {
+        let error = write_value(&[0u8; 100][..], &mut Expected(&[1])).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+    }
+}

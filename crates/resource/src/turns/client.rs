@@ -1,0 +1,318 @@
+//! The client's side of turns.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::task::Poll;
+use std::time::Duration;
+
+use atomix_protocol::client::Consistency;
+use atomix_protocol::{Index, LocalTime, Sequence, codec};
+use atomix_session::{Session, SessionState, Subscription};
+use bytes::Bytes;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{Rng, SeedableRng};
+use tokio::sync::oneshot;
+
+use super::state::LONGEST_HOLD_MS;
+use super::{KeyHash, Turn, TurnRequest};
+use crate::client::handle::Handle;
+use crate::error::ResourceError;
+use crate::state::operation::{Answer, Apply, Operation};
+use crate::state::resource::Resource;
+
+/// Time for which an update keeps others waiting. At the servers, it doubles with each failed write.
+const HOLD_MS: u32 = 500;
+/// Time without a connection after which an update no longer waits for earlier ones. Otherwise their time
+/// limits would add up.
+const OUTAGE: Duration = Duration::from_secs(2);
+/// How long the client assumes that servers without turns still lack them.
+const ASK_AGAIN: Duration = Duration::from_secs(10);
+/// Longest pause between two attempts without a turn.
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+/// Most doublings of a pause or a turn.
+const MOST_DOUBLINGS: u32 = 7;
+
+/// A resource whose state has [`Turns`](super::Turns).
+pub trait TakesTurns: Resource + Apply<Self::Take> + Apply<Self::End> {
+    /// The command that asks for a turn.
+    type Take: Operation<Reply = Turn> + From<TurnRequest>;
+    /// The command that ends a turn, or withdraws its request.
+    type End: Operation + From<Sequence>;
+}
+
+/// The updates of one resource that are under way in one client.
+#[derive(Debug, Default)]
+pub struct Updates(Mutex<Queues>);
+
+#[derive(Debug, Default)]
+struct Queues {
+    keys: BTreeMap<KeyHash, Queue>,
+    last_ticket: u64,
+    /// Until this time, the servers count as having no turns.
+    lacks_turns_until: LocalTime,
+}
+
+/// The updates of one key. The first one runs, and the others wait.
+#[derive(Debug)]
+struct Queue {
+    /// The updates by ticket. Dropping the sender lets an update run.
+    updates: BTreeMap<u64, Option<oneshot::Sender<()>>>,
+    /// When the first update began to run.
+    since: LocalTime,
+}
+
+impl Queues {
+    /// Removes an update, if it is there. If it was the first one, the next one runs.
+    fn remove(&mut self, key: KeyHash, ticket: u64, now: LocalTime) {
+        let Some(queue) = self.keys.get_mut(&key) else { return };
+        queue.updates.remove(&ticket);
+        let Some(first) = queue.updates.values_mut().next() else {
+            self.keys.remove(&key);
+            return;
+        };
+        if first.take().is_some() {
+            queue.since = now;
+        }
+    }
+
+    /// Lets the second update run beside the first one, if that takes too long. Its future may not be polled
+    /// any more.
+    fn overtake(&mut self, key: KeyHash, now: LocalTime) {
+        let overdue = self.keys.get(&key).filter(|queue| queue.since + hold() <= now);
+        if let Some(first) = overdue.and_then(|queue| queue.updates.keys().next().copied()) {
+            self.remove(key, first, now);
+        }
+    }
+}
+
+fn hold() -> Duration {
+    Duration::from_millis(HOLD_MS.into())
+}
+
+impl Updates {
+    /// Returns the updates that all handles of this resource share in their client.
+    #[must_use]
+    pub fn of<R: Resource>(handle: &Handle<R>) -> Arc<Self> {
+        match handle.session().locals() {
+            Some(locals) => locals.get_or_create(&handle.path().into(), |_| true, Arc::default),
+            None => Arc::default(),
+        }
+    }
+
+    /// Waits for the earlier updates of an encoded key in this client.
+    pub async fn begin<'a>(&'a self, session: &'a Arc<dyn Session>, key: &[u8]) -> Update<'a> {
+        let key = KeyHash::of(key);
+        let now = session.now();
+        let (sender, mut first) = oneshot::channel();
+        let (ticket, is_first) = {
+            let mut queues = self.queues();
+            queues.last_ticket += 1;
+            let ticket = queues.last_ticket;
+            let queue = queues.keys.entry(key).or_insert(Queue { updates: BTreeMap::new(), since: now });
+            let is_first = queue.updates.is_empty();
+            queue.updates.insert(ticket, (!is_first).then_some(sender));
+            (ticket, is_first)
+        };
+        let update =
+            Update { updates: self, session, key, ticket, attempts: 0, attempted_at: now, turn: None };
+        if is_first {
+            return update;
+        }
+        let mut connected_at = now;
+        loop {
+            let mut timeout = session.sleep_until(session.now() + hold());
+            let is_first = poll_fn(|cx| match Pin::new(&mut first).poll(cx) {
+                Poll::Ready(_) => Poll::Ready(true),
+                Poll::Pending => timeout.as_mut().poll(cx).map(|()| false),
+            });
+            if is_first.await {
+                return update;
+            }
+            let now = session.now();
+            if session.state() == SessionState::Connected {
+                connected_at = now;
+            } else if connected_at + OUTAGE <= now {
+                return update;
+            }
+            self.queues().overtake(key, now);
+        }
+    }
+
+    fn queues(&self) -> MutexGuard<'_, Queues> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// An update that is under way. Dropping it lets the next one run.
+pub struct Update<'a> {
+    updates: &'a Updates,
+    session: &'a Arc<dyn Session>,
+    key: KeyHash,
+    ticket: u64,
+    /// Number of reads so far. The write after each of them has failed.
+    attempts: u32,
+    /// When the last attempt began.
+    attempted_at: LocalTime,
+    /// Ends the turn, or withdraws its request.
+    turn: Option<Subscription>,
+}
+
+impl Update<'_> {
+    /// Reads the key for the next attempt, after waiting for a turn if the key is contended. `probe` replies
+    /// as `get` does, and adds whether a caller has the turn.
+    ///
+    /// If nothing is written, this read alone decides the result. So it is linearizable.
+    ///
+    /// # Errors
+    /// As [`Handle::query`].
+    pub async fn read<R, G, P>(
+        &mut self,
+        handle: &Handle<R>,
+        get: &G,
+        probe: &P,
+    ) -> Result<G::Reply, ResourceError>
+    where
+        R: TakesTurns + Answer<G> + Answer<P>,
+        G: Operation,
+        P: Operation<Reply = (G::Reply, bool)>,
+    {
+        if self.attempts == 0 && self.may_have_turns() {
+            match handle.query(probe, Consistency::Linearizable).await {
+                Ok((_, (held, false))) => {
+                    self.begin_attempt();
+                    return Ok(held);
+                }
+                Ok(_) => {}
+                Err(ResourceError::NotUnderstood { .. }) => self.note_lack_of_turns(),
+                Err(error) => return Err(error),
+            }
+        }
+        if self.may_have_turns() && self.take_turn(handle.present()).await {
+            self.begin_attempt();
+            return Ok(handle.query(get, Consistency::Linearizable).await?.1);
+        }
+        self.read_without_turn(handle, get).await
+    }
+
+    /// Reads the key for the next attempt at a resource without turns. After a failed write, this pauses
+    /// first.
+    ///
+    /// # Errors
+    /// As [`Handle::query`].
+    pub async fn read_without_turn<R, G>(
+        &mut self,
+        handle: &Handle<R>,
+        get: &G,
+    ) -> Result<G::Reply, ResourceError>
+    where
+        R: Resource + Answer<G>,
+        G: Operation,
+    {
+        if self.attempts > 0 {
+            let now = self.session.now();
+            let attempt = Duration::from_micros(now.0.saturating_sub(self.attempted_at.0));
+            let window = attempt.saturating_mul(1 << self.attempts.min(MOST_DOUBLINGS)).min(LONGEST_PAUSE);
+            let seed = self.session.id().0.rotate_left(40) ^ self.ticket.rotate_left(20) ^ now.0;
+            let share = Xoshiro256PlusPlus::seed_from_u64(seed).next_u32();
+            self.session.sleep_until(now + window * share / u32::MAX).await;
+        }
+        self.begin_attempt();
+        Ok(handle.query(get, Consistency::Linearizable).await?.1)
+    }
+
+    /// Ends the turn. Call this right after submitting the write, so that the next turn begins without a
+    /// further round trip.
+    pub fn end_turn(&mut self) {
+        self.turn = None;
+    }
+
+    fn begin_attempt(&mut self) {
+        self.attempts = self.attempts.saturating_add(1);
+        self.attempted_at = self.session.now();
+    }
+
+    fn may_have_turns(&self) -> bool {
+        let now = self.session.now();
+        self.updates.queues().lacks_turns_until <= now
+    }
+
+    fn note_lack_of_turns(&self) {
+        let until = self.session.now() + ASK_AGAIN;
+        self.updates.queues().lacks_turns_until = until;
+    }
+
+    /// Waits for a turn. Returns `false` if there will be none. If an error is the reason, the following read
+    /// or write reports it.
+    async fn take_turn<R: TakesTurns>(&mut self, handle: Handle<R>) -> bool {
+        let sequence = Arc::new(OnceLock::new());
+        let (sender, begun) = oneshot::channel();
+        let own = sequence.clone();
+        let mut sender = Some(sender);
+        let sink = move |_: Index, event: &Bytes| {
+            let is_own = codec::from_bytes::<Sequence>(event).is_ok_and(|event| own.get() == Some(&event));
+            if let Some(sender) = sender.take_if(|_| is_own) {
+                // The update may have been dropped.
+                let _ = sender.send(());
+            }
+        };
+        let _events = handle.session().events(self.key.address(handle.instance()), Box::new(sink));
+        let hold_ms = (HOLD_MS << self.attempts.min(MOST_DOUBLINGS)).min(LONGEST_HOLD_MS);
+        let take =
+            handle.command_numbered(&R::Take::from(TurnRequest { key: self.key, hold_ms }), |number| {
+                sequence.get_or_init(|| number);
+            });
+        self.turn = Some(Subscription::new(move || {
+            if let Some(sequence) = sequence.get() {
+                handle.command_detached(&R::End::from(*sequence));
+            }
+        }));
+        match take.await {
+            Ok((_, Turn::Now)) => true,
+            Ok((_, Turn::Later)) => await_turn(&**self.session, begun).await,
+            Err(ResourceError::NotUnderstood { .. }) => {
+                self.note_lack_of_turns();
+                false
+            }
+            Ok((_, Turn::Refused)) | Err(_) => false,
+        }
+    }
+}
+
+/// Waits for the event that begins a turn. Returns `false` after the end of the session, or in an outage.
+async fn await_turn(session: &dyn Session, mut begun: oneshot::Receiver<()>) -> bool {
+    let mut connected_at = session.now();
+    while session.now() < connected_at + OUTAGE {
+        let mut pause = session.sleep_until(session.now() + OUTAGE / 4);
+        let told = poll_fn(|cx| match Pin::new(&mut begun).poll(cx) {
+            Poll::Ready(told) => Poll::Ready(Some(told.is_ok())),
+            Poll::Pending => pause.as_mut().poll(cx).map(|()| None),
+        });
+        if let Some(has_begun) = told.await {
+            return has_begun;
+        }
+        if session.state() == SessionState::Connected {
+            connected_at = session.now();
+        }
+    }
+    false
+}
+
+impl Drop for Update<'_> {
+    fn drop(&mut self) {
+        // The next update must not find this turn.
+        self.end_turn();
+        let now = self.session.now();
+        self.updates.queues().remove(self.key, self.ticket, now);
+    }
+}
+
+impl std::fmt::Debug for Update<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Update")
+            .field("key", &self.key)
+            .field("attempts", &self.attempts)
+            .finish_non_exhaustive()
+    }
+}
